@@ -64,7 +64,7 @@ struct Verdict {
     /// The assumed counters in which the request does not count, each with the rules that may count other requests.
     #[serde(skip)]
     counted_by: Vec<(String, Vec<Place>)>,
-    /// The `track-sc` rules that have tracked the request.
+    /// The lines that have tracked the request, or increased a counter for it.
     #[serde(skip)]
     tracked_by: Vec<Place>,
 }
@@ -79,7 +79,7 @@ impl Verdict {
             {
                 self.is_unknown = true;
                 self.failures.push(format!(
-                    "the result is unknown, because no case counts in {name}; add one that {first} tracks"
+                    "the result is unknown, because no case counts in {name}; add one that {first} counts"
                 ));
             }
         }
@@ -241,7 +241,7 @@ impl Case {
             name: name.unwrap_or_else(|| request.arguments()),
             failures: expect.check(&result, false),
             is_unknown: false,
-            tracked_by: result.hops().flat_map(|hop| hop.tracked.keys().cloned()).collect(),
+            tracked_by: subject.counting_lines(&result),
             counted_by: result.hops().flat_map(|hop| hop.counted_by.clone()).collect(),
             assumptions: result
                 .assumptions

@@ -17,11 +17,13 @@ use lb_proxy::trace::{RuleLine, rule_lines};
 const PER_REQUEST: &[Data] = &[Data::HttpReqCnt, Data::HttpReqRate, Data::SessCnt, Data::SessRate];
 /// The values that operators also set with `set table`, for example to ban a client.
 const GENERAL_PURPOSE: &[Data] = &[Data::Gpc, Data::Gpc0, Data::Gpc1, Data::Gpt, Data::Gpt0, Data::ServerId];
+/// The rates that tracking alone does not raise.
+const EXPLICIT_RATES: &[Data] = &[Data::GpcRate, Data::Gpc0Rate, Data::Gpc1Rate];
 
 /// Whether a counter that a request reads can grow.
 enum Growth {
     Possible,
-    /// Only other requests can raise it, through one of these `track-sc` rules. Without a rule, peers do.
+    /// Only other requests can raise it, through one of these lines. Without a line, peers do.
     Foreign(Vec<Place>),
     Impossible(&'static str),
 }
@@ -97,7 +99,41 @@ fn tracks_in(line: &RuleLine<'_>, table: &Table) -> bool {
     line.subject == "track-sc" && *name == table.spec.name
 }
 
+/// Returns whether the key of a `track-sc` rule is new for every request.
+fn has_unique_key(line: &RuleLine<'_>) -> bool {
+    line.expressions.iter().any(|key| key.fetch.name == "uuid" && key.converters.is_empty())
+}
+
+/// Returns whether the request has run the action at `place`, or a fetch there that increases a counter.
+fn has_run(result: &Explanation, place: &Place) -> bool {
+    let name = place.to_string();
+    let calls = result.assumptions.iter().filter(|assumption| assumption.place == name);
+    let has_fetched = calls.filter_map(|call| call.name.as_deref()).any(|call| call.contains("inc_gpc"));
+    has_fetched || result.matches().any(|step| step.place == *place)
+}
+
 impl Subject {
+    /// Lists the lines that increase a general purpose counter.
+    fn increments(&self) -> Vec<Place> {
+        let is_increment =
+            |word: &String| ["inc-gpc", "inc_gpc", "add-gpc"].iter().any(|name| word.contains(*name));
+        let lines = self.statements.iter().filter(|line| line.words.iter().any(is_increment));
+        lines.map(|line| line.place.clone()).collect()
+    }
+
+    /// Lists the lines that are shown to count a request.
+    pub(crate) fn counting_lines(&self, result: &Explanation) -> Vec<Place> {
+        // A line that counts only once the counter is high never starts to count.
+        if result.hops().any(|hop| hop.counted_by.values().any(|lines| !lines.is_empty())) {
+            return Vec::new();
+        }
+
+        let mut lines = self.increments();
+        lines.retain(|place| has_run(result, place));
+        lines.extend(result.hops().flat_map(|hop| hop.tracked.keys().cloned()));
+        lines
+    }
+
     /// Returns the requested presets that real traffic can bring about, and records why the others have no effect.
     /// The stick tables must still be as the request has left them.
     pub(crate) fn possible_presets(&self, result: &Explanation) -> Vec<Preset> {
@@ -122,9 +158,16 @@ impl Subject {
             return Growth::Possible;
         }
 
-        let must_count = PER_REQUEST.contains(data);
+        let mut trackers = rule_lines(&self.config);
+        trackers.retain(|line| tracks_in(line, table));
+        if !trackers.is_empty() && trackers.iter().all(has_unique_key) {
+            return Growth::Impossible("every request has its own key");
+        }
+
+        let must_count = PER_REQUEST.contains(data) || EXPLICIT_RATES.contains(data);
         let reason = match table.find(key).and_then(|entry| table.read(&entry, *data, *index)) {
             Some(value) if value > 0 || !must_count => return Growth::Possible,
+            Some(_) if EXPLICIT_RATES.contains(data) => "no rule increases it",
             Some(_) => "the rule that tracks its entry does not count that event",
             None => "no rule tracks that key in its table",
         };
@@ -142,6 +185,11 @@ impl Subject {
             return Some(Vec::new());
         }
 
+        if EXPLICIT_RATES.contains(&data) && !rules.is_empty() {
+            let mut lines = self.increments();
+            lines.retain(|place| result.matches().all(|step| step.place != *place));
+            return if lines.is_empty() { None } else { Some(lines) };
+        }
         if matches!(data, Data::SessCnt | Data::SessRate) {
             rules.retain(|line| matches!(line.keyword, "tcp-request connection" | "tcp-request session"));
         }

@@ -15,6 +15,7 @@ fn an_assumed_counter_needs_an_entry_that_counts() {
         ("track-sc0 src", "sc0_conn_rate", 1, "does not store that value"),
         ("track-sc0 src", "sc0_sess_rate", 1, "does not count that event"),
         ("track-sc0 src if { path /login }", "src_sess_rate", 1, "no rule tracks that key"),
+        ("track-sc0 src if { src_http_req_rate gt 5 }", "src_http_req_rate", 1, "no case counts"),
         ("track-sc0 dst", "src_http_req_rate", 1, "no rule tracks that key"),
         ("track-sc0 src if { path /login }", "src_http_req_rate", 1, "no case counts"),
     ] {
@@ -25,6 +26,33 @@ fn an_assumed_counter_needs_an_entry_that_counts() {
         );
         let name = fetch.trim_start_matches("src,");
         expect_verdict(&proxy, &format!("url = 'a.test'\nassume.{name} = 50"), code, part);
+    }
+}
+
+#[test]
+fn an_assumed_rate_needs_a_line_that_increases_it() {
+    const CASES: &str = "url = 'a.test'
+        assume.sc0_gpc0_rate = 50
+        expect.status = 403
+        [[case]]
+        url = 'a.test/login'
+        expect.status = 200";
+    for (key, rule, condition, code, part) in [
+        ("src", "", "counted fast", 0, PASSED),
+        ("src", "http-request sc-inc-gpc0(0) if { path /login }", "fast", 0, PASSED),
+        ("src", "http-request deny if { path /login } counted fast", "fast", 0, PASSED),
+        ("src", "", "fast counted", 1, "no case counts"),
+        ("uuid", "", "counted fast", 1, "every request has its own key"),
+    ] {
+        let proxy = format!(
+            "stick-table type string size 10 store gpc0,gpc0_rate(1h)
+            acl counted sc0_inc_gpc0 gt 0
+            acl fast sc0_gpc0_rate gt 5
+            http-request track-sc0 {key}
+            {rule}
+            http-request deny if {condition}"
+        );
+        expect_verdict(&proxy, CASES, code, part);
     }
 }
 
