@@ -21,6 +21,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 const MAX_FILLERS: usize = 300;
 /// What a result depends on if the search is inconclusive.
 pub(crate) const CONTENTS: &str = "what other clients have stored in the cache";
+const HIT_FETCH: &str = "res.cache_hit";
 
 pub(crate) enum Filled {
     Same,
@@ -182,18 +183,6 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Returns the result of the request right after `filler`, if a cache has served it.
-    fn hit_after(&self, filler: &Request) -> Option<Explanation> {
-        self.subject.runtime.block_on(free_discarded(&self.subject.plan));
-        let run = |request: &Request| {
-            let request = Request { experiment: Some(Experiment::Cached), ..request.clone() };
-            self.subject.run(&request, Detail::Matches).ok()
-        };
-        let result = run(filler).and_then(|_| run(self.request));
-        self.subject.empty_caches();
-        result.filter(|result| result.last().trace.service.as_deref() == Some("cache"))
-    }
-
     /// Returns whether `hit` changes the status, other than to answer a conditional or range request.
     fn has_other_status(&self, hit: &Explanation) -> bool {
         let is_usual = self.cold.is_served() && matches!(hit.trace.status, Some(206 | 304));
@@ -211,7 +200,7 @@ impl<'a> Search<'a> {
             let is_rerouted = origin(&result) != origin(self.cold);
             if origin(&result).is_some()
                 && (is_rerouted || is_new)
-                && let Some(hit) = self.hit_after(&filler)
+                && let Some(hit) = self.subject.hit_after(&filler, self.request)
                 && (is_rerouted || self.has_other_status(&hit))
             {
                 return Filled::Differs(Box::new(Hit { filler, result: hit }));
@@ -232,6 +221,32 @@ impl<'a> Search<'a> {
 impl Subject {
     pub(crate) fn empty_caches(&self) {
         discard_responses(&self.plan);
+    }
+
+    /// Returns whether `request` assumes `res.cache_hit`, although no cache serves its repetition.
+    pub(crate) fn lacks_assumed_hit(&self, request: &Request) -> bool {
+        if !matches!(request.assume.get(HIT_FETCH).map(String::as_str), Some("1" | "true")) {
+            return false;
+        }
+        let mut repeated = request.clone();
+        repeated.assume.remove(HIT_FETCH);
+        repeated.assume.remove("cache-use");
+        let mut filler = cacheable(&repeated);
+        filler.response.status = request.response.status;
+
+        self.hit_after(&filler, &repeated).is_none()
+    }
+
+    /// Returns the result of `request` right after `filler`, if a cache has served it.
+    fn hit_after(&self, filler: &Request, request: &Request) -> Option<Explanation> {
+        self.runtime.block_on(free_discarded(&self.plan));
+        let run = |request: &Request| {
+            let request = Request { experiment: Some(Experiment::Cached), ..request.clone() };
+            self.run(&request, Detail::Matches).ok()
+        };
+        let result = run(filler).and_then(|_| run(request));
+        self.empty_caches();
+        result.filter(|result| result.last().trace.service.as_deref() == Some("cache"))
     }
 
     /// Searches for a client whose stored response changes the outcome of `request`, which is `cold` with empty caches.

@@ -157,6 +157,9 @@ impl Subject {
             return Err(format!("There is no frontend '{name}'."));
         }
         let mut result = self.run(request, detail)?;
+        if self.lacks_assumed_hit(request) {
+            result.unknown.insert("a cache hit, which repeating the request does not produce".into());
+        }
         result.error.take().map_or(Ok(result), Err)
     }
 

@@ -112,6 +112,33 @@ fn a_case_must_hold_with_a_filled_cache() {
 }
 
 #[test]
+fn an_assumed_hit_needs_a_cache_that_stores_the_response() {
+    const STORE: &str = "http-response cache-store pages";
+    const NO_HIT: &str = "repeating the request does not produce";
+    for (rule, response, code, part) in
+        [(STORE, "", 0, PASSED), ("", "", 1, NO_HIT), (STORE, "response.headers = ['Vary: *']", 1, NO_HIT)]
+    {
+        let proxies = format!(
+            "http-request cache-use pages
+            {rule}
+            http-response set-header X-Cache HIT if {{ res.cache_hit }}
+            default_backend app
+            cache pages
+                total-max-size 1
+                max-age 3600
+            backend app"
+        );
+        let case = format!(
+            "url = 'a.test'
+            {response}
+            assume.'res.cache_hit' = 1
+            expect.response_headers = ['X-Cache: HIT']"
+        );
+        expect_verdict(&proxies, &case, code, part);
+    }
+}
+
+#[test]
 fn a_list_is_edited_for_one_request() {
     const PROXY: &str = "http-request add-acl(virt@banned) %[src] if { path /trap }
         http-request deny if { src -f virt@banned }";
