@@ -6,10 +6,11 @@ use crate::derive::edit::{Edit, Field, Value, edited};
 use crate::explanation::Explanation;
 use crate::listener::expects_header;
 use crate::request::{Experiment, Request, Url, Variant, Version, value_of};
-use haproxy_cfg_parser::model::{Expr, Mode};
+use haproxy_cfg_parser::model::{Expr, Mode, StickTable};
 use lb_proxy::trace::RuleLine;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Returns whether `result` has reached the servers or the service that `protected` has.
 fn reaches(result: &Explanation, protected: &Explanation) -> bool {
@@ -65,7 +66,20 @@ fn host_spellings(request: &Request, url: &Url) -> Vec<Request> {
         .into()
 }
 
+/// Returns whether an assumed counter in `table` is likely to fade before the request reads it.
+fn is_fleeting(table: &StickTable) -> bool {
+    let mut times = table.store.iter().map(|stored| stored.period).chain(table.expire);
+    times.any(|time| !time.is_zero() && time < Duration::from_secs(1))
+}
+
 impl<'a> Linter<'a> {
+    fn has_fleeting_table(&self) -> bool {
+        let config = &self.subject.config;
+        let own = config.proxies.iter().filter_map(|proxy| proxy.stick_table.as_ref());
+        let shared = config.peers.iter().flat_map(|peers| &peers.stick_tables);
+        own.chain(shared).any(is_fleeting)
+    }
+
     /// Returns whether the condition or the action of a rule has an expression that satisfies `test`.
     pub(super) fn reads(&self, line: &RuleLine<'a>, test: impl Fn(&Expr) -> bool) -> bool {
         let terms = line.condition.iter().flat_map(|condition| condition.any_of.iter().flatten());
@@ -80,6 +94,11 @@ impl<'a> Linter<'a> {
         witness: &Rc<Trial>,
         edits: &[Vec<Edit>],
     ) -> Option<()> {
+        if !witness.request.assume.is_empty() && self.has_fleeting_table() {
+            self.unexamined.insert(line.place);
+            return None;
+        }
+
         let mut request = witness.request.clone();
         request.assume.extend((line.subject == "forward-auth").then(|| (line.subject.into(), "401".into())));
         let refused = self.run(request.clone()).filter(|trial| !trial.result.is_admitted())?;
