@@ -282,6 +282,9 @@ impl<'a> Inspector<'a> {
             KeyType::Ip | KeyType::Ipv6 if is_url || is_name || is_token => {
                 "is not an address, so nothing is stored"
             }
+            KeyType::String if key.fetch.name.ends_with("+src") => {
+                "is binary and ends at its first zero byte, so clients share an entry"
+            }
             KeyType::Integer if is_url || is_name => "is not a number, so nothing is stored",
             KeyType::String | KeyType::Binary
                 if is_url && table.length < MIN_URL_KEY || is_bearer && table.length <= MIN_URL_KEY =>
