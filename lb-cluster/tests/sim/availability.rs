@@ -196,4 +196,22 @@ mod tests {
             assert!(with(|sim| sim.is_served()));
         });
     }
+
+    #[test]
+    #[ignore = "runs with ./tests/run --all"]
+    fn stalled_follower_that_needs_a_snapshot_still_renews_the_lease() {
+        simulate_script(1, || {
+            run_for(3000 * MS);
+            let holder = with(|sim| sim.world.serving_machines(sim.executor.now())[0]);
+            with(|sim| sim.world.machines[(holder + 1) % 3].disk.latency = FlushLatency::Stuck);
+            for _ in 0..30 {
+                operator::propose();
+                run_for(150 * MS);
+            }
+
+            machine::kill_all((holder + 2) % 3);
+            run_for(1000 * MS);
+            assert!(with(|sim| sim.is_served()));
+        });
+    }
 }

@@ -89,13 +89,13 @@ pub struct Service {
     pub(super) partial_snapshots: Arc<Mutex<HashMap<String, Vec<u8>>>>,
 }
 
+const STALLED: &str = "The disk of the data-dir is stalled.";
+
 /// Fails `request` if it waits too long for this node's disk. By then, the peer has given up and retried on a
 /// new connection. If the abandoned connections stayed open, they would pile up until the peer reached its
 /// connection limit.
 async fn unless_stalled<T>(limit: Duration, request: impl Future<Output = T>) -> Result<T, String> {
-    crate::runtime::timeout(limit, request)
-        .await
-        .map_err(|_| "The disk of the data-dir is stalled.".to_owned())
+    crate::runtime::timeout(limit, request).await.map_err(|_| STALLED.to_owned())
 }
 
 impl Handler for Service {
@@ -202,6 +202,8 @@ impl Service {
                 self.round.prolong_transfer(self.messenger.configured.election);
                 raft.handle_transfer_leader(request).await.map(Response::Transfer).map_err(text)
             }
+            // Raft acknowledges no heartbeat until it has stored a snapshot, and the leader's lease may depend on them.
+            Request::Snapshot(_) if self.writer.stalled() > APPEND_TIMEOUT => Err(STALLED.to_owned()),
             Request::Snapshot(piece) => self.receive_snapshot_chunk(peer, piece).await,
             Request::NodeInfo => {
                 let empty = !unless_stalled(APPEND_TIMEOUT, raft.is_initialized()).await?.map_err(text)?;
