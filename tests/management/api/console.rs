@@ -172,16 +172,16 @@ fn check_order(console: &Console) {
 fn check_rows_of_a_ban(console: &Console) {
     let events = json!([
         {"id": 6, "node": "lb1", "text": "Reloaded the configuration."},
-        {"id": 5, "node": "lb1", "text": "API: ana: PUT storage/maps/banned.acl version 1: 202"},
+        {"id": 5, "node": "lb1", "text": "API: deploy: PUT storage/maps/banned.acl version 1: 202"},
         {"id": 4, "node": "lb2", "text": "loaded configuration version 1, pushed via lb1."},
         {"id": 3, "node": "lb2", "text": "Reloaded the configuration."},
         {"id": 2, "node": "lb1", "text": "loaded configuration version 1, pushed via lb1."},
         {"id": 1, "node": "lb1", "text": "Reloaded the configuration."},
     ]);
-    let version = json!({"version": 1, "at": "1970-01-01T00:00:00Z", "by": "ana", "node": "lb1"});
+    let version = json!({"version": 1, "at": "1970-01-01T00:00:00Z", "by": "deploy", "node": "lb1"});
 
     let rows = console.call("timeline", "withPushes", &json!([events, [version]]));
-    assert_eq!(rows[0]["text"], "ana pushed version 1 (PUT storage/maps/banned.acl).");
+    assert_eq!(rows[0]["text"], "deploy pushed version 1 (PUT storage/maps/banned.acl).");
     assert_eq!(rows[0]["nodes"], json!(["lb1", "lb2"]));
     assert_eq!(rows[1]["id"], 6, "a later reload keeps its row");
     assert_eq!(rows.as_array().unwrap().len(), 2);
