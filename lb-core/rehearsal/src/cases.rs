@@ -180,7 +180,7 @@ impl Expectation {
 }
 
 /// Lists the other circumstances in which a case must hold.
-fn variants(request: &Request, result: &Explanation) -> Vec<Variation> {
+fn variants(subject: &Subject, request: &Request, result: &Explanation) -> Vec<Variation> {
     let mut all = Vec::from_iter(result.variants.iter().map(|variant| Variation {
         description: variant.to_string(),
         request: variant.of(request),
@@ -207,6 +207,15 @@ fn variants(request: &Request, result: &Explanation) -> Vec<Variation> {
             other.assume.insert(key.clone(), range.saturating_sub(1).to_string());
             all.push(Variation {
                 description: format!("with another value of {key}"),
+                request: other,
+                may_be_refused: false,
+            });
+        }
+    }
+    for counter in result.hops().flat_map(|hop| &hop.stalled) {
+        if let Some(other) = subject.at_ceiling(request, counter) {
+            all.push(Variation {
+                description: format!("where {} stops counting in {}", counter.tracker, counter.name),
                 request: other,
                 may_be_refused: false,
             });
@@ -262,7 +271,7 @@ impl Case {
         verdict.assumptions.extend(result.bind.is_none().then(|| result.trace.reason.clone()));
         let mut unknown = BTreeSet::from_iter(expect.unknown(&result).cloned());
         for Variation { description, request, may_be_refused } in
-            variants(&request, &result).into_iter().filter(|_| !is_malformed)
+            variants(subject, &request, &result).into_iter().filter(|_| !is_malformed)
         {
             let other = subject.run(&request, Detail::Matches)?;
             reached.extend(other.matches().map(|step| step.place.clone()));

@@ -3,9 +3,10 @@
 //! A first run finds the entry, and what the request itself adds to it. The request then runs again with the rest of
 //! the assumed value in that entry, as if earlier requests had left it there.
 
-use crate::Subject;
 use crate::explanation::Explanation;
+use crate::simulate::Detail;
 use crate::stand_in::{SCENE, assume, note_ineffective, reject_value};
+use crate::{Request, Subject};
 use haproxy_cfg_parser::model::{ActionArg, Place};
 use lb_core::exchange::Exchange;
 use lb_core::sample::Sample;
@@ -34,9 +35,17 @@ pub(crate) struct Preset {
     name: String,
     place: Place,
     counter: Counter,
+    assumed: i64,
     amount: i64,
     /// The rules that count for other requests, if this one only reads the counter.
     other_writers: Option<Vec<Place>>,
+}
+
+/// An assumed counter whose only `track-sc` rule no longer tracks the request at that value.
+pub(crate) struct Stalled {
+    pub(crate) name: String,
+    pub(crate) tracker: Place,
+    assumed: i64,
 }
 
 impl Preset {
@@ -86,7 +95,8 @@ pub(crate) fn request(
     };
     let actual = actual.and_then(Sample::to_int).unwrap_or(0);
     let amount = assumed.saturating_sub(actual).saturating_mul(counter.unit);
-    let preset = Preset { name: name.into(), place: place.clone(), counter, amount, other_writers: None };
+    let preset =
+        Preset { name: name.into(), place: place.clone(), counter, assumed, amount, other_writers: None };
     SCENE.with_borrow_mut(|scene| scene.presets.push(preset));
 }
 
@@ -146,6 +156,50 @@ impl Subject {
             }
         }
         possible
+    }
+
+    pub(crate) fn stalled_counter(&self, preset: &Preset, result: &Explanation) -> Option<Stalled> {
+        let Counter { table, data, .. } = &preset.counter;
+        let counts_by_one = PER_REQUEST.contains(data) || matches!(data, Data::ConnCnt | Data::ConnRate);
+        if !counts_by_one || preset.other_writers.is_some() {
+            return None;
+        }
+
+        let mut trackers = rule_lines(&self.config);
+        trackers.retain(|line| tracks_in(line, table));
+        let [tracker] = trackers.as_slice() else { return None };
+        if result.tracked.contains_key(tracker.place) {
+            return None;
+        }
+        Some(Stalled { name: preset.name.clone(), tracker: tracker.place.clone(), assumed: preset.assumed })
+    }
+
+    /// Returns `request` with the value at which `counter` stops, which is the highest that its repetition reaches.
+    pub(crate) fn at_ceiling(&self, request: &Request, counter: &Stalled) -> Option<Request> {
+        let with_value = |value: i64| {
+            let mut other = request.clone();
+            other.assume.insert(counter.name.clone(), value.to_string());
+            other
+        };
+        let is_tracked = |value: i64| {
+            let result = self.run(&with_value(value), Detail::Matches);
+            result.is_ok_and(|result| result.hops().any(|hop| hop.tracked.contains_key(&counter.tracker)))
+        };
+        if !is_tracked(0) {
+            return None;
+        }
+
+        let mut low = 0;
+        let mut high = counter.assumed;
+        while high - low > 1 {
+            let middle = low + (high - low) / 2;
+            if is_tracked(middle) {
+                low = middle;
+            } else {
+                high = middle;
+            }
+        }
+        Some(with_value(high))
     }
 
     fn growth(&self, counter: &Counter, result: &Explanation) -> Growth {

@@ -1,6 +1,7 @@
 //! The result of a rehearsal.
 
 use crate::cache::{self, Filled};
+use crate::counters::Stalled;
 use crate::request::Variant;
 use crate::simulate::Detail;
 use crate::stand_in::Assumption;
@@ -30,6 +31,8 @@ pub(crate) struct Explanation {
     /// The assumed counters in which the request does not count, each with the rules that may count other requests.
     #[serde(skip)]
     pub(crate) counted_by: BTreeMap<String, Vec<Place>>,
+    #[serde(skip)]
+    pub(crate) stalled: Vec<Stalled>,
     /// The supplied values that this request cannot have, each with the reason.
     pub(crate) ineffective: BTreeMap<String, &'static str>,
     /// The error about a supplied value of the wrong type.

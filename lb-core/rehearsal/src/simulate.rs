@@ -56,6 +56,8 @@ impl Subject {
                 result.unused.retain(|name| earlier.unused.contains(name));
             }
             if presets.len() == count {
+                result.stalled =
+                    presets.iter().filter_map(|preset| self.stalled_counter(preset, &result)).collect();
                 return Ok(result);
             }
             earlier = Some(result);

@@ -57,6 +57,18 @@ fn an_assumed_rate_needs_a_line_that_increases_it() {
 }
 
 #[test]
+fn a_counter_must_reach_its_limit() {
+    for (ceiling, code, part) in [(10, 0, PASSED), (9, 1, "stops counting in src_http_req_cnt")] {
+        let proxy = format!(
+            "stick-table type ip size 10 store http_req_cnt
+            http-request deny if {{ src_http_req_cnt gt 10 }}
+            http-request track-sc0 src unless {{ src_http_req_cnt gt {ceiling} }}"
+        );
+        expect_verdict(&proxy, "url = 'a.test'\nassume.src_http_req_cnt = 50", code, part);
+    }
+}
+
+#[test]
 fn every_rule_reads_the_assumed_counter() {
     const PROXY: &str = "stick-table type ip size 10 store http_req_cnt
         http-request track-sc0 src if { path /login }
