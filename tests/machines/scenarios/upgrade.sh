@@ -3,7 +3,7 @@
 # and then a single node. No request may fail.
 old=/lab/releases/${release:=0.5}
 
-admin() { echo "$2" | on "$1" socat -t 10 - /run/haproxy/admin.sock; }
+admin() { echo "$2" | on "$1" socat -t 60 - /run/haproxy/admin.sock; }
 # shows NODE COMMAND PATTERN: checks the response to a runtime API command.
 shows() { admin "$1" "$2" | grep -E "$3"; }
 field() { admin "$1" "show cluster" | sed -nE "s/^$2: (lb.).*/\1/p"; }
@@ -37,10 +37,13 @@ for node in "${nodes[@]}"; do
     try "$node starts" on "$node" systemctl enable --now lb
 done
 try "the VIP serves" eventually get "$site"
-admin lb1 "disable server web/broken; set table web key kept data.gpc0 7" >/dev/null
+for node in "${nodes[@]}"; do
+    must "$node has joined" within 300 shows "$node" "show cluster" "^quorum: yes"
+done
+admin lb2 "disable server web/broken; set table web key kept data.gpc0 7" | grep .
 has_state() { shows "$1" "show stat" "^web,broken,.*MAINT" && shows "$1" "show table web" "key=kept .*gpc0=7"; }
 for node in "${nodes[@]}"; do
-    try "$node has the runtime changes" eventually has_state "$node"
+    must "$node has the runtime changes" eventually has_state "$node"
 done
 
 leader=$(field lb1 leader)
