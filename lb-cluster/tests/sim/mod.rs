@@ -91,6 +91,7 @@ mod executor;
 mod faults;
 mod history;
 mod kernel;
+mod latency;
 mod limits;
 #[path = "../../../tests/cluster/replication/linear.rs"]
 mod linear;

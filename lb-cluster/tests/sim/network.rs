@@ -44,6 +44,8 @@ pub(super) struct Network {
     pub(super) delay_one_in: u32,
     /// Time until which a firewall passes only TCP.
     pub(super) udp_blocked_until: Time,
+    /// Additional delay of the messages from and to each machine.
+    pub(super) latencies: BTreeMap<usize, Time>,
     waiting: BTreeMap<u64, oneshot::Sender<CallResult>>,
     last_request_id: u64,
 }
@@ -81,7 +83,9 @@ impl Sim {
         } else {
             self.world.ms(0.05, 1.0)
         };
-        Some(now + time)
+        let latencies = &self.world.network.latencies;
+        let latency = latencies.get(&from).max(latencies.get(&to)).unwrap_or(&0);
+        Some(now + time + latency)
     }
 
     /// Sends the response to request `number` over the simulated network.
