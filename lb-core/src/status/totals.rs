@@ -160,6 +160,13 @@ impl Totals {
         self.connection_errors + if kind == Kind::Server { self.redispatches } else { 0 }
     }
 
+    /// Returns the number of responses that count both by their status and as an error, because the server cut the body.
+    fn truncated(&self) -> u64 {
+        let outcomes = self.responses() + self.connection_errors + self.response_errors;
+        let counted_twice = outcomes.saturating_sub(self.ended);
+        counted_twice.min(self.response_errors).min(self.server_aborts)
+    }
+
     fn at_frontend(&self, mode: Mode) -> Sample {
         let [.., client_errors, server_errors] = self.statuses;
         // A denial may have a 5xx status, as a tarpit's has by default.
@@ -189,7 +196,8 @@ impl Totals {
 
         // A server counts a status at the head, which can be a sample before the body stalls.
         let successes = if stalled > 0 { self.successes().min(self.responses()) } else { self.successes() };
-        let mut window = Window { served: successes.saturating_sub(stalled) as f64, ..Window::default() };
+        let served = successes.saturating_sub(stalled + self.truncated());
+        let mut window = Window { served: served as f64, ..Window::default() };
         let mut failed = server_errors;
         if kind == Kind::Backend {
             // A backend's statuses include those of lb's own responses.
@@ -197,7 +205,8 @@ impl Totals {
             window.refused = client_errors.saturating_sub(abandoned).max(self.denials) as f64;
         } else {
             window.refused = client_errors as f64;
-            let outcomes = self.statuses[1..].iter().sum::<u64>() + unreached + invalid + abandoned;
+            let headless = invalid - self.truncated();
+            let outcomes = self.statuses[1..].iter().sum::<u64>() + unreached + headless + abandoned;
             // Status 101 ends a wait, but the other interim responses precede a final one.
             let upgrades = interim.min(self.begun(kind).saturating_sub(outcomes));
             window.waiting = self.begun(kind) as f64 - (outcomes + upgrades) as f64;
@@ -259,6 +268,18 @@ mod tests {
         {
             let totals = Totals { sessions: 10, statuses, ..Totals::default() };
             assert_eq!(totals.sample(Kind::Server, Mode::Http, 2.0).window.waiting, waiting);
+        }
+    }
+
+    #[test]
+    fn a_truncated_response_is_not_also_a_success() {
+        let truncated = Totals { response_errors: 4, server_aborts: 4, ..ten_requests(10) };
+        let missing = Totals { response_errors: 4, server_aborts: 4, ..ten_requests(6) };
+        for totals in [truncated, missing] {
+            for kind in [Kind::Server, Kind::Backend] {
+                let window = totals.sample(kind, Mode::Http, 2.0).window;
+                assert_eq!((window.served, window.failed, window.waiting), (6.0, 4.0, 0.0));
+            }
         }
     }
 
