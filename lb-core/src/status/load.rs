@@ -247,10 +247,13 @@ impl History {
     fn add_backend(&mut self, backend: &Backend, known: &mut Records, seconds: f64) {
         let peer_millis = median_latency(backend, known);
         let mut waiting = 0.0;
+        let mut other_failures = 0;
         let mut faulty = Vec::new();
         for server in backend.servers.load().iter() {
             let mut record = known.remove(&key(&server.counters)).unwrap_or_default();
-            let totals = Totals::of(&server.counters, backend.mode);
+            let mut totals = Totals::of(&server.counters, backend.mode);
+            totals.other_failures = server.other_failures.load(Relaxed);
+            other_failures += totals.other_failures;
             let sample = record.advance(totals, Kind::Server, backend.mode, seconds);
             waiting += sample.window.waiting;
             record.add(&sample, peer_millis);
@@ -261,7 +264,8 @@ impl History {
         }
 
         let mut record = known.remove(&key(&backend.stats)).unwrap_or_default();
-        let totals = Totals::of(&backend.stats.counters, backend.mode);
+        let mut totals = Totals::of(&backend.stats.counters, backend.mode);
+        totals.other_failures = other_failures;
         let mut sample = record.advance(totals, Kind::Backend, backend.mode, seconds);
         // Only the servers count a response at its head, so only they tell a wait from a download.
         sample.window.waiting = waiting;

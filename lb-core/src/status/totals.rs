@@ -47,6 +47,8 @@ pub(super) struct Totals {
     response_errors: u64,
     client_aborts: u64,
     server_aborts: u64,
+    /// The sum of the servers' `other_failures`, which the caller of [`Self::of`] supplies.
+    pub(super) other_failures: u64,
     bytes_in: u64,
     bytes_out: u64,
     /// The histogram and the sum of the waits for a response, or in TCP for a connection.
@@ -112,6 +114,7 @@ impl Totals {
             response_errors: new(&|own| own.response_errors),
             client_aborts: new(&|own| own.client_aborts),
             server_aborts: new(&|own| own.server_aborts),
+            other_failures: new(&|own| own.other_failures),
             bytes_in: new(&|own| own.bytes_in),
             bytes_out: new(&|own| own.bytes_out),
             latencies: std::array::from_fn(|bucket| new(&|own| own.latencies[bucket])),
@@ -220,14 +223,17 @@ impl Totals {
         let is_mute = self.bytes_out == 0 && self.bytes_in > 0;
         let abandoned = if is_mute { self.client_aborts } else { 0 };
         let stalled = if is_mute { self.server_aborts.saturating_sub(self.response_errors) } else { 0 };
-        let errors = [0, self.unreached(kind), self.response_errors, abandoned, stalled];
+        // The other failures are retried attempts, timeouts, and sessions that the server closed without data.
+        let closed = self.other_failures.saturating_sub(self.retries + self.redispatches + stalled);
+        let missing = self.response_errors + if is_mute { closed } else { 0 };
+        let errors = [0, self.unreached(kind), missing, abandoned, stalled];
 
         // A connection is timed only at its end, which can be days away, and a datagram never is.
         let mut connected = self.responses();
         if self.bytes_out > 0 || !self.is_timed {
             connected = connected.max(self.begun(kind).saturating_sub(self.unreached(kind)));
         }
-        let served = connected.saturating_sub(abandoned + stalled + self.response_errors);
+        let served = connected.saturating_sub(abandoned + stalled + missing);
         Sample {
             window: Window { served: served as f64, ..Window::default() },
             requests: self.begun(kind),
@@ -281,6 +287,18 @@ mod tests {
                 assert_eq!((window.served, window.failed, window.waiting), (6.0, 4.0, 0.0));
             }
         }
+    }
+
+    #[test]
+    fn a_tcp_server_fails_if_it_closes_without_responding() {
+        let errors = |totals: Totals| totals.sample(Kind::Backend, Mode::Tcp, 2.0).errors;
+        let closed = Totals { other_failures: 10, bytes_in: 100, ..ten_requests(10) };
+        assert_eq!(errors(closed), [0, 0, 10, 0, 0]);
+        assert_eq!(errors(Totals { server_aborts: 10, ..closed }), [0, 0, 0, 0, 10]);
+        // Probes, a scanner among served clients, and retries in a one-way protocol.
+        assert_eq!(errors(Totals { bytes_in: 0, ..closed }), [0; 5]);
+        assert_eq!(errors(Totals { bytes_out: 100, ..closed }), [0; 5]);
+        assert_eq!(errors(Totals { retries: 10, ..closed }), [0; 5]);
     }
 
     #[test]
