@@ -273,7 +273,7 @@ pub(super) fn notes(
     if trial.rollback_on() != RollbackOn::None
         && sections::is_unverified(reports.iter().map(|one| one.1.samples))
     {
-        notes.push("the version is unverified, because there was too little traffic.".to_owned());
+        notes.push("the version is unverified, because too few clients got to send a request.".to_owned());
     }
     for (node, report) in reports {
         let prefix = node.map(|name| format!("on {name}, ")).unwrap_or_default();
