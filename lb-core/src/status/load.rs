@@ -188,6 +188,10 @@ pub(super) fn is_full(frontend: &Frontend) -> bool {
     frontend.connections.is_full() || listeners.any(|listener| listener.connections.is_full())
 }
 
+pub(super) fn expects_proxy_header(frontend: &Frontend) -> bool {
+    frontend.listeners.iter().filter_map(std::sync::Weak::upgrade).any(|listener| listener.accept_proxy)
+}
+
 /// Returns the names of the backends that a frontend can select, except for computed ones.
 pub fn targets(frontend: &Frontend) -> BTreeSet<&str> {
     let fixed = frontend.switching.iter().filter_map(|switch| {
@@ -235,7 +239,8 @@ impl History {
 
     fn add_frontend(&mut self, frontend: &Frontend, unrouted: f64, known: &mut Records, seconds: f64) {
         let mut record = known.remove(&key(&frontend.stats)).unwrap_or_default();
-        let totals = Totals::of(&frontend.stats.counters, frontend.mode);
+        let mut totals = Totals::of(&frontend.stats.counters, frontend.mode);
+        totals.expects_proxy_header = expects_proxy_header(frontend);
         let mut sample = record.advance(totals, Kind::Frontend, frontend.mode, seconds);
         sample.window.unrouted = unrouted;
         record.add(&sample, None);

@@ -31,6 +31,9 @@ pub(super) enum Kind {
 /// One object's counters, summed over the threads.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Totals {
+    connections: u64,
+    /// Whether a frontend's connections need a PROXY header to become sessions.
+    pub(super) expects_proxy_header: bool,
     pub(super) sessions: u64,
     requests: u64,
     retries: u64,
@@ -76,6 +79,7 @@ impl Totals {
 
         let mut sum = Self { latencies, micros, ended, is_timed: ended > 0, ..Self::default() };
         for own in counters.iter() {
+            sum.connections += own.conn_tot.get();
             sum.sessions += own.sess_tot.get();
             sum.requests += own.req_tot.get();
             sum.retries += own.wretr.get();
@@ -100,6 +104,8 @@ impl Totals {
     pub(super) fn since(&self, before: &Self) -> Self {
         let new = |read: &dyn Fn(&Self) -> u64| read(self).saturating_sub(read(before));
         Self {
+            connections: new(&|own| own.connections),
+            expects_proxy_header: self.expects_proxy_header,
             sessions: new(&|own| own.sessions),
             requests: new(&|own| own.requests),
             retries: new(&|own| own.retries),
@@ -177,7 +183,10 @@ impl Totals {
         // TCP probes and clients that leave are logged with status 400.
         let answered =
             (client_errors + server_errors - failed).saturating_sub(self.bad_requests + self.client_aborts);
-        let refused = answered.max(self.denials) + self.rejected_connections;
+        // No error counter includes the connections that lack their header.
+        let dropped =
+            if self.expects_proxy_header { self.connections.saturating_sub(self.sessions) } else { 0 };
+        let refused = answered.max(self.denials) + self.rejected_connections.max(dropped);
         let served =
             if mode == Mode::Http { self.successes() } else { self.sessions.saturating_sub(self.denials) };
         Sample {
@@ -299,6 +308,15 @@ mod tests {
         assert_eq!(errors(Totals { bytes_in: 0, ..closed }), [0; 5]);
         assert_eq!(errors(Totals { bytes_out: 100, ..closed }), [0; 5]);
         assert_eq!(errors(Totals { retries: 10, ..closed }), [0; 5]);
+    }
+
+    #[test]
+    fn connections_without_their_proxy_header_are_refusals() {
+        let refused = |totals: Totals| totals.sample(Kind::Frontend, Mode::Http, 2.0).window.refused;
+        let totals = Totals { connections: 16, expects_proxy_header: true, ..ten_requests(10) };
+        assert_eq!(refused(totals), 6.0);
+        assert_eq!(refused(Totals { rejected_connections: 6, ..totals }), 6.0);
+        assert_eq!(refused(Totals { expects_proxy_header: false, ..totals }), 0.0);
     }
 
     #[test]

@@ -141,7 +141,12 @@ fn lost_at_frontend(
     if is_explained {
         return None;
     }
-    Some(describe(codes::FRONTEND_ERRORS, "Frontend", name, &load, &fault))
+
+    let mut problem = describe(codes::FRONTEND_ERRORS, "Frontend", name, &load, &fault);
+    if fault.loss.cause == Cause::Refused && load::expects_proxy_header(frontend) {
+        problem.text.push_str(" With 'accept-proxy', that includes connections without a PROXY header.");
+    }
+    Some(problem)
 }
 
 fn is_delay(fault: &Fault) -> bool {
