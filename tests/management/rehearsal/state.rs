@@ -15,7 +15,6 @@ fn an_assumed_counter_needs_an_entry_that_counts() {
         ("track-sc0 src", "sc0_conn_rate", 1, "does not store that value"),
         ("track-sc0 src", "sc0_sess_rate", 1, "does not count that event"),
         ("track-sc0 src if { path /login }", "src_sess_rate", 1, "no rule tracks that key"),
-        ("track-sc0 src if { src_http_req_rate gt 5 }", "src_http_req_rate", 1, "no case counts"),
         ("track-sc0 dst", "src_http_req_rate", 1, "no rule tracks that key"),
         ("track-sc0 src if { path /login }", "src_http_req_rate", 1, "no case counts"),
     ] {
@@ -66,6 +65,15 @@ fn a_counter_must_reach_its_limit() {
         );
         expect_verdict(&proxy, "url = 'a.test'\nassume.src_http_req_cnt = 50", code, part);
     }
+}
+
+#[test]
+fn a_case_cannot_vouch_for_its_own_assumed_counter() {
+    const PROXY: &str = "stick-table type ip size 10 store http_req_cnt
+        acl busy src_http_req_cnt gt 5
+        http-request track-sc0 src if busy
+        http-request deny if busy";
+    expect_verdict(PROXY, "url = 'a.test'\nassume.src_http_req_cnt = 50", 1, "no case counts");
 }
 
 #[test]
