@@ -109,9 +109,11 @@ fn tracks_in(line: &RuleLine<'_>, table: &Table) -> bool {
     line.subject == "track-sc" && *name == table.spec.name
 }
 
-/// Returns whether the key of a `track-sc` rule is new for every request.
+/// Returns whether the key of a `track-sc` rule is new for every request or connection.
 fn has_unique_key(line: &RuleLine<'_>) -> bool {
-    line.expressions.iter().any(|key| key.fetch.name == "uuid" && key.converters.is_empty())
+    line.expressions
+        .iter()
+        .any(|key| matches!(key.fetch.name, "uuid" | "src_port" | "fc_src_port") && key.converters.is_empty())
 }
 
 /// Returns whether the request has run the action at `place`, or a fetch there that increases a counter.
@@ -215,7 +217,7 @@ impl Subject {
         let mut trackers = rule_lines(&self.config);
         trackers.retain(|line| tracks_in(line, table));
         if !trackers.is_empty() && trackers.iter().all(has_unique_key) {
-            return Growth::Impossible("every request has its own key");
+            return Growth::Impossible("every request or connection has its own key");
         }
 
         let must_count = PER_REQUEST.contains(data) || EXPLICIT_RATES.contains(data);

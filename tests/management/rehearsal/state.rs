@@ -41,7 +41,8 @@ fn an_assumed_rate_needs_a_line_that_increases_it() {
         ("src", "http-request sc-inc-gpc0(0) if { path /login }", "fast", 0, PASSED),
         ("src", "http-request deny if { path /login } counted fast", "fast", 0, PASSED),
         ("src", "", "fast counted", 1, "no case counts"),
-        ("uuid", "", "counted fast", 1, "every request has its own key"),
+        ("uuid", "", "counted fast", 1, "has its own key"),
+        ("src_port", "", "counted fast", 1, "has its own key"),
     ] {
         let proxy = format!(
             "stick-table type string size 10 store gpc0,gpc0_rate(1h)
