@@ -81,9 +81,12 @@ def changes_outcome(filler, outcome):
         return False
     reset(outcome.site, keep="cache")
     seen = observe(outcome.request)
-    is_hit = "server" not in seen and any(line.startswith("age:") for line in seen.get("response_headers", []))
+    has_age = any(line.startswith("age:") for line in seen.get("response_headers", []))
+    # A response rule can replace a hit and its Age header. Only the cache can have changed the status.
+    has_other_status = seen.get("status") != outcome.seen.get("status")
+    is_hit = "server" not in seen and (has_age or has_other_status)
     is_rerouted = stored["server"][0] != outcome.seen.get("server", "-")[0]
-    return is_hit and (is_rerouted or seen["status"] != outcome.seen.get("status"))
+    return is_hit and (is_rerouted or has_other_status)
 
 
 def find_filler(outcome):
