@@ -63,9 +63,16 @@ impl Files {
         if options.force || !options.reverts.is_empty() {
             let mut originals = self.originals().await?;
             let current = std::mem::replace(&mut version, target);
+            let mut initial = self.initial_lists().await?;
             for (name, content) in current.files {
+                if version.files.contains_key(&name) {
+                    continue;
+                }
+
+                // Edits from before the first push stay on top, or the next checkout would remove them.
                 let original = originals.remove(&name).unwrap_or(content);
-                version.files.entry(name).or_insert(original);
+                version.overwrite(&name, initial.remove(&name).unwrap_or_else(|| original.clone()));
+                version.store(&name, original, lists.names.contains(&name));
             }
         } else if entry.revision.state == RevisionState::RolledBack {
             // Its push has left nothing in force, so it is repeated.
@@ -101,6 +108,11 @@ impl Files {
         Ok(Bundle::decode(&self.request_text(Order::Originals).await?).unwrap_or_default().files)
     }
 
+    /// Returns the lists that this node started with.
+    async fn initial_lists(&self) -> Result<deploy::Files, DeployError> {
+        Ok(Bundle::decode(&self.request_text(Order::InitialLists).await?).unwrap_or_default().files)
+    }
+
     /// Returns `None` if no reachable node has one of the contents.
     async fn pushes(&self, history: &History, entries: &[&Entry]) -> Option<Vec<Push>> {
         let mut pushes = Vec::new();
@@ -118,11 +130,11 @@ impl Files {
     /// Adds what the predecessors of `pushes` lack: files that no version had, and changes of unlisted stores.
     async fn complete(&self, pushes: &mut [Push]) -> Result<(), DeployError> {
         let originals = self.originals().await?;
-        let initial = Bundle::decode(&self.request_text(Order::InitialLists).await?).unwrap_or_default();
+        let initial = self.initial_lists().await?;
         let local_edits: ByList = self.local_edits().await?.lines.into_iter().collect();
         for Push { before, after, is_adjacent } in pushes {
             for (name, pushed) in &after.files {
-                if let Some(content) = initial.files.get(name) {
+                if let Some(content) = initial.get(name) {
                     before.files.entry(name.clone()).or_insert_with(|| content.clone());
                 }
 

@@ -38,6 +38,13 @@ fn a_version_has_the_renewal_that_its_push_has_kept() {
     assert_model_holds(&["--replay", &format!("{round}; {round}")]);
 }
 
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_ban_from_before_the_first_push_outlasts_a_forced_rollback() {
+    let steps = "edit 1 lists/banned +c; reload 1; push 1; rollback 1 1 --force; push 1";
+    assert_model_holds(&["--replay", steps]);
+}
+
 /// The steps are fixed, because each must be safe to repeat after an election.
 #[test]
 #[ignore = "runs with ./tests/run --all"]
