@@ -114,6 +114,17 @@ impl SecretReplicator {
         self.wake();
     }
 
+    /// Returns the TLS files that runtime commands have edited.
+    pub(crate) fn edited_files(&self) -> Vec<FileCopy> {
+        let mut files = Vec::new();
+        for (_, record) in self.export() {
+            if let Body::File(copy) = record.body {
+                files.push(copy);
+            }
+        }
+        files
+    }
+
     /// Returns all records.
     pub(crate) fn export(&self) -> Vec<(String, Record)> {
         self.0.notes.lock().iter().map(|(name, record)| (name.clone(), record.clone())).collect()

@@ -3,7 +3,8 @@
 //! The edits include private keys, so they must never reach a disk.
 
 use lb_core::compile::Plan;
-use lb_core::tls::{Content, FileCopy};
+use lb_core::process::{self, Severity};
+use lb_core::tls::{Content, Edit, FileCopy, Kind};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 
@@ -52,9 +53,45 @@ impl TlsEdits {
                 // Like added servers, added certificates and their crt-list entries end with a full reload.
                 _ => plan.config.is_refresh,
             };
-            lasts && plan.store.take(copy, false) == Ok(true)
+            let is_kept = lasts && plan.store.take(copy, false) == Ok(true);
+            if !is_kept && has_other_content(plan, copy) {
+                report_discarded(plan, copy);
+            }
+            is_kept
         });
     }
+}
+
+impl crate::Files {
+    /// Names a cluster's runtime edit of a TLS file if the running plan has it, and the newly loaded `plan` does not.
+    #[doc(hidden)]
+    pub fn name_if_discarded(&self, plan: &Plan, edit: &FileCopy) {
+        let Some(stage) = self.0.stage.get() else { return };
+        if has_other_content(plan, edit) && !has_other_content(&stage.plan(), edit) {
+            report_discarded(plan, edit);
+        }
+    }
+}
+
+/// Returns whether `edit` is a certificate, CA file or CRL that `plan` does not use.
+fn has_other_content(plan: &Plan, edit: &FileCopy) -> bool {
+    let kind = match edit.content {
+        Content::Certificate(..) => Kind::Certificate,
+        Content::Authorities(_) => Kind::Authorities,
+        Content::Revoked(_) => Kind::Revoked,
+        _ => return false,
+    };
+    let Some(own) = plan.store.copies(&Edit::Commit(kind, edit.name.clone())).pop() else { return true };
+    match (&own.content, &edit.content) {
+        // The OCSP response changes without any edit.
+        (Content::Certificate(own, _), Content::Certificate(edited, _)) => own != edited,
+        (own, edited) => own != edited,
+    }
+}
+
+fn report_discarded(plan: &Plan, edit: &FileCopy) {
+    process::report(Severity::Warning, &format!("The runtime edit of {} has ended.", edit.name));
+    plan.inheritance().discarded_lists.push(edit.name.clone());
 }
 
 /// Returns a number that changes whenever a file is written from which `plan` has loaded `name`.

@@ -358,6 +358,11 @@ impl CommandReplicator {
         if let Some(files) = self.shares.files() {
             files.record_load(self.common.edit_differences(|differences| differences.files(plan)));
             files.save_discarded_lists(plan);
+            if let Some(secrets) = self.shares.secrets() {
+                for edit in secrets.edited_files() {
+                    files.name_if_discarded(plan, &edit);
+                }
+            }
         }
     }
 }

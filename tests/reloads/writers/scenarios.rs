@@ -264,6 +264,31 @@ fn a_committed_certificate_lasts_until_its_file_is_rewritten() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_reload_names_the_committed_certificate_that_it_discards() {
+    for size in [1, 3] {
+        let fleet = Fleet::start(size);
+        let node = &fleet.nodes[0];
+        let send = |socket: &str, line: &str| command(&node.path(socket), line, wait::TIMEOUT).unwrap();
+        let is_named =
+            || send("master.sock", "reload").contains("Discarded runtime changes to certs/site.pem");
+        let renewed = String::from_utf8(self_signed("site.test", 2)).unwrap();
+        send("admin.sock", &format!("set ssl cert certs/site.pem <<\n{renewed}"));
+        assert!(send("admin.sock", "commit ssl cert certs/site.pem").contains("Success"));
+
+        std::fs::write(node.path("certs/site.pem"), &renewed).unwrap();
+        assert!(!is_named(), "the file has the same certificate");
+
+        let other = String::from_utf8(self_signed("site.test", 3)).unwrap();
+        send("admin.sock", &format!("set ssl cert certs/site.pem <<\n{other}"));
+        assert!(send("admin.sock", "commit ssl cert certs/site.pem").contains("Success"));
+        std::fs::write(node.path("certs/site.pem"), self_signed("site.test", 4)).unwrap();
+        assert!(is_named(), "{size} nodes");
+        assert!(!is_named(), "it is named only once");
+    }
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn bans_of_several_nodes_outlast_reloads_and_lifted_ones_do_not_return() {
     let fleet = Fleet::start(3);
     let clients = ["10.1.0.1", "10.1.0.2", "10.1.0.3"];
