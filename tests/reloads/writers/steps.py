@@ -187,6 +187,8 @@ class Run:
         is_threaded = "nbthread 2" in (node.directory / "haproxy.cfg").read_text()
         self.last_revision += 1
         write(source / "haproxy.cfg", self.config(threads=2 if is_threaded != ("new-worker" in options) else 1))
+        originals = self.versions[0].contents
+        first_pushed = self.files.keys() - originals.keys()
         for name, file in self.files.items():
             text = (source / name).read_text()
             sender = file.copies[index] if text == (node.directory / name).read_text() else None
@@ -196,6 +198,9 @@ class Run:
         arguments = [*(option for option in options if option == "--force"), source / "haproxy.cfg"]
         if "cancelled" in options:
             self.cancel(node, arguments)
+            # Rule 3: a failed trial no longer counts.
+            for name in first_pushed:
+                del originals[name]
         else:
             self.add_version(self.deploy(node, "push", *QUICK, *arguments), self.last_revision)
 
