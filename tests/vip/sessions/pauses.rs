@@ -53,6 +53,12 @@ impl Bench {
         (0..self.site.world.hosts).map(|host| self.acquisitions(host)).sum()
     }
 
+    /// Returns the node that takes over. On a busy machine, `holder` can still respond just after its SIGSTOP.
+    fn wait_for_successor_of(&self, holder: usize) -> usize {
+        let other = || self.site.responder("10.77.0.100").filter(|node| *node != holder);
+        self.site.wait_for_node("a successor", other)
+    }
+
     /// Keeps the kernels from buffering tens of megabytes per session, which a busy machine moves too slowly.
     fn limit_buffers(&self) {
         let world = &self.site.world;
@@ -69,7 +75,7 @@ impl Bench {
         sleep(REPLICATION_TIME);
         let began = Instant::now();
         self.site.world.sh(&format!("{nft} 'add table inet reload; add chain inet reload {chain}'"));
-        self.site.wait_until("a successor", || self.site.responder("10.77.0.100").is_some());
+        self.wait_for_successor_of(holder);
         sleep(OBSERVATION_TIME);
         self.site.world.sh(&format!("{nft} delete table inet reload"));
         let length = began.elapsed();
@@ -83,7 +89,7 @@ impl Bench {
         sleep(REPLICATION_TIME);
         let began = Instant::now();
         Fault::Stop.inject(&mut self.site, holder, 0);
-        self.site.wait_until("a successor", || self.site.responder("10.77.0.100").is_some());
+        self.wait_for_successor_of(holder);
         sleep(2 * OBSERVATION_TIME);
         Fault::Stop.heal(&mut self.site, holder);
         let length = began.elapsed();
@@ -172,7 +178,7 @@ fn successor_restores_its_grace_after_a_flush() {
         let attempt = Attempt::start(&bench);
         let began = Instant::now();
         Fault::Stop.inject(&mut bench.site, first, 0);
-        let second = bench.site.wait_for_node("a successor", || bench.site.responder("10.77.0.100"));
+        let second = bench.wait_for_successor_of(first);
         Fault::Flush.inject(&mut bench.site, second, 0);
         let pause = began.elapsed();
 
