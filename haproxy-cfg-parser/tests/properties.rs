@@ -67,10 +67,11 @@ fn run(text: impl Into<Vec<u8>>) {
     assert_eq!(render_carets(&diagnostics, &sources).len(), diagnostics.len());
 }
 
-/// Returns the `Debug` output of the parsed configuration, excluding diagnostics.
+/// Returns the `Debug` output of the parsed configuration, excluding diagnostics and the hash of its spelling.
 fn config_dump(sources: &[Source]) -> String {
     let mut config = parse(sources, &SystemWorld::default()).0;
     config.wrong_files.clear();
+    config.digests.text_hash = 0;
     format!("{config:?}")
 }
 
