@@ -1,6 +1,6 @@
 //! Decides whether clients have lost service. It performs no I/O and reads no clock.
 //!
-//! [`compare`] judges two [`Window`]s of the outcomes at one listener, route, frontend, backend or server. A [`Monitor`]
+//! `compare` judges two [`Window`]s of the outcomes at one listener, route, frontend, backend or server. A [`Monitor`]
 //! repeats that comparison, so that a burst is no fault and a fault does not flap. The status compares the present with
 //! the recent past, and a trial compares the traffic after a change with that before it.
 
