@@ -71,7 +71,7 @@ pub struct Inheritance {
     pub rewritten_lists: HashSet<String>,
     /// During preparation, the previous configuration's edited pattern files whose edits were not inherited.
     pub(crate) overlays: HashMap<String, Overlay>,
-    /// The pattern files whose runtime edits have ended, in alphabetical order.
+    /// The pattern files and TLS files whose runtime edits have ended.
     #[doc(hidden)]
     pub discarded_lists: Vec<String>,
     /// The state that the previous process's `Authority` exported.
