@@ -1,20 +1,29 @@
 //! The columns of `show stat` (management guide 9.1 "CSV format").
 //!
-//! Counters have the names of HAProxy's columns. Several backend columns read `Balance::in_use`, which returns the
-//! number of usable active servers (`.0`), that of usable backup servers (`.1`), and their effective weight (`.2`).
+//! This file has the table, in which counters have the names of HAProxy's columns. The submodules compute the values
+//! that are more than a single counter.
+
+mod protocols;
+mod values;
 
 use super::health::{active, code, duration, enabled, info, result};
 use super::row::Row;
 use super::value::{Tags, Value};
-use crate::check::status_text;
 use crate::clock;
-use crate::lease::FrontendState;
-use crate::proxy::{Backend, Frontend, Listener, ProxyCounters, ProxyStats};
-use crate::server::{Operational, Server, ServerAddress, admin};
-use crate::thread::PerThread;
+use crate::proxy::{Backend, Frontend, Listener};
+use crate::server::{Operational, Server};
 use haproxy_cfg_parser::model::Mode;
 use lb_wire::protocol_counters::{H2Event, ProtocolCounters};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use protocols::{
+    http_upgrades, http1_part, http1_server_sum, http1_sessions, multiplexed_requests, multiplexed_sessions,
+    protocol_count, protocol_sum, server_sum,
+};
+use std::sync::atomic::Ordering::Relaxed;
+use values::{
+    address, age, average, backend_downtime, backend_status, current_sessions, downtime, frontend_status,
+    if_http_mode, listener_protocol, mode, optional_limit, server_connections, server_status, since, text,
+    usable_servers,
+};
 
 /// A column of `show stat`, with one reader for each row type to which it applies.
 #[derive(Clone, Copy)]
@@ -122,15 +131,21 @@ macro_rules! counter {
     };
 }
 
+// Indexes into `ProxyCounters::times` and `times_max`.
+const QUEUE_TIME: usize = 0;
+const CONNECT_TIME: usize = 1;
+const RESPONSE_TIME: usize = 2;
+const TOTAL_TIME: usize = 3;
+
 /// Defines a column that shows the average of a request timing, such as queue time or connect time. `$index`
 /// selects the timing. With `max`, the column shows the maximum instead.
 macro_rules! time {
-    ($name:literal, $doc:literal, $index:literal) => {
+    ($name:literal, $doc:literal, $index:ident) => {
         column($name, b"MaP", $doc)
             .backend(|backend| average(&backend.stats.counters, $index))
             .server(|_, server| average(&server.counters, $index))
     };
-    (max $name:literal, $doc:literal, $index:literal) => {
+    (max $name:literal, $doc:literal, $index:ident) => {
         column($name, b"MMP", $doc)
             .backend(|backend| Value::u32(backend.stats.counters.max(|c| c.times_max[$index].get())))
             .server(|_, server| Value::u32(server.counters.max(|c| c.times_max[$index].get())))
@@ -157,76 +172,6 @@ macro_rules! protocol {
     };
 }
 
-fn protocol_sum(counters: &PerThread<ProxyCounters>, read: fn(&ProtocolCounters) -> u64) -> u64 {
-    // A gauge can be briefly negative while a connection moves between threads.
-    counters
-        .sum(|c| c.protocols.get().map_or(0, |protocols| read(protocols)))
-        .cast_signed()
-        .max(0)
-        .cast_unsigned()
-}
-
-/// Returns the number of sessions over HTTP/2 and HTTP/3.
-fn multiplexed_sessions(counters: &ProxyCounters) -> u64 {
-    counters.h2sess.get() + counters.protocols.get().map_or(0, |protocols| protocols.h3sess.get())
-}
-
-/// Returns the number of requests over HTTP/2 and HTTP/3.
-fn multiplexed_requests(counters: &ProxyCounters) -> u64 {
-    counters.h2req.get() + counters.protocols.get().map_or(0, |protocols| protocols.h3req.get())
-}
-
-fn http_upgrades(counters: &ProxyCounters) -> u64 {
-    counters.protocols.get().map_or(0, |protocols| protocols.http_upgrades.get())
-}
-
-fn http1_sessions(frontend: &Frontend) -> Value {
-    Value::U64(frontend.stats.counters.sum(|counters| {
-        let http =
-            if frontend.mode == Mode::Http { counters.sess_tot.get() } else { http_upgrades(counters) };
-        http.saturating_sub(multiplexed_sessions(counters))
-    }))
-}
-
-/// Sums a counter over the servers to which lb has spoken only HTTP/1.
-fn http1_server_sum(backend: &Backend, read: fn(&ProxyCounters) -> u64) -> u64 {
-    let servers = backend.servers.load();
-    let http1 = servers.iter().filter(|server| {
-        // A gateway is another protocol, such as FastCGI.
-        server.way.speech.gateway.is_none()
-            && protocol_sum(&server.counters, |c| c.h2(H2Event::StreamOpened)) == 0
-    });
-    http1.map(|server| server.counters.sum(read)).sum()
-}
-
-fn server_sum(backend: &Backend, read: fn(&ProtocolCounters) -> u64) -> u64 {
-    backend.servers.load().iter().map(|server| protocol_sum(&server.counters, read)).sum()
-}
-
-/// Returns the part of `total` that is not HTTP/2, for a proxy in HTTP mode.
-fn http1_part(mode: Mode, total: u64, http2: u64) -> Value {
-    Value::U64(if mode == Mode::Http { total.saturating_sub(http2) } else { 0 })
-}
-
-fn if_http_mode(mode: Mode, value: u64) -> Value {
-    if mode == Mode::Http { Value::U64(value) } else { Value::None }
-}
-
-fn text(text: &str) -> Value {
-    Value::Str(text.to_owned().into())
-}
-
-/// Window size of the sliding time averages, in requests (HAProxy's `TIME_STATS_SAMPLES`).
-const TIME_SAMPLES: u64 = 512;
-
-/// Returns the average of the request timing at `index`, such as connect time. Each thread keeps its own
-/// moving average, and this is their mean. Threads without samples are ignored.
-fn average(counters: &PerThread<ProxyCounters>, index: usize) -> Value {
-    let time = |counters: &ProxyCounters| counters.times.get(index).map_or(0, |sum| sum.get());
-    let threads_with_samples = counters.iter().filter(|counters| time(counters) > 0).count() as u64;
-    Value::u32(counters.sum(|counters| time(counters).div_ceil(TIME_SAMPLES)) / threads_with_samples.max(1))
-}
-
 /// Reads a per-second rate, or its maximum, summed over all threads.
 macro_rules! rate {
     ($counters:expr, $field:ident) => {{
@@ -238,99 +183,6 @@ macro_rules! rate {
     (max $counters:expr, $field:ident) => {
         Value::u32($counters.sum(|c| c.$field.max()))
     };
-}
-
-/// Returns the whole seconds since a [`clock`] timestamp, or -1 if it was never set.
-fn age(moment: &AtomicU64) -> Value {
-    match moment.load(Relaxed) {
-        0 => Value::S32(-1),
-        _ => Value::S32(i32::try_from(clock::since(moment) / 1000).unwrap_or(i32::MAX)),
-    }
-}
-
-/// Returns the whole seconds since a [`clock`] timestamp.
-fn since(moment: &AtomicU64) -> Value {
-    Value::u32(clock::since(moment) / 1000)
-}
-
-/// Returns the total downtime in seconds, including the current outage.
-fn downtime(past_millis: &AtomicU64, changed_at: &AtomicU64, is_down: bool) -> Value {
-    let current_millis = if is_down { clock::since(changed_at) } else { 0 };
-    Value::u32((past_millis.load(Relaxed) + current_millis) / 1000)
-}
-
-fn current(stats: &ProxyStats) -> Value {
-    Value::U32(stats.current.load(Relaxed))
-}
-
-/// Returns a server's status string (management guide 9.1 "status").
-pub(super) fn status(server: &Server) -> String {
-    let bits = server.admin.load(Relaxed);
-    match server.tracked() {
-        _ if bits & admin::RESOLUTION_MAINT != 0 => "MAINT (resolution)".into(),
-        Some(tracked) if bits & admin::INHERITED_MAINT != 0 => {
-            format!("MAINT (via {}/{})", tracked.backend, tracked.name)
-        }
-        _ if bits & admin::MAINT != 0 => "MAINT".into(),
-        _ => status_text(server),
-    }
-}
-
-fn frontend_status(frontend: &Frontend) -> &'static str {
-    match frontend.gate.get() {
-        FrontendState::Open => "OPEN",
-        FrontendState::Paused => "PAUSED",
-        FrontendState::Shut => "STOP",
-    }
-}
-
-fn backend_status(backend: &Backend) -> &'static str {
-    if backend.servers.load().is_empty() || backend.balance.in_use(&backend.servers.load()).2 > 0 {
-        "UP"
-    } else {
-        "DOWN"
-    }
-}
-
-fn mode(mode: Mode) -> Value {
-    match mode {
-        Mode::Http => Value::Str("http".into()),
-        Mode::Tcp => Value::Str("tcp".into()),
-        Mode::LOG => Value::Str("syslog".into()),
-        Mode::Other(name) => Value::Str(name.into()),
-    }
-}
-
-fn address(server: &Server) -> Value {
-    match server.address() {
-        ServerAddress::Unresolved(_) | ServerAddress::Reversed => Value::None,
-        address => text(&address.to_string()),
-    }
-}
-
-/// Returns HAProxy's name for a listener's protocol.
-fn protocol(listener: &Listener) -> &'static str {
-    let [v4, v6] = match (listener.is_datagram, listener.tls.is_some()) {
-        (false, _) => ["tcpv4", "tcpv6"],
-        (true, false) => ["udp4", "udp6"],
-        (true, true) => ["quic4", "quic6"],
-    };
-    match listener.address.as_bytes() {
-        [b'/', ..] => "unix_stream",
-        text if text.starts_with(b"unix") || text.starts_with(b"abns") => "unix_stream",
-        [b'[', ..] => v6,
-        text if text.iter().filter(|byte| **byte == b':').count() > 1 => v6,
-        _ => v4,
-    }
-}
-
-/// Returns a per-protocol frontend counter, or 0 if the frontend does not use that protocol.
-fn protocol_count(frontend: &Frontend, uses_protocol: bool, count: fn(&ProxyCounters) -> u64) -> Value {
-    Value::U64(if uses_protocol { frontend.stats.counters.sum(count) } else { 0 })
-}
-
-fn optional(number: Option<u32>) -> Value {
-    number.filter(|number| *number > 0).map_or(Value::None, Value::U32)
 }
 
 /// All columns in HAProxy's order. New columns are only ever appended.
@@ -352,8 +204,8 @@ pub static COLUMNS: &[Column] = &[
         .backend(|backend| Value::U32(backend.stats.queued_max.load(Relaxed)))
         .server(|_, server| Value::U32(server.queued_max.load(Relaxed))),
     column("scur", b"MGP", "Current number of sessions")
-        .frontend(|frontend| current(&frontend.stats))
-        .backend(|backend| current(&backend.stats))
+        .frontend(|frontend| current_sessions(&frontend.stats))
+        .backend(|backend| current_sessions(&backend.stats))
         .server(|_, server| Value::U32(server.served.load(Relaxed)))
         .listener(|_, listener| Value::U32(listener.connections.current())),
     column("smax", b"MMP", "Highest number of concurrent sessions")
@@ -366,7 +218,7 @@ pub static COLUMNS: &[Column] = &[
     column("slim", b"CLP", "Session limit: maxconn, or fullconn for a backend")
         .frontend(|frontend| Value::U32(frontend.connections.max()))
         .backend(|backend| Value::U32(backend.fullconn))
-        .server(|_, server| optional(Some(server.maxconn.load(Relaxed))))
+        .server(|_, server| optional_limit(Some(server.maxconn.load(Relaxed))))
         .listener(|_, listener| Value::U32(listener.connections.max())),
     counter!("stot", "Total number of sessions", c => c.sess_tot.get(), frontend backend server listener),
     counter!("bin", "Total request bytes", c => c.bin.get(), frontend backend server listener),
@@ -381,16 +233,16 @@ pub static COLUMNS: &[Column] = &[
     column("status", b"SGP", "State: OPEN, UP, DOWN, MAINT, DRAIN, no check")
         .frontend(|frontend| Value::Str(frontend_status(frontend).into()))
         .backend(|backend| Value::Str(backend_status(backend).into()))
-        .server(|_, server| text(&status(server)))
+        .server(|_, server| text(&server_status(server)))
         .listener(|frontend, _| Value::Str(frontend_status(frontend).into())),
     column("weight", b"MaP", "Effective weight")
-        .backend(|backend| Value::U32(backend.balance.in_use(&backend.servers.load()).2))
+        .backend(|backend| Value::U32(usable_servers(backend).weight))
         .server(|_, server| Value::U32(server.weight.load(Relaxed))),
     column("act", b"SGP", "Usable active servers; 1 for an active server")
-        .backend(|backend| Value::U32(backend.balance.in_use(&backend.servers.load()).0))
+        .backend(|backend| Value::U32(usable_servers(backend).active))
         .server(|_, server| Value::U32(u32::from(!server.config.backup))),
     column("bck", b"SGP", "Usable backup servers; 1 for a backup server")
-        .backend(|backend| Value::U32(backend.balance.in_use(&backend.servers.load()).1))
+        .backend(|backend| Value::U32(usable_servers(backend).backup))
         .server(|_, server| Value::U32(u32::from(server.config.backup))),
     column("chkfail", b"MCP", "Failed health checks").server(|_, server| {
         enabled(server.check.as_deref(), |probe| Value::U64(probe.failures.load(Relaxed)))
@@ -401,21 +253,13 @@ pub static COLUMNS: &[Column] = &[
     column("lastchg", b"MAP", "Seconds since the last state change")
         .backend(|backend| since(&backend.stats.changed))
         .server(|_, server| since(&server.changed)),
-    column("downtime", b"MCP", "Total downtime, in seconds")
-        .backend(|backend| match &backend.servers.load()[..] {
-            [] => Value::None,
-            servers => downtime(
-                &backend.stats.downtime,
-                &backend.stats.changed,
-                backend.balance.in_use(servers).2 == 0,
-            ),
+    column("downtime", b"MCP", "Total downtime, in seconds").backend(backend_downtime).server(|_, server| {
+        enabled(server.check.as_deref(), |_| {
+            downtime(&server.downtime, &server.changed, server.state() == Operational::Stopped)
         })
-        .server(|_, server| {
-            enabled(server.check.as_deref(), |_| {
-                downtime(&server.downtime, &server.changed, server.state() == Operational::Stopped)
-            })
-        }),
-    column("qlimit", b"CGS", "Queue limit (maxqueue)").server(|_, server| optional(server.config.maxqueue)),
+    }),
+    column("qlimit", b"CGS", "Queue limit (maxqueue)")
+        .server(|_, server| optional_limit(server.config.maxqueue)),
     column("pid", b"KGP", "Worker process number, always 1")
         .frontend(|_| Value::U32(1))
         .backend(|_| Value::U32(1))
@@ -496,10 +340,10 @@ pub static COLUMNS: &[Column] = &[
         .server(|_, server| active(server.check.as_deref(), |_, last| info(last))),
     column("last_agt", b"MOP", "Output of the last agent check")
         .server(|_, server| active(server.agent.as_deref(), |_, last| info(last))),
-    time!("qtime", "Average queue time over the last 512 requests, in milliseconds", 0),
-    time!("ctime", "Average connect time over the last 512 requests, in milliseconds", 1),
-    time!("rtime", "Average response time over the last 512 requests, in milliseconds", 2),
-    time!("ttime", "Average total time over the last 512 requests, in milliseconds", 3),
+    time!("qtime", "Average queue time over the last 512 requests, in milliseconds", QUEUE_TIME),
+    time!("ctime", "Average connect time over the last 512 requests, in milliseconds", CONNECT_TIME),
+    time!("rtime", "Average response time over the last 512 requests, in milliseconds", RESPONSE_TIME),
+    time!("ttime", "Average total time over the last 512 requests, in milliseconds", TOTAL_TIME),
     column("agent_status", b"MOP", "Result of the last agent check")
         .server(|_, server| result(server.agent.as_deref())),
     column("agent_code", b"MGP", "Unused").server(|_, server| code(server.agent.as_deref())),
@@ -561,10 +405,10 @@ pub static COLUMNS: &[Column] = &[
             .filter(|limit| *limit >= 0)
             .map_or(Value::None, |limit| Value::u32(limit.unsigned_abs()))
     }),
-    time!(max "qtime_max", "Maximum queue time, in milliseconds", 0),
-    time!(max "ctime_max", "Maximum connect time, in milliseconds", 1),
-    time!(max "rtime_max", "Maximum response time, in milliseconds", 2),
-    time!(max "ttime_max", "Maximum total time, in milliseconds", 3),
+    time!(max "qtime_max", "Maximum queue time, in milliseconds", QUEUE_TIME),
+    time!(max "ctime_max", "Maximum connect time, in milliseconds", CONNECT_TIME),
+    time!(max "rtime_max", "Maximum response time, in milliseconds", RESPONSE_TIME),
+    time!(max "ttime_max", "Maximum total time, in milliseconds", TOTAL_TIME),
     counter!("eint", "Internal errors", c => c.eint.get(), frontend backend server listener),
     column("idle_conn_cur", b"MGP", "Idle connections not known to be safe to reuse").server(|_, server| {
         Value::U32(server.idle.load(Relaxed).saturating_sub(server.idle_connections.proven()))
@@ -577,7 +421,7 @@ pub static COLUMNS: &[Column] = &[
         Value::U32(server.served.load(Relaxed).saturating_add(server.idle.load(Relaxed)))
     }),
     column("uweight", b"MaP", "Configured weight, before slow start is applied")
-        .backend(|backend| Value::U32(backend.balance.in_use(&backend.servers.load()).2))
+        .backend(|backend| Value::U32(usable_servers(backend).weight))
         .server(|_, server| Value::U32(server.weight.load(Relaxed))),
     column("agg_server_status", b"MGP", "Servers by state, for Prometheus").backend(|_| Value::U32(0)),
     column("agg_server_check_status", b"MGP", "Servers by state, for Prometheus; deprecated")
@@ -608,7 +452,8 @@ pub static COLUMNS: &[Column] = &[
     }),
     column("h3req", b"MCP", "HTTP/3 requests")
         .frontend(|frontend| Value::U64(protocol_sum(&frontend.stats.counters, |c| c.h3req.get()))),
-    column("proto", b"CNS", "Protocol").listener(|_, listener| Value::Str(protocol(listener).into())),
+    column("proto", b"CNS", "Protocol")
+        .listener(|_, listener| Value::Str(listener_protocol(listener).into())),
     column("priv_idle_cur", b"MGP", "Idle connections private to one session"),
     column("reqbin", b"MCP", "Request bytes received"),
     column("reqbout", b"MCP", "Request bytes sent"),
@@ -647,12 +492,7 @@ pub static COLUMNS: &[Column] = &[
         .backend(|backend| {
             http1_part(
                 backend.mode,
-                backend
-                    .servers
-                    .load()
-                    .iter()
-                    .map(|server| u64::from(server.served.load(Relaxed)) + server.idle_connections.count())
-                    .sum(),
+                server_connections(backend),
                 server_sum(backend, |c| c.h2_open_streams.get()),
             )
         }),
