@@ -21,70 +21,32 @@
 //!    `cleanup_due`, and `release` becomes `None`.
 
 mod events;
+mod interface;
 mod moves;
 mod timers;
 
-use super::address::{self, InterfaceAddress, Link};
+use super::address::{self, InterfaceAddress};
 use super::connections::unfinished_connections;
 use super::frames::{self, Mac};
 use super::guard::{ARMED, DRAIN, Guard, LEASE, Limits, Renewer, VIRTUAL_MAC};
 use super::netlink::Socket;
 use super::placement::{self, Placement};
-use super::relay::{self, Connection, Diversion, LocalRoutes, MAX_RELAYED_CONNECTIONS, Relay, VipLocation};
+use super::relay::{Connection, Diversion, LocalRoutes, MAX_RELAYED_CONNECTIONS, Relay, VipLocation};
 use super::stranded::Release;
 use super::{GuardKind, Kernel, KernelEvents, MAX_VIPS, VipOptions, clock};
 use crate::vip::Moment;
+use interface::{Interface, packet_socket};
 use nix::errno::Errno;
-use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, bind, socket};
-use socket2::SockRef;
+use nix::sys::socket::SockProtocol;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::time::Duration;
 
 /// Netlink group mask for nftables events (`NFNLGRP_NFTABLES`, group 7).
 const NFTABLES_EVENT_GROUP: u32 = 1 << 6;
 /// Time that a node may need to start draining its connections once its machine has resumed from a pause.
 const DRAIN_START_MARGIN: Duration = Duration::from_millis(250);
-
-/// Network interface that carries VIPs or whose carrier is monitored.
-#[derive(Default)]
-struct Interface {
-    name: String,
-    link: Option<Link>,
-    /// Whether the carrier is monitored even if the interface has no VIP.
-    is_tracked: bool,
-    vips: BTreeSet<IpAddr>,
-    /// Number of frames that announce `vips`.
-    announcement_count: usize,
-    /// Packet sockets that detect address conflicts: one for ARP, one for neighbour advertisements.
-    conflict_sockets: Vec<OwnedFd>,
-}
-
-impl Interface {
-    /// Listens for address conflicts on the current device, and makes it receive frames to `macs`.
-    fn listen(&mut self, macs: &BTreeSet<Mac>) -> io::Result<()> {
-        let Some(link) = self.link else { return Ok(()) };
-        if self.conflict_sockets.is_empty() {
-            let advertisements = packet_socket()?;
-            SockRef::from(&advertisements).attach_filter(&frames::advertisements_only())?;
-            self.conflict_sockets = vec![packet_socket()?, advertisements];
-        }
-        for (socket, protocol) in self.conflict_sockets.iter().zip([frames::ARP, frames::IPV6]) {
-            bind(socket.as_raw_fd(), &crate::sys::link_address(link.index, protocol).ok_or(Errno::ENODEV)?)?;
-            for mac in macs {
-                crate::sys::receive_unicast(socket.as_fd(), link.index, *mac)?;
-            }
-        }
-        Ok(())
-    }
-}
-
-fn packet_socket() -> io::Result<OwnedFd> {
-    let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-    Ok(socket(AddressFamily::Packet, SockType::Raw, flags, None::<SockProtocol>)?)
-}
 
 /// `Kernel` implementation based on netlink and packet sockets.
 pub struct Linux {
@@ -336,14 +298,16 @@ impl Linux {
     fn admit(&mut self, time: Duration, timers: Vec<(&'static str, Duration)>) -> io::Result<()> {
         let deadline = clock() + time;
         self.set_timers(time, timers)?;
-        // The second argument also permits announcements, which a draining node must not send.
-        self.placement.permit(deadline, !self.draining);
+        let may_announce = !self.draining;
+        self.placement.permit(deadline, may_announce);
 
         self.admits_until = deadline;
         self.is_removed = false;
         self.release = Some(if self.draining { Release::Drained } else { Release::Abrupt });
-        // Clear the flag for a lease, which makes earlier claims by other hosts obsolete. Keep it for a drain.
-        self.is_claimed_elsewhere &= self.draining;
+        if !self.draining {
+            // A lease makes earlier claims by other hosts obsolete.
+            self.is_claimed_elsewhere = false;
+        }
         self.cleanup_due = None;
         Ok(())
     }
@@ -381,47 +345,6 @@ impl Linux {
 
     fn vip_interfaces(&self) -> impl Iterator<Item = &Interface> {
         self.interfaces.iter().filter(|interface| !interface.vips.is_empty())
-    }
-
-    fn relay_interfaces(&self) -> Vec<relay::RelayInterface> {
-        let describe = |Interface { name, link, vips, .. }: &Interface| {
-            let Link { index, mac, .. } = (*link)?;
-            Some(relay::RelayInterface { interface: name.clone(), index, mac: mac?, vips: vips.clone() })
-        };
-        self.vip_interfaces().filter_map(describe).collect()
-    }
-
-    fn reinstall_relay(&mut self) {
-        let batches = self.relay.reinstall(&self.relay_interfaces());
-        if let Err(error) = self.send_batches(&batches) {
-            tracing::warn!("cluster: cannot restore the connection relay: {error}");
-        }
-    }
-
-    /// Makes this node resolve its neighbours from its own addresses. A query from a VIP would attract the VIP's
-    /// traffic.
-    fn prepare_drain(&mut self) {
-        let mut sources = Vec::new();
-        for Interface { name, vips, .. } in self.vip_interfaces() {
-            let ipv4 = self.addresses.iter().find(|vip| vip.interface == *name && vip.ip.is_ipv4());
-            if let Some(vip) = ipv4 {
-                address::set_arp_announce(vip);
-            }
-
-            if !vips.iter().any(IpAddr::is_ipv6) {
-                continue;
-            }
-            let Some(own) = address::own_ipv6(name, vips) else { continue };
-            for vip in vips {
-                if let IpAddr::V6(vip) = vip {
-                    sources.push((*vip, own));
-                }
-            }
-        }
-
-        if let Err(error) = self.filter.execute(&self.guard.prepare_drain(&sources)) {
-            tracing::warn!("cluster: IPv6 connections may stall while they drain: {error}");
-        }
     }
 
     /// Sends the nftables batches in order, stopping at the first error.

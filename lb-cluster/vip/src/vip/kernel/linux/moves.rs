@@ -3,12 +3,15 @@
 //! The *relay* forwards the packets of the old holder's open connections to it. The *diversion* sends new connections
 //! from programs on the old holder to the new one, although the old holder still has the addresses while it drains.
 
+use super::interface::Interface;
 use super::{GuardKind, Kernel, Linux};
+use crate::vip::kernel::address::{self, Link};
 use crate::vip::kernel::connections::connections;
-use crate::vip::kernel::relay::MAX_RELAYED_CONNECTIONS;
+use crate::vip::kernel::relay::{MAX_RELAYED_CONNECTIONS, RelayInterface};
 use crate::vip::kernel::sysctl;
 use lb_core::process::{self, Severity};
 use std::io;
+use std::net::IpAddr;
 
 impl Linux {
     /// Installs the relay unless it exists. The first attempt includes the rules for clients on this machine. Those
@@ -107,5 +110,46 @@ impl Linux {
             process::report(Severity::Warning, &text);
         }
         false
+    }
+
+    pub(super) fn relay_interfaces(&self) -> Vec<RelayInterface> {
+        let describe = |Interface { name, link, vips, .. }: &Interface| {
+            let Link { index, mac, .. } = (*link)?;
+            Some(RelayInterface { interface: name.clone(), index, mac: mac?, vips: vips.clone() })
+        };
+        self.vip_interfaces().filter_map(describe).collect()
+    }
+
+    pub(super) fn reinstall_relay(&mut self) {
+        let batches = self.relay.reinstall(&self.relay_interfaces());
+        if let Err(error) = self.send_batches(&batches) {
+            tracing::warn!("cluster: cannot restore the connection relay: {error}");
+        }
+    }
+
+    /// Makes this node resolve its neighbours from its own addresses. A query from a VIP would attract the VIP's
+    /// traffic.
+    pub(super) fn prepare_drain(&mut self) {
+        let mut sources = Vec::new();
+        for Interface { name, vips, .. } in self.vip_interfaces() {
+            let ipv4 = self.addresses.iter().find(|vip| vip.interface == *name && vip.ip.is_ipv4());
+            if let Some(vip) = ipv4 {
+                address::set_arp_announce(vip);
+            }
+
+            if !vips.iter().any(IpAddr::is_ipv6) {
+                continue;
+            }
+            let Some(own) = address::own_ipv6(name, vips) else { continue };
+            for vip in vips {
+                if let IpAddr::V6(vip) = vip {
+                    sources.push((*vip, own));
+                }
+            }
+        }
+
+        if let Err(error) = self.filter.execute(&self.guard.prepare_drain(&sources)) {
+            tracing::warn!("cluster: IPv6 connections may stall while they drain: {error}");
+        }
     }
 }
