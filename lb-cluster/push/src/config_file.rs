@@ -2,19 +2,17 @@
 //! preserves owner and mode, and keeps a backup of the previous configuration in the data
 //! directory.
 //!
-//! Installing a pushed version has three steps:
-//!
-//! 1. The `merge` module plans the new content of each file, keeping the edits made on this node where it can.
-//! 2. Everything that a rollback needs goes to the data directory: the backup, an *undo record* of the changes to each
-//!    file, and an *install record* with the version's number and digest.
-//! 3. The files are replaced together.
+//! This file tracks which version is running and which is installed. `installation` writes a pushed version, and
+//! `restore` undoes that.
 //!
 //! The `text` of a version is an encoded bundle of the configuration and its files. A *list* is an ACL or map file.
 //! A *store* (`lb cluster store`) is a version that replaces only single files, and keeps the configuration.
 
 mod edits;
 mod inputs;
+mod installation;
 mod loaded;
+mod restore;
 
 #[doc(hidden)]
 pub use {crate::merge::plan::InstallOptions, loaded::LoadedFile};
@@ -28,8 +26,7 @@ use super::tree::{FileError, Tree, path_error, read, write_private};
 #[doc(hidden)]
 pub use crate::compat::files_config_file::*;
 use crate::merge::plan::Plan;
-use crate::merge::undo::{Change, CrashSentinel, Record, Undo, UndoExtension};
-use crate::merge::version::EditsByList;
+use crate::merge::undo::Record;
 use crate::messages::config::Digest;
 use lb_core::admin::deploy::{Bundle, Files, ORIGINS};
 use loaded::Loaded;
@@ -250,150 +247,19 @@ impl ConfigFile {
     /// Fails if the running configuration cannot be backed up or a temporary file cannot be
     /// written.
     pub fn check_replaceable(&self) -> Result<(), String> {
-        if self.running.is_none() {
-            return Err(format!(
-                "{}: cannot back up the running configuration: not a regular file, or larger than \
-                 {MAX_TEXT} bytes",
-                self.tree.path.display()
-            ));
-        }
+        self.running_for_backup()?;
         self.tree.check_writable()
     }
 
-    /// Backs up the running configuration and installs `text` as version `number`.
-    ///
-    /// # Errors
-    /// Fails on an I/O error, leaving the file unchanged.
-    pub fn install(&self, number: u64, text: &[u8]) -> Result<(), String> {
-        self.install_with(number, text, &InstallOptions::default()).map(drop)
-    }
-
-    /// Like [`Self::install`], but takes `options` and returns what it has written.
-    #[doc(hidden)]
-    pub fn install_with(
-        &self,
-        number: u64,
-        text: &[u8],
-        options: &InstallOptions,
-    ) -> Result<Written, String> {
-        let Some(running) = &self.running else {
-            // No backup is possible. This call always fails, with the message for that case.
-            return self.check_replaceable().map(|()| Written::default());
-        };
-
-        let previous = self
-            .install_record()?
-            .map(|install_record| Box::new(InstallRecord { previous: None, ..install_record }));
-        let before = Digest::of(running);
-        let install_record =
-            InstallRecord { number, digest: Digest::of(text), before, done: false, previous };
-        let bundle = Bundle::decode(text)?;
-        let running_bundle = Bundle::decode(running)?;
-        let mut plan = self.plan(&running_bundle, &bundle, options)?;
-        plan.undo.digest = install_record.digest.clone();
-        self.plan_config(&mut plan, &running_bundle.config, &bundle.config, options)?;
-
-        // Everything that a rollback needs is on the disk before the first file changes.
-        let discards = self.save_discarded(&plan)?;
-        let notes = self.save_ended_commands(&plan, &discards)?;
-        let extension = UndoExtension {
-            maps: options.maps.clone(),
-            notes,
-            displaced: plan.ended_commands,
-            reinstated: plan.reinstated,
-            discards,
-        };
-        let undo = postcard::to_allocvec(&(&plan.undo, &extension)).unwrap_or_default();
-        self.archive_version(&install_record, running, text, options.keeps_config)?;
-        // Archive the undo record of a push for `lb cluster rollback`. If this node has skipped versions, the record
-        // also covers their changes, which a rollback of this version must not undo.
-        if !options.keeps_config && !options.skips_versions {
-            self.archive().add_undo_record(number, &undo)?;
-        }
-        self.save_originals(&running_bundle, &bundle)?;
-        self.write_atomic(UNDO_FILE, &undo)?;
-        self.write_atomic(BACKUP_FILE, running)?;
-        self.write_install_record(Some(&install_record))?;
-
-        let mut written = match self.write(bundle, plan.writes, options.keeps_config, extension.notes) {
-            Ok(written) => written,
-            Err(error) => {
-                // If this fails too, the new record looks like that of an interrupted installation, which is ignored.
-                let _ = self.write_install_record(install_record.previous.as_deref());
-                return Err(error.to_string());
-            }
-        };
-        // Reload all files of a store, including those that needed no write because the disk had the new content.
-        if let Some(names) = &mut written.stored {
-            names.extend(options.stored.iter().cloned());
-        }
-        Ok(written)
-    }
-
-    /// Adds the configuration file itself to `plan`, and archives a manual edit that `pushed` will overwrite.
-    fn plan_config(
-        &self,
-        plan: &mut Plan,
-        running: &[u8],
-        pushed: &[u8],
-        options: &InstallOptions,
-    ) -> Result<(), String> {
-        let local = self.tree.read([])?.config;
-        if options.keeps_config || local == pushed {
-            return Ok(());
-        }
-
-        let name = self.tree.path.to_string_lossy().into_owned();
-        plan.undo.sentinel =
-            Some(CrashSentinel { name: name.clone(), digest_before: Some(Digest::of(&local)) });
-        if self.status()?.is_edited() || local != running {
-            let edited = self.text().map_err(|error| error.to_string())?;
-            self.archive().add(&edited)?;
-            plan.discarded.insert(name, Some(local));
-        }
-        Ok(())
-    }
-
-    /// Archives the version `text`, and the `running` one that it replaces.
-    fn archive_version(
-        &self,
-        install_record: &InstallRecord,
-        running: &[u8],
-        text: &[u8],
-        is_store: bool,
-    ) -> Result<(), String> {
-        let archive = self.archive();
-        let add = |text: &[u8]| if is_store { archive.add_stored(text) } else { archive.add(text) };
-        // Write the installed version again, so that pruning the archive cannot remove it.
-        if let Some(installed) =
-            install_record.previous.as_ref().and_then(|previous| archive.get(&previous.digest))
-        {
-            add(&installed)?;
-        }
-        if !is_store || archive.get(&install_record.before).is_none() {
-            archive.add(running)?;
-        }
-        add(text)
-    }
-
-    /// Saves the current contents of the files that `bundle` pushes for the first time.
-    fn save_originals(&self, running: &Bundle, bundle: &Bundle) -> Result<(), String> {
-        let mut originals = Files::new();
-        for name in bundle.files.keys().filter(|name| !running.files.contains_key(*name) && *name != ORIGINS)
-        {
-            let content = match self.loaded.content(name) {
-                Some(loaded) => loaded,
-                None => self.read_from_disk(name)?,
-            };
-            originals.insert(name.clone(), content);
-        }
-        self.archive().add_originals(&originals, &bundle.files)?;
-
-        let mut initial_lists = self.unpushed_list_bases();
-        initial_lists.retain(|name, _| originals.contains_key(name));
-        self.archive().add_initial_lists(&initial_lists, &bundle.files)?;
-
-        self.write_atomic(DISPLACED_FILE, &Bundle { config: Vec::new(), files: originals }.encode())
+    /// Returns the running configuration, or the reason why it cannot be backed up.
+    fn running_for_backup(&self) -> Result<&[u8], String> {
+        self.running.as_deref().ok_or_else(|| {
+            format!(
+                "{}: cannot back up the running configuration: not a regular file, or larger than \
+                 {MAX_TEXT} bytes",
+                self.tree.path.display()
+            )
+        })
     }
 
     /// Writes the files in `writes` and, unless `keeps_config` is set, the configuration of `bundle`. Also records the
@@ -422,143 +288,6 @@ impl ConfigFile {
         Ok(notes)
     }
 
-    /// Archives the lists whose runtime API edits `plan` overrides. Returns all messages about the installation: those
-    /// of `plan`, the `discards` from [`Self::save_discarded`], and one for each archived list.
-    fn save_ended_commands(&self, plan: &Plan, discards: &[String]) -> Result<Vec<String>, String> {
-        let mut notes = plan.notes.clone();
-        notes.extend_from_slice(discards);
-        for (name, content) in &plan.lists_with_ended_commands {
-            let copy = self.archive().add_replaced(name, content.as_deref().unwrap_or_default())?;
-            notes.push(format!("runtime edits of {name} end; the list was saved as {}.", copy.display()));
-        }
-        if !plan.keeps_local_changes.is_empty() {
-            notes.push(format!(
-                "the local changes to {} were kept; 'force' discards them.",
-                abbreviate_names(&plan.keeps_local_changes)
-            ));
-        }
-        Ok(notes)
-    }
-
-    /// Records that the installed version has been loaded.
-    ///
-    /// # Errors
-    /// Fails if the install record cannot be written.
-    pub fn settle(&self) -> Result<(), String> {
-        match self.install_record()? {
-            Some(install_record) => {
-                self.write_install_record(Some(&InstallRecord { done: true, ..install_record }))
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// Restores the configuration that ran before the last install.
-    ///
-    /// # Errors
-    /// Fails if there is no valid backup or a write fails. The file is never partly written.
-    pub fn restore(&self) -> Result<(), String> {
-        self.restore_files().map(drop)
-    }
-
-    /// Like [`Self::restore`], and returns what it has written.
-    #[doc(hidden)]
-    pub fn restore_files(&self) -> Result<Written, String> {
-        let Some(install_record) = self.install_record()? else {
-            return Err("no pushed version is installed".to_owned());
-        };
-        let path = self.data_dir.join(BACKUP_FILE);
-        let text = read(&path).map_err(|error| path_error(&path, &error))?;
-        if Digest::of(&text) != install_record.before {
-            return Err(format!("{}: the backup does not match the previous configuration", path.display()));
-        }
-        let backup = Bundle::decode(&text)?;
-        let record = match self.undo_record(&install_record) {
-            Some(record) => record,
-            None => {
-                Record { undo: self.reconstruct_undo_record(&install_record, &backup)?, ..Record::default() }
-            }
-        };
-
-        let plan = self.plan_restore(&record)?;
-        let written = self.write_restored(backup, plan, &record)?;
-        self.restore_modification_times(&record.undo);
-
-        if install_record.digest != install_record.before {
-            self.archive().mark_rolled_back(&install_record.digest);
-        }
-        self.write_install_record(install_record.previous.as_deref())?;
-        Ok(written)
-    }
-
-    /// Plans the writes that undo the changes in `record`.
-    fn plan_restore(&self, record: &Record) -> Result<Plan, String> {
-        let mut plan = Plan::default();
-        for (name, rollback) in self.compute_rollback(std::slice::from_ref(record), &EditsByList::new())? {
-            let current = self.read_from_disk(&name)?;
-            if rollback.file.content != current {
-                plan.writes.insert(name.clone(), rollback.file.content);
-                if rollback.has_edit_in_place {
-                    plan.discarded.insert(name, current);
-                }
-            }
-        }
-        Ok(plan)
-    }
-
-    fn write_restored(&self, backup: Bundle, mut plan: Plan, record: &Record) -> Result<Written, String> {
-        // A full disk must not stop a rollback.
-        let mut notes = self
-            .save_discarded(&plan)
-            .unwrap_or_else(|error| vec![format!("an edit in place was not saved: {error}.")]);
-        notes.extend(record.extension.discards.iter().map(|note| format!("the trial had {note}")));
-
-        let keeps_config = record.undo.keeps_config;
-        match self.write(backup.clone(), plan.writes.clone(), keeps_config, notes) {
-            Ok(written) => Ok(written),
-            Err(error) => {
-                // A file that lb has never written may be read-only, so retry without the manually edited files.
-                plan.writes.retain(|name, _| !plan.discarded.contains_key(name));
-                let notes = vec![format!("an edit in place stays: {error}.")];
-                self.write(backup, plan.writes, keeps_config, notes).map_err(|error| error.to_string())
-            }
-        }
-    }
-
-    /// Gives the restored lists their old modification times. The next reload would otherwise treat them as rewritten,
-    /// and end their runtime edits.
-    fn restore_modification_times(&self, undo: &Undo) {
-        for list in &undo.times {
-            if let Ok(Some(content)) = self.read_from_disk(&list.name)
-                && Digest::of(&content) == list.digest
-            {
-                // A failure must not stop the rollback.
-                _ = self.tree.set_modified(&list.name, list.modified);
-            }
-        }
-    }
-
-    /// Builds the undo record of a version that was installed by lb 0.4 or older, which did not write one.
-    fn reconstruct_undo_record(
-        &self,
-        install_record: &InstallRecord,
-        backup: &Bundle,
-    ) -> Result<Undo, String> {
-        // Releases up to 0.3 wrote neither `DISPLACED_FILE` nor an archive.
-        let displaced = Bundle::decode(&fs::read(self.data_dir.join(DISPLACED_FILE)).unwrap_or_default())?;
-        let pushed = Bundle::decode(&self.archive().get(&install_record.digest).unwrap_or_default())?.files;
-        let mut undo = Undo::default();
-        for (name, before) in backup.files.clone().into_iter().chain(displaced.files) {
-            let after = match pushed.get(&name) {
-                Some(content) => content.clone(),
-                None => self.read_from_disk(&name)?,
-            };
-            let is_list = self.loaded.lists.contains(&name);
-            undo.changes.push(Change { name, before, after, is_list, has_edit_in_place: false });
-        }
-        Ok(undo)
-    }
-
     fn write_install_record(&self, install_record: Option<&InstallRecord>) -> Result<(), String> {
         match install_record {
             Some(install_record) => self
@@ -574,13 +303,6 @@ impl ConfigFile {
         // Without a cluster, nothing else creates the directory.
         fs::create_dir_all(&self.data_dir).map_err(|error| path_error(&self.data_dir, &error))?;
         write_private(&self.data_dir.join(name), text)
-    }
-}
-
-fn abbreviate_names(names: &[String]) -> String {
-    match names {
-        [first, second, third, _, ..] => format!("{first}, {second}, {third} and {} more", names.len() - 3),
-        _ => names.join(", "),
     }
 }
 
