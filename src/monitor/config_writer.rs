@@ -9,6 +9,7 @@
 //! configuration's directory, which translates between names in a bundle and paths. A *witness* is a node that votes
 //! but serves no traffic, and receives only part of the configuration.
 
+mod fetch;
 mod shared_lines;
 mod startup_check;
 
@@ -26,11 +27,8 @@ use haproxy_cfg_parser::setting::SharedConfig;
 use lb_cluster::files::config_file::{ConfigFile, InstallOptions, Written};
 use lb_cluster::files::tree::{Tree, write_private};
 use lb_cluster::files::writer::{self, Failure, Order, Report};
-use lb_cluster::files::{Digest, MAX_TEXT, Standing};
-use lb_cluster::transport::join::MAX_FILES_SIZE;
-use lb_core::admin::deploy::{
-    Bundle, DataFile, Files, STORAGE, Selection, Stored, is_file_name, outside_path,
-};
+use lb_cluster::files::{Digest, Standing};
+use lb_core::admin::deploy::{Bundle, is_file_name};
 use shared_lines::Section;
 use startup_check::StartupCheck;
 use std::collections::BTreeSet;
@@ -129,6 +127,12 @@ impl ConfigWriter {
     /// Returns the configuration file, or fails if pushes are disabled.
     fn file(&self) -> Result<&ConfigFile, String> {
         self.file.as_ref().ok_or_else(|| "'shared-config' is off".to_owned())
+    }
+
+    /// Fails with `shared-config off`.
+    fn require_shared_config(&self) -> Result<(), String> {
+        self.file()?;
+        Ok(())
     }
 
     /// Executes one request of the worker. `Report::Done` with an empty text means that there is nothing to report.
@@ -241,7 +245,7 @@ impl ConfigWriter {
         host: &mut dyn ConfigHost,
     ) -> Result<(), Failure> {
         if let Some(text) = &proposed {
-            self.file()?; // fails with `shared-config off`
+            self.require_shared_config()?;
             host.check(text.clone())?;
         }
 
@@ -272,7 +276,7 @@ impl ConfigWriter {
     ) -> Result<Report, Failure> {
         // Parsing reads the files that the text names, which only a valid push may do.
         if self.validated_digest != Some(Digest::of(text)) {
-            self.file()?; // fails with `shared-config off`
+            self.require_shared_config()?;
             host.check(text.to_vec())?;
         }
 
@@ -316,84 +320,6 @@ impl ConfigWriter {
         let mut names = restricted::used_files(&self.tree);
         names.retain(|name| !written.contains(name) && !self.protected.contains(&self.tree.path_of(name)));
         names
-    }
-
-    /// Returns the digests of the certificates, maps and ACL lists in use.
-    fn digests(&self) -> Files {
-        let lists = restricted::pattern_files(&self.tree);
-        let digest = |name: String| {
-            let file = DataFile::of(&std::fs::read(self.tree.path_of(&name)).ok()?);
-            (file.is_pem || lists.contains(&name)).then(|| (name, Some(file.encode())))
-        };
-        let mut outside = if self.is_restricted { Vec::new() } else { restricted::outside_files(&self.tree) };
-        outside.retain(|name| !self.protected.contains(&self.tree.path_of(name)));
-        self.used_files().into_iter().chain(outside).filter_map(digest).collect()
-    }
-
-    /// Returns the names of the files in `selection`, without those that must not leave this node.
-    fn select(&self, selection: &Selection) -> Result<Vec<String>, String> {
-        let tree = &self.tree;
-        let mut names = match selection {
-            Selection::None | Selection::Witness | Selection::Digests | Selection::Uploads => Vec::new(),
-            Selection::Named(names) => {
-                self.file()?; // fails with `shared-config off`
-                let is_in_storage_directory =
-                    |name: &str| name.split_once('/').is_some_and(|(first, _)| STORAGE.contains(&first));
-                let is_known = |name: &&String| {
-                    is_in_storage_directory(name) || restricted::is_used(&tree.path_of(name))
-                };
-                let is_permitted = |name: &&String| {
-                    is_file_name(name) && !(self.is_restricted && outside_path(name).is_some())
-                };
-                names.iter().filter(is_permitted).filter(is_known).cloned().collect()
-            }
-            Selection::Pushed => tree.manifest(),
-            Selection::Needed => [tree.manifest(), restricted::used_files(tree)].concat(),
-            Selection::Directory(name) if STORAGE.contains(&name.as_str()) && self.file.is_some() => {
-                let entries = std::fs::read_dir(tree.directory().join(name)).into_iter().flatten().flatten();
-                entries
-                    .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()))
-                    .filter_map(|entry| tree.name_of(&entry.path()))
-                    .collect()
-            }
-            Selection::Directory(name) => return Err(format!("'{name}' is not a storage directory")),
-        };
-        names.retain(|name| !self.protected.contains(&tree.path_of(name)));
-        Ok(names)
-    }
-
-    /// Reads the configuration and the selected files.
-    fn fetch(&self, selection: &Selection) -> Result<Stored, String> {
-        let tree = &self.tree;
-        let names = self.select(selection)?;
-        // `Needed` selects all files for a joining node. Its limit is higher than that of a push, which can leave out
-        // the files that the nodes already have.
-        let limit = if matches!(selection, Selection::Needed) { MAX_FILES_SIZE } else { MAX_TEXT };
-        let mut bundle = tree.read_up_to(BTreeSet::from_iter(names), limit)?;
-        if let Selection::Digests = selection {
-            bundle.files = self.digests();
-        }
-        if matches!(selection, Selection::Needed | Selection::Witness) {
-            bundle.config = self.with_cluster_section(bundle.config);
-        }
-        if let Selection::Witness = selection {
-            bundle.config = witness_config(bundle.config).into_bytes();
-        }
-
-        let status = self.file.as_ref().map(ConfigFile::status).transpose()?.unwrap_or_default();
-        let (mut version, is_edited) = status.version();
-        // A cluster refuses to overwrite a local edit. On a standalone node, the edit counts as a new version.
-        if is_edited && !self.is_in_cluster {
-            version += 1;
-        }
-        Ok(Stored {
-            version,
-            path: tree.path.clone(),
-            working_directory: std::env::current_dir().unwrap_or_default(),
-            is_restricted: self.is_restricted,
-            self_updating: restricted::written_files(tree),
-            bundle,
-        })
     }
 
     /// Writes and loads version `version`, and restores the previous files if loading fails.
@@ -537,35 +463,6 @@ fn find_section(config: &[u8]) -> Option<Section> {
     Section::find(config, &HostWorld::new(&Options::default()))
 }
 
-/// Extracts the `cluster` section, the sockets that manage it, and the lines that drop privileges.
-/// A witness gets none of the proxies' secrets.
-fn witness_config(config: Vec<u8>) -> String {
-    let lines = haproxy_cfg_parser::statements(
-        &[haproxy_cfg_parser::Source::new("haproxy.cfg", config)],
-        &HostWorld::new(&Options::default()),
-    );
-
-    let mut global = String::new();
-    let mut cluster = String::new();
-    let mut section = "";
-    for line in lines.iter().filter(|line| line.is_active && !line.words.is_empty()) {
-        if line.is_header {
-            section = &line.words[0];
-        }
-        let indent = if line.is_header { "" } else { "    " };
-        let text = format!("{indent}{}\n", line.text());
-        match section {
-            "cluster" => cluster += &text,
-            "global" if line.words.iter().any(|word| word == "cluster-write") => global += &text,
-            "global" if ["chroot", "gid", "group", "uid", "user"].contains(&line.words[0].as_str()) => {
-                global += &text
-            }
-            _ => {}
-        }
-    }
-    format!("global\n{global}\n{cluster}")
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -656,12 +553,5 @@ mod tests {
         fs::write(&path, "repaired").unwrap();
         perform(Order::Restore).unwrap();
         assert!(matches!(perform(Order::Look), Ok(Report::Standing(standing)) if standing.version().0 == 0));
-    }
-
-    #[test]
-    fn witness_gives_up_its_privileges_too() {
-        let part =
-            witness_config(b"global\n user nobody\n maxconn 9\ncluster c\n membership invited\n".into());
-        assert_eq!(part, "global\n    user nobody\n\ncluster c\n    membership invited\n");
     }
 }
