@@ -1,14 +1,16 @@
 //! Parsers for the options of `server` lines.
 //!
 //! The table `keywords::server::OPTIONS` refers to these functions, so they share the signature [`Parse`]. Most are
-//! named after their option: `agent_port` parses `agent-port 9999`. A missing value arrives as "". The line starts as a
+//! named after their option: `max_reuse` parses `max-reuse 100`. A missing value arrives as "". The line starts as a
 //! copy of `default-server`, so an option must be able to override an earlier value.
+
+pub(crate) mod checks;
+pub(crate) mod dns;
 
 use crate::context::Cx;
 use crate::expr::{self, ExprContext};
 use crate::language::reach::Stage;
-use crate::model::{Address, HashKey, Host, InitState, Observe, OnError, ServerLine};
-use crate::section::proxy::timeout::missing_unit_advice;
+use crate::model::{Address, HashKey, Host, ServerLine};
 use crate::value::{self, TimeError};
 use std::time::Duration;
 
@@ -36,27 +38,13 @@ pub(crate) fn store_verbatim(
 
     // An option and its `no-` form override each other.
     let base = |name: &'static str| name.strip_prefix("no-").unwrap_or(name);
-    server.others.retain(|other| base(other.0) != base(name));
+    server.others.retain(|&(other, _)| base(other) != base(name));
     server.others.push((name, words));
     Ok(())
 }
 
 fn require_value(value: &str, name: &str, expected: &str) -> Result<String, String> {
     if value.is_empty() { Err(format!("'{name}' expects {expected} as argument.")) } else { Ok(value.into()) }
-}
-
-/// Parses the interval of a check, and warns if its unit seems to be missing.
-fn parse_check_interval(
-    cx: &mut Cx<'_>,
-    server: &ServerLine,
-    value: &str,
-    name: &str,
-) -> Result<Option<Duration>, String> {
-    if let Some(advice) = missing_unit_advice(value) {
-        let owner = if server.name.is_empty() { "default-server" } else { server.name.as_str() };
-        cx.warn_line(format!("'{name} {value}' in server '{owner}' is {advice}"));
-    }
-    nonzero_time(server, value, name)
 }
 
 /// Parses a time that must not be zero.
@@ -121,193 +109,6 @@ pub(crate) fn redir(
     value: &str,
 ) -> OptionResult {
     server.redir = Some(require_value(value, name, "<prefix>")?);
-    Ok(())
-}
-
-pub(crate) fn addr(
-    cx: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    // A QUIC prefix on the address implies `check-proto quic`.
-    let udp_address = value::address(value, &cx.env).ok().as_ref().and_then(value::without_quic_prefix);
-    server.check.addr = Some(parse_check_address(cx, udp_address.as_deref().unwrap_or(value), name)?);
-    if udp_address.is_some() {
-        server.others.push(("check-proto", vec!["quic".to_owned()]));
-    }
-    Ok(())
-}
-
-/// Parses the address of a health check or agent check.
-fn parse_check_address(cx: &Cx<'_>, value: &str, name: &str) -> Result<Address, String> {
-    let value = require_value(value, name, "<addr>")?;
-    crate::section::proxy::check::address(cx, &value).map_err(|error| format!("'{name}' : {error}"))
-}
-
-pub(crate) fn agent_addr(
-    cx: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    server.check.agent.addr = Some(parse_check_address(cx, value, name)?);
-    Ok(())
-}
-
-pub(crate) fn agent_port(
-    _: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    let port = number(&require_value(value, name, "a port number")?);
-    server.check.agent.port = u16::try_from(port).ok().filter(|port| *port > 0);
-    match server.check.agent.port {
-        Some(_) => Ok(()),
-        None => Err(format!("'{name}' expects a port number between 1 and 65535")),
-    }
-}
-
-pub(crate) fn agent_inter(
-    cx: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    server.check.agent.inter = parse_check_interval(cx, server, value, name)?;
-    Ok(())
-}
-
-pub(crate) fn agent_send(
-    _: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    server.check.agent.send = Some(require_value(value, name, "a string")?);
-    Ok(())
-}
-
-pub(crate) fn error_limit(
-    _: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    server.check.error_limit = count(value, name)?;
-    Ok(())
-}
-
-pub(crate) fn track(
-    _: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    server.check.track = Some(require_value(value, name, "[<proxy>/]<server>")?);
-    Ok(())
-}
-
-pub(crate) fn port(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> OptionResult {
-    server.check.port =
-        u16::try_from(number(&require_value(value, name, "a port number")?)).ok().filter(|port| *port > 0);
-    Ok(())
-}
-
-pub(crate) fn init_addr(
-    _: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    let value = value.trim_end_matches(',');
-    let known =
-        |part: &str| matches!(part, "libc" | "last" | "none") || part.parse::<std::net::IpAddr>().is_ok();
-    if let Some(part) = value.split(',').find(|part| !known(part)) {
-        return Err(format!(
-            "'{name}' : unknown init-addr method '{part}', supported methods are 'libc', 'last', 'none'."
-        ));
-    }
-    server.init_addr = Some(value.into());
-    Ok(())
-}
-
-pub(crate) fn init_state(
-    _: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    server.check.initial = match value {
-        "fully-up" => InitState::FullyUp,
-        "up" | "none" => InitState::Up,
-        "down" => InitState::Down,
-        "fully-down" => InitState::FullyDown,
-        _ => {
-            return Err(format!(
-                "'{name}' expects one of 'fully-up', 'up', 'down', or 'fully-down' but got '{value}'"
-            ));
-        }
-    };
-    Ok(())
-}
-
-pub(crate) fn resolvers(
-    _: &mut Cx<'_>,
-    server: &mut ServerLine,
-    _: &'static str,
-    value: &str,
-) -> OptionResult {
-    server.resolve.resolvers = Some(value.into());
-    Ok(())
-}
-
-pub(crate) fn resolve_prefer(
-    _: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    server.resolve.prefer_ipv4 = match value {
-        "ipv4" => true,
-        "ipv6" => false,
-        _ => return Err(format!("'{name}' expects either ipv4 or ipv6 as argument.")),
-    };
-    Ok(())
-}
-
-pub(crate) fn resolve_net(
-    _: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    for part in require_value(value, name, "a list of networks")?.split(',') {
-        let network = value::network(part).ok_or_else(|| format!("'{name}' invalid network '{part}'."))?;
-        server.resolve.networks.push(network);
-    }
-    Ok(())
-}
-
-pub(crate) fn resolve_opts(
-    _: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    for part in value.split(',') {
-        match part {
-            "allow-dup-ip" => server.resolve.allow_duplicates = true,
-            "prevent-dup-ip" => server.resolve.allow_duplicates = false,
-            "ignore-weight" => server.resolve.ignore_weight = true,
-            _ => {
-                return Err(format!(
-                    "'{name}' : unknown resolve-opts option '{part}', supported methods are 'allow-dup-ip', 'ignore-weight', and 'prevent-dup-ip'."
-                ));
-            }
-        }
-    }
     Ok(())
 }
 
@@ -414,54 +215,6 @@ pub(crate) fn pool_purge_delay(
     Ok(())
 }
 
-pub(crate) fn inter(
-    cx: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    server.check.inter = parse_check_interval(cx, server, value, name)?;
-    Ok(())
-}
-
-pub(crate) fn fastinter(
-    cx: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    server.check.fastinter = parse_check_interval(cx, server, value, name)?;
-    Ok(())
-}
-
-pub(crate) fn downinter(
-    cx: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    server.check.downinter = parse_check_interval(cx, server, value, name)?;
-    Ok(())
-}
-
-/// Parses an integer that must be above 0.
-fn count(value: &str, name: &str) -> Result<Option<u32>, String> {
-    match number(&require_value(value, name, "an integer")?) {
-        0 => Err(format!("'{name}' has to be > 0.")),
-        count => Ok(Some(count)),
-    }
-}
-
-pub(crate) fn rise(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> OptionResult {
-    server.check.rise = count(value, name)?;
-    Ok(())
-}
-
-pub(crate) fn fall(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> OptionResult {
-    server.check.fall = count(value, name)?;
-    Ok(())
-}
-
 /// Defines parsers that store an integer in the `ServerLine` field of the same name.
 macro_rules! numbers {
     ($($name:ident),*) => {
@@ -500,67 +253,6 @@ pub(crate) fn pool_max_conn(
         return Err(format!("'{name}' must be >= -1"));
     }
     server.pool_max_conn = Some(number);
-    Ok(())
-}
-
-pub(crate) fn observe(
-    _: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    server.check.observe = match value {
-        "none" => None,
-        "layer4" => Some(Observe::Layer4),
-        "layer7" => Some(Observe::Layer7),
-        _ => return Err(format!("'{name}' expects one of 'none', 'layer4', 'layer7' but got '{value}'")),
-    };
-    Ok(())
-}
-
-pub(crate) fn on_error(
-    _: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    server.check.on_error = Some(match value {
-        "fastinter" => OnError::FastInter,
-        "fail-check" => OnError::FailCheck,
-        "sudden-death" => OnError::SuddenDeath,
-        "mark-down" => OnError::MarkDown,
-        _ => {
-            return Err(format!(
-                "'{name}' expects one of 'fastinter', 'fail-check', 'sudden-death' or 'mark-down' but got '{value}'"
-            ));
-        }
-    });
-    Ok(())
-}
-
-pub(crate) fn on_marked_down(
-    _: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    if value != "shutdown-sessions" {
-        return Err(format!("'{name}' expects 'shutdown-sessions' but got '{value}'"));
-    }
-    server.check.shutdown_sessions = true;
-    Ok(())
-}
-
-pub(crate) fn on_marked_up(
-    _: &mut Cx<'_>,
-    server: &mut ServerLine,
-    name: &'static str,
-    value: &str,
-) -> OptionResult {
-    if value != "shutdown-backup-sessions" {
-        return Err(format!("'{name}' expects 'shutdown-backup-sessions' but got '{value}'"));
-    }
-    server.check.shutdown_backup_sessions = true;
     Ok(())
 }
 
@@ -612,15 +304,13 @@ pub(crate) fn proxy_v2_options(
     value: &str,
 ) -> OptionResult {
     let known = ["ssl", "cert-cn", "ssl-cipher", "cert-sig", "cert-key", "authority", "crc32c", "unique-id"];
-    match value.split(',').find(|word| !known.contains(word)) {
-        Some(word) => Err(format!("'{word}' : proxy v2 option not implemented.")),
-        None => {
-            // As in HAProxy, `proxy-v2-options` without a `send-proxy*` option enables PROXY
-            // protocol version 1.
-            server.send_proxy.get_or_insert(1);
-            store_verbatim(cx, server, name, value)
-        }
+    if let Some(word) = value.split(',').find(|word| !known.contains(word)) {
+        return Err(format!("'{word}' : proxy v2 option not implemented."));
     }
+
+    // As in HAProxy, `proxy-v2-options` without a `send-proxy*` option enables PROXY protocol version 1.
+    server.send_proxy.get_or_insert(1);
+    store_verbatim(cx, server, name, value)
 }
 
 pub(crate) fn send_proxy_v2_ssl(
