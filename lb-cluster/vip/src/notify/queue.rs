@@ -34,9 +34,12 @@ impl Queue {
     /// Queues `notice` unless it repeats the previous notification. If the queue overflows, drops the two
     /// oldest entries: one "acquired" and one "released", which cancel out.
     pub(super) fn push(&mut self, notice: Notice) {
-        if self.last == Some(notice) || self.last.is_none() && !notice.acquired {
+        // A node starts without the VIPs, so an initial release is no change.
+        let is_initial_release = self.last.is_none() && !notice.acquired;
+        if self.last == Some(notice) || is_initial_release {
             return;
         }
+
         self.last = Some(notice);
         self.waiting.push_back(notice);
         if self.waiting.len() > MAX_QUEUED {

@@ -20,8 +20,14 @@ pub(crate) struct Provider {
     /// Number of the last download that was requested.
     requested: AtomicU64,
     on_request: Notify,
-    /// Number of the last download that has finished, and whether it succeeded.
-    finished: watch::Sender<(u64, bool)>,
+    /// The last download that has finished.
+    finished: watch::Sender<Download>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Download {
+    number: u64,
+    has_succeeded: bool,
 }
 
 #[derive(Default)]
@@ -41,7 +47,7 @@ impl Default for Provider {
             started: AtomicU64::new(0),
             requested: AtomicU64::new(0),
             on_request: Notify::new(),
-            finished: watch::channel((0, false)).0,
+            finished: watch::channel(Download::default()).0,
         }
     }
 }
@@ -62,18 +68,19 @@ impl Provider {
         max_age: Duration,
     ) -> Result<(), Rejection> {
         let mut finished = self.finished.subscribe();
-        let decisive = self.started.load(SeqCst) + 1;
+        let next_download = self.started.load(SeqCst) + 1;
         loop {
-            let (number, has_succeeded) = *finished.borrow_and_update();
+            let Download { number, has_succeeded } = *finished.borrow_and_update();
             match self.verify(token, max_age) {
-                Err(_) if number < decisive && (has_succeeded || !self.is_paused.load(SeqCst)) => {}
+                // Keep waiting, unless the last download failed and `Retry-After` delays the next.
+                Err(_) if number < next_download && (has_succeeded || !self.is_paused.load(SeqCst)) => {}
                 Err(Rejection::UnknownKey) if !has_succeeded => return Err(Rejection::Unavailable),
                 result => return result,
             }
 
             // A download in progress may still bring the key, which saves the next one.
-            if number + 1 == decisive {
-                self.request(decisive);
+            if number + 1 == next_download {
+                self.request(next_download);
             }
             finished.changed().await.map_err(|_| Rejection::Unavailable)?;
         }
@@ -109,6 +116,6 @@ impl Provider {
         } else {
             self.counters.failed_downloads.fetch_add(1, Relaxed);
         }
-        self.finished.send_replace((self.started.load(SeqCst), has_succeeded));
+        self.finished.send_replace(Download { number: self.started.load(SeqCst), has_succeeded });
     }
 }

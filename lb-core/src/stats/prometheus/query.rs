@@ -38,16 +38,16 @@ pub(super) struct Query {
     /// Whether to add proxy descriptions as a label (`desc-labels`).
     pub(super) descriptions: bool,
     /// The metrics selected by `metrics=`. Empty selects all.
-    only: Vec<String>,
+    included: Vec<String>,
     /// The metrics excluded by `metrics=-<name>`.
-    without: Vec<String>,
+    excluded: Vec<String>,
 }
 
 impl Query {
     /// Parses a query string, ignoring unknown parameters. Returns `None` for an unknown scope.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut query = Self::default();
-        let mut scoped = false;
+        let mut has_scope = false;
         for field in text.split('&') {
             let (name, value) = field.split_once('=').unwrap_or((field, ""));
             match name {
@@ -55,23 +55,24 @@ impl Query {
                 "scope" if !field.contains('=') => return None,
                 "scope" => {
                     let value = decode_field(value.as_bytes());
-                    query.scopes |= SCOPES.iter().find(|(word, _)| *word == value)?.1;
-                    scoped = true;
+                    let &(_, mask) = SCOPES.iter().find(|(word, _)| *word == value)?;
+                    query.scopes |= mask;
+                    has_scope = true;
                 }
                 "no-maint" => query.no_maint = true,
                 "desc-labels" => query.descriptions = true,
                 "metrics" => {
                     for word in decode_field(value.as_bytes()).split(',').filter(|word| !word.is_empty()) {
                         match word.strip_prefix('-') {
-                            Some(name) => query.without.push(with_prefix(name)),
-                            None => query.only.push(with_prefix(word.trim_start_matches('+'))),
+                            Some(name) => query.excluded.push(with_prefix(name)),
+                            None => query.included.push(with_prefix(word.trim_start_matches('+'))),
                         }
                     }
                 }
                 _ => {}
             }
         }
-        if !scoped {
+        if !has_scope {
             query.scopes = u8::MAX;
         }
         Some(query)
@@ -80,8 +81,8 @@ impl Query {
     /// Returns true if the query selects the family `name` in `scope`.
     pub(super) fn wants(&self, scope: Scope, name: &str) -> bool {
         self.scopes & scope as u8 != 0
-            && (self.only.is_empty() || self.only.iter().any(|one| one == name))
-            && !self.without.iter().any(|one| one == name)
+            && (self.included.is_empty() || self.included.iter().any(|metric| metric == name))
+            && !self.excluded.iter().any(|metric| metric == name)
     }
 }
 

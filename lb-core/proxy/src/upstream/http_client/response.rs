@@ -22,12 +22,12 @@ impl Head {
     /// Formats the status line and the headers as they appear on the wire.
     pub fn to_text(&self) -> String {
         let reason = self.header.get_reason_phrase().unwrap_or_default();
-        let fields = self
-            .header
-            .headers
-            .iter()
-            .map(|(name, value)| format!("{name}: {}\r\n", value.as_bytes().escape_ascii()));
-        format!("{:?} {} {reason}\r\n{}\r\n", self.header.version, self.status, fields.collect::<String>())
+        let mut text = format!("{:?} {} {reason}\r\n", self.header.version, self.status);
+        for (name, value) in &self.header.headers {
+            text += &format!("{name}: {}\r\n", value.as_bytes().escape_ascii());
+        }
+        text.push_str("\r\n");
+        text
     }
 
     /// Returns the first value of a header, if it is ASCII.
