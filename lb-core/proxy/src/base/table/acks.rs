@@ -66,28 +66,48 @@ impl AckTracker {
     }
 }
 
-/// Returns how many 32-bit words a stick-table entry needs to track unacknowledged events. `values` is the
-/// entry's number of counters.
-///
-/// The first two words hold the sequence number of the update batch that awaits acknowledgement. Each counter
-/// then has two words: the events counted after that batch was sent, and the events in that batch.
+// An entry's acknowledgement state starts with two sequence numbers, of two 32-bit words each. Each counter then has two
+// words: the events counted after the awaited batch was sent, and the events in that batch.
+
+/// Offset of the number of the batch for whose acknowledgement the entry waits, or last waited.
+const AWAITED_BATCH: usize = 0;
+/// Offset of the number of the batch that carried the entry's latest event. It is 0 while that event is unsent.
+const LATEST_BATCH: usize = 2;
+/// Offset of the counters' words.
+const COUNTERS: usize = 4;
+
+/// Returns how many words an entry with `values` counters needs to track unacknowledged events.
 pub(super) fn words(values: u32) -> usize {
-    2 + 2 * values as usize
+    COUNTERS + 2 * values as usize
 }
 
-/// Returns the sequence number of the batch for whose acknowledgement the entry waits, or last waited.
-fn batch(words: &[u32]) -> u64 {
-    match words {
-        [low, high, ..] => u64::from(*high) << 32 | u64::from(*low),
+fn batch(words: &[u32], offset: usize) -> u64 {
+    match words.get(offset..) {
+        Some([low, high, ..]) => u64::from(*high) << 32 | u64::from(*low),
         _ => 0,
     }
 }
 
+fn set_batch(words: &mut [u32], offset: usize, number: u64) {
+    if let Some([low, high, ..]) = words.get_mut(offset..) {
+        *low = number as u32;
+        *high = (number >> 32) as u32;
+    }
+}
+
+/// Returns whether the other nodes have acknowledged all of the entry's events.
+fn is_settled(words: &[u32], acks: &AckTracker) -> bool {
+    let latest = batch(words, LATEST_BATCH);
+    latest != 0 && latest <= acks.acked.load(Relaxed)
+}
+
 /// Adds `events` to the unacknowledged count of the entry's counter at index `counter_index`.
-#[inline]
-#[doc(hidden)]
-pub fn count(words: &mut [u32], counter_index: usize, events: u64) {
-    if let Some(word) = words.get_mut(2 + 2 * counter_index) {
+pub(super) fn count(words: &mut [u32], counter_index: usize, events: u64, acks: &AckTracker) {
+    if is_settled(words, acks) {
+        words.fill(0);
+    }
+    set_batch(words, LATEST_BATCH, 0);
+    if let Some(word) = words.get_mut(COUNTERS + 2 * counter_index) {
         *word = word.saturating_add(u32::try_from(events).unwrap_or(u32::MAX));
     }
 }
@@ -96,35 +116,38 @@ pub fn count(words: &mut [u32], counter_index: usize, events: u64) {
 /// index of the counter within the stick-table entry.
 #[inline]
 pub(super) fn unacked(words: &[u32], counter_index: usize, acks: &AckTracker) -> u64 {
-    let Some([unsent, in_flight]) = words.get(2 + 2 * counter_index..).and_then(|rest| rest.first_chunk())
-    else {
+    if is_settled(words, acks) {
         return 0;
-    };
-    let in_flight = if batch(words) > acks.acked.load(Relaxed) { *in_flight } else { 0 };
-    u64::from(*unsent) + u64::from(in_flight)
+    }
+    let Some([later, awaited, ..]) = words.get(COUNTERS + 2 * counter_index..) else { return 0 };
+    let awaited = if batch(words, AWAITED_BATCH) > acks.acked.load(Relaxed) { *awaited } else { 0 };
+    u64::from(*later) + u64::from(awaited)
 }
 
 /// Discards the unacknowledged counts of the counter at index `counter_index`, when that counter is reset on all
 /// nodes.
 pub(super) fn reset(words: &mut [u32], counter_index: usize) {
-    if let Some(pair) = words.get_mut(2 + 2 * counter_index..4 + 2 * counter_index) {
-        pair.fill(0);
+    if let Some([later, awaited, ..]) = words.get_mut(COUNTERS + 2 * counter_index..) {
+        *later = 0;
+        *awaited = 0;
     }
 }
 
 /// Records that a stick-table entry's counts were sent to the other nodes in update batch `number`.
-///
-/// An entry waits for the acknowledgement of one batch at a time, so this does nothing while it is still
-/// waiting. If each new batch replaced the awaited one, a busy entry would wait forever.
 pub(super) fn mark_sent(words: &mut [u32], number: u64, acks: &AckTracker) {
-    if batch(words) > acks.acked.load(Relaxed) {
+    if batch(words, LATEST_BATCH) == 0 {
+        set_batch(words, LATEST_BATCH, number);
+    }
+
+    // If each new batch replaced the awaited one, a busy entry would wait forever.
+    if batch(words, AWAITED_BATCH) > acks.acked.load(Relaxed) {
         return;
     }
-    let Some((in_flight, values)) = words.split_first_chunk_mut() else { return };
-    *in_flight = [number as u32, (number >> 32) as u32];
-    for [unsent, sent] in values.as_chunks_mut::<2>().0 {
-        *sent = *unsent;
-        *unsent = 0;
+    set_batch(words, AWAITED_BATCH, number);
+    let counters = words.get_mut(COUNTERS..).unwrap_or_default();
+    for [later, awaited] in counters.as_chunks_mut::<2>().0 {
+        *awaited = *later;
+        *later = 0;
     }
 }
 
@@ -153,23 +176,22 @@ mod tests {
         let acks = AckTracker::default();
         let mut entry = vec![0; words(2)];
         acks.expect(2);
-        count(&mut entry, 1, 5);
+        count(&mut entry, 1, 5, &acks);
         let all = |entry: &[u32]| acks.max_unseen(unacked(entry, 1, &acks));
         assert_eq!((all(&entry), unacked(&entry, 0, &acks)), (10, 0));
         mark_sent(&mut entry, acks.next(), &acks);
-        count(&mut entry, 1, 1);
+        count(&mut entry, 1, 1, &acks);
         assert_eq!(all(&entry), 12);
-        // An entry waits for the acknowledgement of one update batch at a time. It still waits for batch 1,
-        // so it ignores batch 2. Its latest event is therefore acknowledged only with batch 3.
+
+        // Batch 2 leaves while the entry still waits for batch 1, and no further batch follows.
         mark_sent(&mut entry, acks.next(), &acks);
         acks.settle(1);
         assert_eq!(all(&entry), 2);
-        mark_sent(&mut entry, acks.next(), &acks);
         acks.settle(2);
-        assert_eq!(all(&entry), 2);
-        acks.settle(3);
         assert_eq!(all(&entry), 0);
-        count(&mut entry, 1, 1);
+
+        count(&mut entry, 1, 1, &acks);
+        assert_eq!(all(&entry), 2);
         reset(&mut entry, 1);
         assert_eq!(all(&entry), 0);
     }

@@ -54,8 +54,8 @@ impl Table {
     fn increment(&self, cell: Cell, words: &mut [u32], now: u32, amount: u64) {
         cell.add(words, now, amount);
         if cell.is_summed() {
-            let unacked = words.get_mut(self.layout.unacked..).unwrap_or_default();
-            acks::count(unacked, cell.number(), amount);
+            let unacked = self.layout.unacked_words(words).unwrap_or_default();
+            acks::count(unacked, cell.number(), amount, &self.acks);
         }
     }
 
