@@ -115,7 +115,7 @@ pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watc
         // A new holder waits, because the former one may need a whole interval to notice the move.
         let is_holder = view.borrow().as_ref().is_some_and(|view| view.until.is_some());
         holding_since = if is_holder { holding_since.or(Some(now())) } else { None };
-        ack_tracker.set_rounds_up(holding_since.is_some_and(|at| since(at) >= KEEPALIVE_INTERVAL));
+        ack_tracker.set_holder(holding_since.is_some_and(|at| since(at) >= KEEPALIVE_INTERVAL));
 
         let mut settle = || {
             if is_member {

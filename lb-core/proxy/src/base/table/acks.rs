@@ -8,8 +8,8 @@
 //! use only a third of the remaining allowance before it needs an acknowledgement. The nodes together
 //! therefore stay within the limit, provided that each node's updates reach all the others.
 //!
-//! Those shares are rounded down, so nobody could use the last two events, and a limit of 2 would admit nothing. One
-//! node, the VIP holder, therefore rounds its share up. The sum of the shares still cannot exceed the allowance.
+//! Those shares are rounded down, so nobody could use the last two events, and a limit of 2 would admit nothing. For
+//! each counter, at most one node therefore rounds its share up. The sum of the shares still cannot exceed the allowance.
 //!
 //! This relies on one rule: a node must send all of its own counts before it acknowledges a batch of updates.
 
@@ -25,8 +25,19 @@ pub struct AckTracker {
     acked: AtomicU64,
     /// Number of other nodes.
     other_nodes: AtomicU32,
-    /// Whether this node rounds its share of a limit up.
-    rounds_up: AtomicBool,
+    /// Whether this node holds the first group of VIPs.
+    is_holder: AtomicBool,
+}
+
+/// The parts of a counter's sum, as this node knows them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Counts {
+    /// This node's events that all other nodes have acknowledged.
+    pub(super) acked: u64,
+    /// This node's remaining events.
+    pub(super) unacked: u64,
+    /// The events of the other nodes.
+    pub(super) others: u64,
 }
 
 impl AckTracker {
@@ -35,10 +46,10 @@ impl AckTracker {
         self.other_nodes.store(u32::try_from(other_nodes).unwrap_or(u32::MAX), Relaxed);
     }
 
-    /// Sets whether this node rounds its share of a limit up. At most one node may do so.
+    /// Sets whether this node holds the first group of VIPs. That must be true on at most one node.
     #[doc(hidden)]
-    pub fn set_rounds_up(&self, rounds_up: bool) {
-        self.rounds_up.store(rounds_up, Relaxed);
+    pub fn set_holder(&self, is_holder: bool) {
+        self.is_holder.store(is_holder, Relaxed);
     }
 
     /// Records that all other nodes have acknowledged update batch `batch`. The counts that they had at the
@@ -58,11 +69,24 @@ impl AckTracker {
     }
 
     /// Estimates how many events the other cluster nodes have counted but not yet sent to this node.
-    /// `unacked` is the number of this node's own unacknowledged events. The estimate assumes that every
-    /// other node has the same number, or one less if this node rounds its share up.
-    pub(super) fn max_unseen(&self, unacked: u64) -> u64 {
-        let per_node = if self.rounds_up.load(Relaxed) { unacked.saturating_sub(1) } else { unacked };
+    /// The estimate assumes that each of them has as many unacknowledged events as this node, or one less if this node
+    /// rounds its share up.
+    pub(super) fn max_unseen(&self, counts: Counts) -> u64 {
+        let per_node = if self.rounds_up(counts) { counts.unacked.saturating_sub(1) } else { counts.unacked };
         per_node.saturating_mul(self.other_nodes.load(Relaxed).into())
+    }
+
+    /// Returns whether this node rounds its share of a counter's limit up.
+    ///
+    /// No two nodes can do so at once: if one has acknowledged events, the other knows that it is not the only user.
+    fn rounds_up(&self, counts: Counts) -> bool {
+        let has_acked_events = counts.acked > 0;
+        let is_only_user = counts.others == 0;
+        if self.is_holder.load(Relaxed) {
+            has_acked_events || is_only_user
+        } else {
+            has_acked_events && is_only_user
+        }
     }
 }
 
@@ -155,15 +179,21 @@ pub(super) fn mark_sent(words: &mut [u32], number: u64, acks: &AckTracker) {
 mod tests {
     use super::*;
 
+    fn first_events(unacked: u64) -> Counts {
+        Counts { unacked, ..Counts::default() }
+    }
+
     #[test]
     fn shares_never_exceed_the_allowance_and_never_leave_it_unused() {
         for others in 0..7 {
             for allowance in 1..50 {
-                let share = |rounds_up| {
+                let share = |is_holder| {
                     let acks = AckTracker::default();
                     acks.expect(others);
-                    acks.set_rounds_up(rounds_up);
-                    (1..=allowance).filter(|events| events + acks.max_unseen(*events) <= allowance).count()
+                    acks.set_holder(is_holder);
+                    (1..=allowance)
+                        .filter(|events| events + acks.max_unseen(first_events(*events)) <= allowance)
+                        .count()
                 };
                 let total = (share(true) + others * share(false)) as u64;
                 assert!((1..=allowance).contains(&total), "{total} of {allowance} with {others} other nodes");
@@ -177,7 +207,7 @@ mod tests {
         let mut entry = vec![0; words(2)];
         acks.expect(2);
         count(&mut entry, 1, 5, &acks);
-        let all = |entry: &[u32]| acks.max_unseen(unacked(entry, 1, &acks));
+        let all = |entry: &[u32]| acks.max_unseen(first_events(unacked(entry, 1, &acks)));
         assert_eq!((all(&entry), unacked(&entry, 0, &acks)), (10, 0));
         mark_sent(&mut entry, acks.next(), &acks);
         count(&mut entry, 1, 1, &acks);

@@ -515,6 +515,55 @@ mod tests {
             self.received[to][from] = packet.batch;
             self.acked[to][from] = packet.ack;
         }
+
+        /// Delivers all updates and their acknowledgements.
+        fn settle(&mut self) {
+            for _ in 0..3 {
+                for node in 0..3 {
+                    self.write(node);
+                }
+                for (from, to) in (0..9).map(|pair| (pair / 3, pair % 3)) {
+                    self.read(from, to);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn client_of_any_one_node_gets_the_whole_limit() {
+        for node in 0..3 {
+            for limit in 3..8 {
+                let mut cluster = DelayedCluster::new(limit);
+                cluster.nodes.0[0].heard.set_holder(true);
+                for request in 1..10 {
+                    assert_eq!(
+                        cluster.admit(node),
+                        request <= limit,
+                        "request {request} of {limit} at {node}"
+                    );
+                    cluster.settle();
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn two_nodes_never_both_admit_the_last_request() {
+        for seed in 0..1000 {
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let mut cluster = DelayedCluster::new(rng.u64(1..7));
+            cluster.nodes.0[rng.usize(..3)].heard.set_holder(true);
+            let mut passed = 0;
+            for _ in 0..60 {
+                match rng.usize(..10) {
+                    0 => cluster.settle(),
+                    1..4 => cluster.write(rng.usize(..3)),
+                    4..8 => cluster.read(rng.usize(..3), rng.usize(..3)),
+                    _ => passed += u64::from(cluster.admit(rng.usize(..2))),
+                }
+            }
+            assert!(passed <= cluster.limit, "{seed}: {passed} of {}", cluster.limit);
+        }
     }
 
     #[test]
@@ -547,14 +596,7 @@ mod tests {
         let mut passed = 0;
         for round in 0..60 {
             passed += usize::from(cluster.admit(round % 3));
-            for _ in 0..3 {
-                for node in 0..3 {
-                    cluster.write(node);
-                }
-                for (from, to) in (0..9).map(|pair| (pair / 3, pair % 3)) {
-                    cluster.read(from, to);
-                }
-            }
+            cluster.settle();
         }
         // The limit is 50, but the cluster may admit slightly fewer requests. A node that admits one assumes,
         // to be safe, that the other two nodes have each just admitted one too.

@@ -25,16 +25,19 @@ impl Table {
     #[inline]
     fn upper_bound(&self, cell: Cell, words: &[u32], now: u32) -> u64 {
         let value = cell.read(words, now);
-        if cell.is_summed() { value.saturating_add(self.max_unseen(cell, words, now)) } else { value }
+        if cell.is_summed() { value.saturating_add(self.max_unseen(cell, words, now, value)) } else { value }
     }
 
     /// Estimates the events that other nodes have counted but not sent yet. The `acks` module explains the estimate.
-    fn max_unseen(&self, cell: Cell, words: &[u32], now: u32) -> u64 {
+    /// `sum` is the known count of all nodes.
+    fn max_unseen(&self, cell: Cell, words: &[u32], now: u32, sum: u64) -> u64 {
         let unacked = words.get(self.layout.unacked..).unwrap_or_default();
         let unacked = acks::unacked(unacked, cell.number(), &self.acks);
         // A rate counter forgets old events, but `unacked`, the number of events that other nodes have not
         // acknowledged, still includes them. Cap it at this node's current count.
-        self.acks.max_unseen(unacked.min(cell.read_unsummed(words, now)))
+        let own = cell.read_unsummed(words, now);
+        let unacked = unacked.min(own);
+        self.acks.max_unseen(acks::Counts { acked: own - unacked, unacked, others: sum.saturating_sub(own) })
     }
 
     /// Adds to a value and returns the new value.
