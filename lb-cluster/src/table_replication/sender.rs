@@ -26,6 +26,7 @@ use crate::state::NodeId;
 use lb_consensus::raft::{Line, Node};
 use lb_core::process::Severity;
 use lb_core::table::{FullSync, Tables};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -33,6 +34,8 @@ use tokio::sync::watch;
 /// Minimum interval between two batches of table updates. The first update after a pause is sent at once, because
 /// it counts several times against a limit until it is acknowledged.
 const BATCH_INTERVAL: Duration = Duration::from_millis(2);
+/// Interval between two batches while no update is urgent.
+const SLOW_BATCH_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between keepalives to a peer. Also used for polling the membership and for retrying an
 /// unreachable peer.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -69,6 +72,8 @@ pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watc
     let mut is_member = false;
     let mut holding_since: Option<Instant> = None;
     let mut settlement = Settlement::default();
+    let mut slow_batch_at = now();
+    let mut acknowledged = BTreeMap::new();
     loop {
         let Some(tables) = inner.tables() else {
             peers.clear();
@@ -133,27 +138,32 @@ pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watc
         // With several peers, each must also learn which of the others' batches this node has received.
         let report = received_from(&awaited_peers(&inner.nodes.lock(), &peers, !isolated));
         let report = (peers.iter().count() > 1).then(|| report.encode());
-        let updates = next_batch(&access, &tables).await;
+        let is_due = received != acknowledged || tables.has_urgent_updates() || now() >= slow_batch_at;
+        let updates = if is_due { next_batch(&access, &tables).await } else { Vec::new() };
         let sent = ack_tracker.last_sequence();
         for (id, sender) in peers.iter() {
             let received = received.get(&id).copied().unwrap_or_default();
             let progress = Progress { sent, received, report: report.clone() };
             sender.outbox.put(&updates, progress);
         }
+        acknowledged = received;
         drop(access);
 
         if !updates.is_empty() {
+            slow_batch_at = now() + SLOW_BATCH_INTERVAL;
             // Without responsive peers, the batch needs no acknowledgement.
             settle();
             sleep(BATCH_INTERVAL).await;
             continue;
         }
+        let pause =
+            if tables.has_updates() { slow_batch_at.saturating_duration_since(now()) } else { poll_interval };
         tokio::select! {
             biased;
             () = inner.peer_progress.notified() => {}
             Ok(()) = local_updates.changed() => {}
             Some(_) = peers.join_next() => {}
-            () = sleep(poll_interval) => {}
+            () = sleep(pause) => {}
         }
     }
 }

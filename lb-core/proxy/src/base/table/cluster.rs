@@ -75,6 +75,12 @@ impl Tables {
         self.cluster_tables().any(|table| table.has_changes())
     }
 
+    /// Returns whether any of those updates could noticeably change what a rule reads. Takes no lock.
+    #[doc(hidden)]
+    pub fn has_urgent_updates(&self) -> bool {
+        self.cluster_tables().any(|table| table.has_urgent_changes())
+    }
+
     /// Encodes the stick table changes since the previous call as messages for all other nodes. The
     /// messages of one call form a numbered batch, which those nodes acknowledge as a whole. No batch is
     /// created if nothing has changed.
@@ -451,6 +457,34 @@ mod tests {
             (nodes.read(b"a", Data::Gpc0), nodes.read(b"a", Data::HttpReqCnt)),
             (vec![0; 3], vec![0; 3])
         );
+    }
+
+    #[test]
+    fn only_small_additions_to_large_counters_can_wait() {
+        let nodes = Nodes::new(1, &["http_req_cnt", "gpc0"]);
+        let tables = &nodes.0[0];
+        let was_urgent = || {
+            let is_urgent = tables.has_urgent_updates();
+            assert_eq!(tables.encode_updates().len(), 1);
+            tables.heard.settle(tables.heard.last_sequence());
+            is_urgent
+        };
+
+        let tracker = Tracker::new(nodes.table(0), b"a", &[(Event::Request, 1)]).unwrap();
+        assert!(was_urgent());
+        for (requests, is_urgent) in [(0, false), (254, true), (1, true), (1000, true), (4, false), (5, true)]
+        {
+            for _ in 0..requests {
+                tracker.count(&[(Event::Request, 1)]);
+            }
+            tracker.count(&[(Event::BytesIn, 100)]);
+            assert_eq!(was_urgent(), is_urgent, "{requests} requests");
+        }
+
+        tracker.count(&[(Event::Request, 1)]);
+        let wakeup = tables.counted();
+        nodes.table(0).add(&tracker.entry, Data::Gpc0, 0, 1);
+        assert!(wakeup.has_changed().unwrap() && was_urgent(), "a ban of an entry that is already queued");
     }
 
     /// Stick-table updates in transit between two simulated nodes. `batch` is the number of the sender's

@@ -7,12 +7,22 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use tokio::sync::watch;
 
+/// How soon the other nodes of a cluster need a change. `peers` sections send all changes at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Urgency {
+    /// The change only extends the entry's lifetime, or adds very little to large counters.
+    Low,
+    High,
+}
+
 /// A table's changed entries that are waiting to be replicated.
 #[derive(Debug)]
 pub(super) struct Journal {
     changed: Mutex<Vec<Arc<Entry>>>,
     /// Whether `changed` may contain entries. Written under its lock, and read without it.
     has_changes: AtomicBool,
+    /// Whether any of the changes has [`Urgency::High`].
+    is_urgent: AtomicBool,
     /// Wakes the replication task.
     notify: Arc<watch::Sender<()>>,
     /// Maximum number of queued entries. The queue is discarded if it grows beyond this.
@@ -26,15 +36,29 @@ impl Journal {
         Self {
             changed: Mutex::default(),
             has_changes: AtomicBool::new(false),
+            is_urgent: AtomicBool::new(false),
             notify: Arc::clone(notify),
             max_len,
         }
     }
 
-    /// Queues a locally changed entry, unless it is already queued.
-    pub(super) fn record(&self, entry: &Arc<Entry>) {
+    /// Records a local change of an entry.
+    pub(super) fn record(&self, entry: &Arc<Entry>, urgency: Urgency) {
+        let is_first = self.queue(entry);
+        let becomes_urgent = urgency == Urgency::High && !self.is_urgent.load(SeqCst);
+        if becomes_urgent {
+            self.is_urgent.store(true, SeqCst);
+        }
+        // The woken thread may preempt this one, which must not hold the queue's lock then.
+        if is_first || becomes_urgent {
+            self.notify.send_replace(());
+        }
+    }
+
+    /// Queues an entry, unless it is already queued. Returns whether the queue was empty.
+    fn queue(&self, entry: &Arc<Entry>) -> bool {
         if entry.is_journaled.swap(true, Relaxed) {
-            return;
+            return false;
         }
         let mut changed = self.changed.lock();
         changed.push(Arc::clone(entry));
@@ -43,16 +67,20 @@ impl Journal {
                 discarded.is_journaled.store(false, Relaxed);
             }
         }
-        if changed.len() == 1 {
+        let is_first = changed.len() == 1;
+        if is_first {
             self.has_changes.store(true, SeqCst);
-            // The woken thread may preempt this one, which must not hold the lock then.
-            drop(changed);
-            self.notify.send_replace(());
         }
+        is_first
     }
 }
 
 impl Table {
+    /// Returns whether `changes` may return an urgent change. Takes no lock.
+    pub(super) fn has_urgent_changes(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.is_urgent.load(SeqCst))
+    }
+
     /// Returns whether `changes` may return entries. Takes no lock.
     pub(super) fn has_changes(&self) -> bool {
         self.journal.as_ref().is_some_and(|journal| journal.has_changes.load(SeqCst))
@@ -65,6 +93,7 @@ impl Table {
         let changed = {
             let mut queued = journal.changed.lock();
             journal.has_changes.store(false, SeqCst);
+            journal.is_urgent.store(false, SeqCst);
             std::mem::take(&mut *queued)
         };
         // Clear each entry's `is_journaled` flag, so that a later change queues the entry again.

@@ -38,7 +38,7 @@ pub use tracker::{Event, Tracked, Tracker};
 use arc_swap::ArcSwapOption;
 use foldhash::fast::RandomState;
 use haproxy_cfg_parser::model::StickTable;
-use journal::Journal;
+use journal::{Journal, Urgency};
 use lb_wire::clock;
 use lb_wire::process::shortage::{self, Memory};
 use names::Names;
@@ -427,14 +427,14 @@ impl Table {
 
     /// Marks an entry as used: resets its expiry and queues it for replication.
     pub fn touch(&self, entry: &Arc<Entry>) {
-        self.touch_at(entry, Timestamp::now());
+        self.touch_at(entry, Timestamp::now(), Urgency::High);
     }
 
     #[inline]
-    fn touch_at(&self, entry: &Arc<Entry>, now: Timestamp) {
+    fn touch_at(&self, entry: &Arc<Entry>, now: Timestamp, urgency: Urgency) {
         entry.expires_at.store(self.expires_at(now), Relaxed);
         if let Some(journal) = &self.journal {
-            journal.record(entry);
+            journal.record(entry, urgency);
         }
     }
 
@@ -474,7 +474,7 @@ impl Table {
             for cell in all.flatten() {
                 cluster::overwrite(self, &mut entry.words(), now.millis(), cell, 0);
             }
-            self.touch_at(entry, now);
+            self.touch_at(entry, now, Urgency::High);
             return true;
         }
 

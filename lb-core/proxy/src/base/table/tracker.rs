@@ -1,7 +1,7 @@
 //! Sticky counters: the stick table entries that a request or connection tracks (HAProxy manual 4.3,
 //! `track-sc0`).
 
-use super::{Data, Entry, Table, Timestamp};
+use super::{Data, Entry, Table, Timestamp, Urgency};
 use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -88,13 +88,12 @@ impl Tracker {
     ) -> Option<Self> {
         let now = Timestamp::now();
         let entry = table.find_or_add(key, now, true)?;
-        table.touch_at(&entry, now);
-        {
-            let mut words = entry.words();
-            table.count_in(&mut words, &[(Event::Connection, u64::from(!is_resumed)), (Event::Open, 1)], now);
-            table.count_in(&mut words, events, now);
-        }
-        table.queue_for_cluster(&entry);
+        let opening = [(Event::Connection, u64::from(!is_resumed)), (Event::Open, 1)];
+        let mut words = entry.words();
+        let opening_urgency = table.count_in(&mut words, &opening, now);
+        let events_urgency = table.count_in(&mut words, events, now);
+        drop(words);
+        table.touch_at(&entry, now, opening_urgency.max(events_urgency));
         Some(Self { table: Arc::clone(table), entry })
     }
 
@@ -104,23 +103,21 @@ impl Tracker {
         if self.table.journal.is_none() && !events.iter().any(is_counted) {
             return;
         }
-        let now = Timestamp::now();
-        self.table.count(&self.entry, events, now);
-        // Mark the entry as updated, so that peers receive the counts of a long-lived connection before it
-        // ends.
-        self.table.touch_at(&self.entry, now);
+        self.table.count(&self.entry, events, Timestamp::now());
     }
 }
 
 impl Drop for Tracker {
     fn drop(&mut self) {
         let now = Timestamp::now();
+        let mut urgency = Urgency::Low;
         if let Some(cell) = self.table.layout.cell(Data::ConnCur, 0) {
             let mut words = self.entry.words();
             let open = cell.read_unsummed(&words, 0).saturating_sub(1);
             cell.set(&mut words, 0, open);
+            urgency = Urgency::High;
         }
-        self.table.touch_at(&self.entry, now);
+        self.table.touch_at(&self.entry, now, urgency);
         self.entry.trackers.fetch_sub(1, Relaxed);
     }
 }

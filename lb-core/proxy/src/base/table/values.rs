@@ -1,7 +1,11 @@
 //! Reading, incrementing and overwriting the values of stick table entries.
 
-use super::{Cell, Data, Entry, Event, Table, Timestamp, acks, cluster};
+use super::{Cell, Data, Entry, Event, Table, Timestamp, Urgency, acks, cluster};
 use std::sync::Arc;
+
+/// A counter's unacknowledged events are not urgent while this node's count is over this many times their number. With
+/// three nodes, rules then read less than 1 % too much.
+const LOW_URGENCY_RATIO: u64 = 256;
 
 impl Table {
     /// Reads a value or array element of a stick table entry. Returns `None` if the table does not store
@@ -54,12 +58,23 @@ impl Table {
     }
 
     #[inline]
-    fn increment(&self, cell: Cell, words: &mut [u32], now: u32, amount: u64) {
+    fn increment(&self, cell: Cell, words: &mut [u32], now: u32, amount: u64) -> Urgency {
         cell.add(words, now, amount);
-        if cell.is_summed() {
-            let unacked = self.layout.unacked_words(words).unwrap_or_default();
-            acks::count(unacked, cell.number(), amount, &self.acks);
+        if cell.is_summed() && amount > 0 {
+            self.count_unacked(cell, words, now, amount)
+        } else {
+            Urgency::Low
         }
+    }
+
+    /// Records `amount` new events that the other nodes do not know, and returns how soon they need them.
+    #[inline(never)]
+    fn count_unacked(&self, cell: Cell, words: &mut [u32], now: u32, amount: u64) -> Urgency {
+        let own = cell.read_unsummed(words, now);
+        let state = self.layout.unacked_words(words).unwrap_or_default();
+        acks::count(state, cell.number(), amount, &self.acks);
+        let unacked = acks::unacked(state, cell.number(), &self.acks);
+        if own > unacked * LOW_URGENCY_RATIO { Urgency::Low } else { Urgency::High }
     }
 
     /// Queues an entry for immediate replication to the other cluster nodes. Does nothing unless the table is
@@ -69,7 +84,7 @@ impl Table {
         if self.spec.cluster
             && let Some(journal) = &self.journal
         {
-            journal.record(entry);
+            journal.record(entry, Urgency::High);
         }
     }
 
@@ -96,34 +111,33 @@ impl Table {
 
     /// Counts one event and marks the entry as used.
     pub fn count_one(&self, entry: &Arc<Entry>, event: Event) {
-        let now = Timestamp::now();
-        self.count(entry, &[(event, 1)], now);
-        self.touch_at(entry, now);
+        self.count(entry, &[(event, 1)], Timestamp::now());
     }
 
-    /// Adds events to every matching counter and rate that the table stores.
+    /// Counts events and marks the entry as used.
     #[inline]
     pub(super) fn count(&self, entry: &Arc<Entry>, events: &[(Event, u64)], now: Timestamp) {
-        if events.iter().any(|(event, _)| self.layout.counts(*event)) {
-            self.count_in(&mut entry.words(), events, now);
-        }
-        self.queue_for_cluster(entry);
+        let is_counted = events.iter().any(|(event, _)| self.layout.counts(*event));
+        let urgency = if is_counted { self.count_in(&mut entry.words(), events, now) } else { Urgency::Low };
+        self.touch_at(entry, now, urgency);
     }
 
-    /// Like [`Self::count`], for the `words` of an entry that is already locked.
+    /// Adds events to every matching counter and rate in the `words` of a locked entry.
     #[inline(always)]
-    pub(super) fn count_in(&self, words: &mut [u32], events: &[(Event, u64)], now: Timestamp) {
+    pub(super) fn count_in(&self, words: &mut [u32], events: &[(Event, u64)], now: Timestamp) -> Urgency {
+        let mut urgency = Urgency::Low;
         for (event, amount) in events.iter().filter(|(event, _)| self.layout.counts(*event)) {
             let (count, rate) = event.data();
             if let Some(cell) = self.layout.cell(count, 0) {
-                self.increment(cell, words, now.millis(), *amount);
+                urgency = urgency.max(self.increment(cell, words, now.millis(), *amount));
             }
             if let Some(cell) = rate.and_then(|rate| self.layout.cell(rate, 0)) {
                 let amount =
                     if event.is_bytes() { amount.div_ceil(self.spec.brates_factor.into()) } else { *amount };
-                self.increment(cell, words, now.millis(), amount);
+                urgency = urgency.max(self.increment(cell, words, now.millis(), amount));
             }
         }
+        urgency
     }
 
     /// Stores a server in the entry, by its name or address and its ID.

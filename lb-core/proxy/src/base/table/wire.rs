@@ -285,7 +285,7 @@ impl Table {
         if let Some(journal) = &self.journal
             && let Some(entry) = self.find(&key)
         {
-            journal.record(&entry);
+            journal.record(&entry, super::Urgency::High);
         }
         Some(())
     }
