@@ -110,9 +110,13 @@ fn listener_state(frontend: &Frontend, listener: &Listener) -> &'static str {
 
 fn server_state(server: &Server) -> &'static str {
     let bits = server.admin.load(Ordering::Relaxed);
+    if bits & admin::MAINT != 0 {
+        return "MAINT";
+    }
+    if server.is_ejected() {
+        return "DOWN";
+    }
     match server.state() {
-        _ if bits & admin::MAINT != 0 => "MAINT",
-        _ if server.is_ejected() => "DOWN",
         Operational::Stopped => "DOWN",
         Operational::Stopping => "NOLB",
         Operational::Starting | Operational::Running if bits & admin::DRAIN != 0 => "DRAIN",

@@ -34,9 +34,13 @@ impl Server {
             Some((host, port)) => (host.trim_matches(['[', ']']), port.parse::<u16>().ok()?),
             None => (text, PORT),
         };
+
         let is_name = host.contains(char::is_alphabetic) && Name::from_ascii(host).is_ok();
-        (port != 0 && (is_name || host.parse::<IpAddr>().is_ok()))
-            .then(|| Self { host: host.to_owned(), port })
+        let is_valid_host = is_name || host.parse::<IpAddr>().is_ok();
+        if port == 0 || !is_valid_host {
+            return None;
+        }
+        Some(Self { host: host.to_owned(), port })
     }
 
     pub(super) async fn addresses(&self) -> Vec<SocketAddr> {
@@ -124,6 +128,7 @@ pub(super) fn is_conclusive(response: &Message) -> bool {
     matches!(response.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain) && !is_referral
 }
 
+/// Returns whether `response` has a TXT record with `value`.
 pub(crate) fn has_text(response: &Message, value: &str) -> bool {
     response
         .answers
@@ -136,5 +141,8 @@ pub(crate) fn has_text(response: &Message, value: &str) -> bool {
 pub(super) fn zone_in(response: &Message, name: &Name) -> Option<Name> {
     let find = |kind: RecordType| response.all_sections().find(|record| record.record_type() == kind);
     let zone = &find(RecordType::SOA)?.name;
-    (find(RecordType::CNAME).is_none() && zone.zone_of(name)).then(|| zone.clone())
+    if find(RecordType::CNAME).is_some() || !zone.zone_of(name) {
+        return None;
+    }
+    Some(zone.clone())
 }

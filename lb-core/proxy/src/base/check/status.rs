@@ -47,11 +47,17 @@ pub enum Status {
     ProgramOk = 20,
 }
 
+/// The effect and the names of a [`Status`].
+struct Properties {
+    outcome: Outcome,
+    code: &'static str,
+    text: &'static str,
+}
+
 impl Status {
-    /// Returns the outcome, the short name and the description.
-    const fn properties(self) -> (Outcome, &'static str, &'static str) {
+    const fn properties(self) -> Properties {
         use Outcome::{Conditional, Failed, Neutral, Passed, Unknown};
-        match self {
+        let (outcome, code, text) = match self {
             Self::Unknown => (Unknown, "UNK", "Unknown"),
             Self::Init => (Unknown, "INI", "Initializing"),
             Self::Checked => (Neutral, "CHECKED", "No status change"),
@@ -71,22 +77,23 @@ impl Status {
             Self::ProgramError => (Failed, "PROCERR", "External check error"),
             Self::ProgramTimeout => (Failed, "PROCTOUT", "External check timeout"),
             Self::ProgramOk => (Passed, "PROCOK", "External check passed"),
-        }
+        };
+        Properties { outcome, code, text }
     }
 
     /// Returns this status's effect on the server.
     pub const fn outcome(self) -> Outcome {
-        self.properties().0
+        self.properties().outcome
     }
 
     /// Returns the short name, such as `L4OK`.
     pub const fn code(self) -> &'static str {
-        self.properties().1
+        self.properties().code
     }
 
     /// Returns the description, such as `Layer4 check passed`.
     pub const fn text(self) -> &'static str {
-        self.properties().2
+        self.properties().text
     }
 
     /// Returns whether a result with this status includes a numeric code, such as an HTTP status.
