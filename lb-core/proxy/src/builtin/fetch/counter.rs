@@ -77,8 +77,9 @@ impl EntryOp {
                 table.add(entry, count, index, 1).or(rate)?
             }
             (Self::Clear(data), Some(entry)) => {
+                let previous = table.set(entry, data, index, 0);
                 table.touch(entry);
-                table.set(entry, data, index, 0)?
+                previous?
             }
             (Self::Connect, Some(entry)) => {
                 table.count_one(entry, Event::Connection);
