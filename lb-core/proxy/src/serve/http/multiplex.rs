@@ -377,7 +377,7 @@ impl H2Client {
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         let mut connection = self.shared.lock();
         while !connection.pending().is_empty() {
-            match self.io.poll_write(cx, connection.pending()) {
+            match self.io.poll_write(cx, connection.next_write()) {
                 Poll::Ready(Ok(length @ 1..)) => {
                     connection.sent(length);
                     self.stalled_since = None;

@@ -82,6 +82,8 @@ pub struct Connection {
     /// Encoded outgoing frames, of which the first `sent` bytes are already written.
     pub(super) out: Vec<u8>,
     pub(super) sent: usize,
+    /// Offsets in `out` at which a new write must start, in ascending order. All are greater than `sent`.
+    write_boundaries: Vec<usize>,
     /// The last queued frame if it is DATA, so that END_STREAM can be set in place. Code that queues another frame or
     /// moves the output must clear this.
     pub(super) last_data: Option<QueuedData>,
@@ -180,6 +182,7 @@ impl Connection {
             pending_credit: 0,
             out,
             sent: 0,
+            write_boundaries: Vec::new(),
             last_data: None,
             is_window_enlarged: false,
             spare_responses: Vec::new(),
@@ -226,9 +229,25 @@ impl Connection {
         self.out.get(self.sent..).unwrap_or_default()
     }
 
+    /// Returns the part of the pending output that belongs in one write.
+    #[doc(hidden)]
+    #[inline]
+    pub fn next_write(&self) -> &[u8] {
+        let end = self.write_boundaries.first().copied().unwrap_or(self.out.len());
+        self.out.get(self.sent..end).unwrap_or_default()
+    }
+
+    /// Makes the next frame start a new write, and so a new TLS record.
+    pub(super) fn start_new_write(&mut self) {
+        if self.sent < self.out.len() {
+            self.write_boundaries.push(self.out.len());
+        }
+    }
+
     /// Marks `bytes` bytes of the pending output as written.
     pub fn sent(&mut self, bytes: usize) {
         self.sent += bytes;
+        self.write_boundaries.retain(|offset| *offset > self.sent);
         if self.sent >= self.out.len() {
             self.out.clear();
             // Blocked writers are about to fill the buffer again. Shrinking it in place would copy it.
@@ -241,6 +260,9 @@ impl Connection {
             // Compact the buffer so that it cannot grow without bound if the peer never drains it
             // completely.
             self.out.drain(..self.sent);
+            for offset in &mut self.write_boundaries {
+                *offset -= self.sent;
+            }
             self.sent = 0;
             self.last_data = None;
         }

@@ -287,6 +287,10 @@ impl Connection {
                 // REFUSED_STREAM allows the client to retry.
                 self.reset(state.id, Code::Refused);
             } else {
+                if is_from_client {
+                    // Some clients, such as curl 7.88, discard the data that they read together with RST_STREAM.
+                    self.start_new_write();
+                }
                 self.reset(state.id, Code::Cancel);
             }
         }

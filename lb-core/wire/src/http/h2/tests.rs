@@ -102,6 +102,28 @@ fn ok() -> Response {
 }
 
 #[test]
+fn the_reset_of_a_truncated_response_starts_a_new_write() {
+    let mut client = Client::new();
+    for id in [1, 3] {
+        client.send(&request(id, END_STREAM, &[]));
+        client.streams[0].send_head(&ok(), h1::FramingHeader::Chunked, false);
+        assert_eq!(client.write(0, b"part"), Poll::Ready(Some(4)));
+        client.streams.clear();
+    }
+
+    let mut connection = client.shared.lock();
+    for id in [1, 3] {
+        // A partial write must not move the boundary.
+        connection.sent(1);
+        assert!(connection.next_write().ends_with(&frame(DATA, 0, id, b"part")));
+        let length = connection.next_write().len();
+        connection.sent(length);
+        assert!(connection.next_write().starts_with(&frame(RST_STREAM, 0, id, &[0, 0, 0, 8])));
+    }
+    assert_eq!(connection.next_write(), connection.pending());
+}
+
+#[test]
 fn request_and_response_round_trip() {
     let mut client = Client::new();
     assert_eq!(client.send(&request(1, 0, &[])), 1);
