@@ -189,6 +189,16 @@ fn a_removed_listener_with_clients_is_reported() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_host_name_with_the_same_port_does_not_hide_a_removed_listener() {
+    let (site, text) = start();
+    let _visitors = Visitors::start(site.at[0]);
+    let moved = text.replace(&site.at[0].to_string(), &format!("localhost:{}", site.at[0].port()));
+    let note = format!("the listener at {} had clients and was removed.", site.at[0]);
+    push(&site, &moved, "--watch 3", 0, &note);
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn failures_of_a_udp_frontend_roll_back() {
     let site = Site::running(
         "global

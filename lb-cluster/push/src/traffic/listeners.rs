@@ -33,9 +33,7 @@ impl UsedListener {
         } else {
             !is_ipv6(&self.address)
         };
-        // `bound` is `None` for a wildcard, but also for a listener without a port, such as a Unix socket. Checking
-        // `self.port` excludes the latter, because the two ports must be equal.
-        let is_wildcard = self.port != 0 && listener.bound.is_none();
+        let is_wildcard = matches!(listener.address.rsplit_once(':'), Some(("0.0.0.0" | "::", _)));
         let covers_address = listener.address == self.address || (is_wildcard && accepts_family);
         listener.port == self.port && is_udp(bind) == self.is_udp && covers_address
     }
