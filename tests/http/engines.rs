@@ -271,6 +271,24 @@ fn bodies_and_tunnels_are_full_duplex() {
     }
 }
 
+/// Pingora may already hold the end of such a response while it waits for room in the engine's queue of 64 KiB.
+#[test]
+fn responses_that_overfill_the_queue_complete_and_keep_their_connection() {
+    let origin = Origin::start(|request| response(200, "", &text(request.target[1..].parse().unwrap())));
+    let site = Site::with_engine(
+        "pingora",
+        &format!("listen l\n bind <0>\n server s {} pool-purge-delay 5m", origin.address),
+    );
+
+    let mut client = Connection::open(site.at[0], false, None).unwrap();
+    // The first response enlarges the TCP windows, so that the others can arrive at once.
+    for size in [1 << 20, 65_535, 65_536, 65_537, 100_000, 140_000, 200_000, 1] {
+        let body = client.get(&format!("/{size}"), &[]).unwrap().text();
+        assert!(body == text(size), "{} of {size} bytes", body.len());
+    }
+    assert_eq!(site.stat("l", "s", "connect"), "1");
+}
+
 #[test]
 fn trailers_pass_over_http2() {
     let server = Manual::new();
