@@ -71,7 +71,8 @@ pub use lb_proxy::{
 };
 #[doc(hidden)]
 pub use lb_proxy::{
-    outcomes, plan::DependencyIndex, plan::Routes, plan::keeps_changes, privileged, problems, timeline,
+    outcomes, plan::DependencyIndex, plan::Routes, plan::keeps_changes, privileged, problems,
+    task::run_blocking, timeline,
 };
 pub use lb_tls as tls;
 #[doc(hidden)]

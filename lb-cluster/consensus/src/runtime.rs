@@ -191,7 +191,7 @@ pub async fn run_blocking<T: Default + Send + 'static>(work: impl FnOnce() -> T 
     if simulation::current().is_some() {
         return work();
     }
-    tokio::task::spawn_blocking(work).await.unwrap_or_default()
+    lb_core::run_blocking(work).await.unwrap_or_default()
 }
 
 impl Tasks {

@@ -120,7 +120,7 @@ pub(super) async fn publish_kernel_only(shared: Arc<Shared>) {
         // connection. Collect them beforehand, because the scan may miss the entries that are added while it runs.
         let mut updates: BTreeMap<_, _> =
             shared.list().entries.range(Key::KernelOnly(0)..).map(|(key, _)| (*key, None)).collect();
-        let found = tokio::task::spawn_blocking(move || unowned_connections(&vips, MAX_ENTRIES)).await;
+        let found = lb_core::run_blocking(move || unowned_connections(&vips, MAX_ENTRIES)).await;
         pause = (began.elapsed() * SCAN_IDLE_FACTOR).clamp(MIN_SCAN_INTERVAL, MAX_SCAN_INTERVAL);
 
         if let Ok(Ok(connections)) = found {

@@ -201,6 +201,13 @@ impl Drop for ThreadLimit {
     }
 }
 
+/// Waits for `lb-drain`, the last thread created at startup.
+fn wait_for_last_thread(pid: i32) {
+    let tasks = || fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+    let name = |task: fs::DirEntry| fs::read_to_string(task.path().join("comm")).unwrap_or_default();
+    wait::until("the last thread", || tasks().any(|task| name(task) == "lb-drain\n"));
+}
+
 #[test]
 fn reload_works_without_creating_threads() {
     if !needs_lb() {
@@ -215,10 +222,7 @@ fn reload_works_without_creating_threads() {
     let running = sandbox.start(["-f", config.to_str().unwrap()]);
     assert_eq!(body(sandbox.front).as_deref(), Some("one"));
 
-    // Wait for `lb-drain`, the last thread created at startup.
-    let tasks = || fs::read_dir(format!("/proc/{}/task", running.pid())).unwrap().flatten();
-    let name = |task: fs::DirEntry| fs::read_to_string(task.path().join("comm")).unwrap_or_default();
-    wait::until("the last thread", || tasks().any(|task| name(task) == "lb-drain\n"));
+    wait_for_last_thread(running.pid());
     let Some(_crowded) = ThreadLimit::new(running.pid()) else {
         return lb_harness::skip::because("cannot create a cgroup that limits threads");
     };
@@ -235,4 +239,28 @@ fn reload_works_without_creating_threads() {
     wait::until("the checks", || server.accepted() > 3);
     let stderr = running.stop_with(Signal::SIGTERM).stderr;
     assert!(stderr.contains("Loading success."), "{stderr}");
+}
+
+#[test]
+fn discovery_resumes_after_a_shortage_of_threads() {
+    if !needs_lb() {
+        return;
+    }
+
+    let sandbox = Sandbox::new();
+    let head = format!("global\n nbthread 1\n stats socket {} level admin\n", sandbox.path("cli").display());
+    let text = format!("{head}{}", super::config_returning(&sandbox, "one"));
+    let config = sandbox.write("lb.cfg", &text);
+    let running = sandbox.start(["-f", config.to_str().unwrap()]);
+    wait_for_last_thread(running.pid());
+    let Some(thread_limit) = ThreadLimit::new(running.pid()) else {
+        return lb_harness::skip::because("cannot create a cgroup that limits threads");
+    };
+
+    let servers = sandbox.write("servers", "discovered 127.0.0.1:1\n");
+    sandbox.write("lb.cfg", &format!("{text}backend b\n discover file {}\n", servers.display()));
+    running.signal(Signal::SIGUSR2);
+    wait::until("a refused thread", || running.stderr().contains("can't spawn worker thread"));
+    drop(thread_limit);
+    wait::until("the server", || cli(&sandbox, "show stat").contains("b,discovered,"));
 }

@@ -52,7 +52,7 @@ async fn watch(source: Arc<Source>) {
             }
             history
         };
-        history = tokio::task::spawn_blocking(poll).await.unwrap_or_default();
+        history = task::run_blocking(poll).await.unwrap_or_default();
     }
 }
 

@@ -15,6 +15,7 @@ pub use hook::is_challenge_record;
 #[doc(hidden)]
 pub use socket::socket_resource;
 
+use crate::base::task::run_blocking;
 use files::execute;
 use hook::Hook;
 use lb_wire::channel::{Channel, Message};
@@ -122,7 +123,7 @@ pub async fn read(path: &str) -> io::Result<Vec<u8>> {
         }
         result
     };
-    tokio::task::spawn_blocking(read).await?
+    run_blocking(read).await?
 }
 
 /// Opens a regular file for reading, through the monitor if this process is a worker. The call blocks.
@@ -143,7 +144,7 @@ pub fn open(path: &Path) -> io::Result<File> {
 #[doc(hidden)]
 pub async fn get(resource: String) -> io::Result<Vec<u8>> {
     let monitor = MONITOR.get().ok_or(io::ErrorKind::Unsupported)?;
-    tokio::task::spawn_blocking(move || call(monitor, Operation::Get, &resource, &[])).await?
+    run_blocking(move || call(monitor, Operation::Get, &resource, &[])).await?
 }
 
 /// Writes a file atomically and durably, with mode 0600.
@@ -154,7 +155,7 @@ pub async fn write(operation: Operation, path: &str, content: Vec<u8>) -> io::Re
         Some(monitor) => call(monitor, operation, &path, &content),
         None => execute(operation, Path::new(&path), &content),
     };
-    tokio::task::spawn_blocking(write).await?.map(drop)
+    run_blocking(write).await?.map(drop)
 }
 
 /// Runs the program of `dns-hook` with the space-separated `arguments`, in the monitor if there is one.

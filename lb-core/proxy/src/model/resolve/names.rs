@@ -3,8 +3,9 @@
 
 use super::families::Families;
 use super::{Lookup, Resolvers};
+use crate::base::task::run_blocking;
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs};
 use std::sync::Arc;
 
 /// Limit on the search domains of `resolv.conf`.
@@ -85,9 +86,10 @@ impl NameSources {
         if !self.falls_back_to_libc {
             return Vec::new();
         }
-        match tokio::net::lookup_host((host, 0)).await {
-            Ok(addresses) => addresses.map(|address| address.ip()).collect(),
-            Err(_) => Vec::new(),
+        let target = (host.to_owned(), 0_u16);
+        match run_blocking(move || target.to_socket_addrs()).await {
+            Ok(Ok(addresses)) => addresses.map(|address| address.ip()).collect(),
+            Ok(Err(_)) | Err(_) => Vec::new(),
         }
     }
 
