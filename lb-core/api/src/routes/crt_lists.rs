@@ -27,7 +27,7 @@ schema! {
 const NAME: Fields = fields! { name: String };
 
 pub(super) const ROUTES: &[Route] = &[
-    read("GET runtime/ssl_crt_lists", "List the crt-lists", |call| Box::pin(all(call)))
+    read("GET runtime/ssl_crt_lists", "List the crt-lists", |call| Box::pin(loaded_lists(call)))
         .replies::<Vec<CrtList>>(),
     read("GET runtime/ssl_crt_lists/entries", "List a crt-list's lines", |call| Box::pin(entries(call)))
         .query(NAME)
@@ -56,12 +56,14 @@ pub(super) const ROUTES: &[Route] = &[
     .query(fields! { certificate: Word, line_number: i64, version: Option<i64> }),
 ];
 
-fn parse(number: usize, line: &str) -> Option<Value> {
+/// Converts a line to an `Entry` in JSON. Returns `None` if it is invalid or names no certificate.
+fn line_to_entry(number: usize, line: &str) -> Option<Value> {
     let CrtListLine { file, options, names } = CrtListLine::split(line).ok()??;
     Some(json!({ "file": file, "line_number": number, "ssl_bind_config": options, "sni_filter": names }))
 }
 
-fn format(entry: &Value) -> Result<String> {
+/// Converts an `Entry` in JSON to a line of the form `FILE [OPTIONS] SNI...`.
+fn entry_to_line(entry: &Value) -> Result<String> {
     let file = text(entry, "file");
     let options = text(entry, "ssl_bind_config");
     let mut names = String::new();
@@ -78,34 +80,42 @@ fn format(entry: &Value) -> Result<String> {
     Ok(if options.is_empty() { format!("{file}{names}") } else { format!("{file} [{options}]{names}") })
 }
 
-fn find(call: &Call) -> Result<String> {
+/// Resolves the `name` parameter to the path of a loaded crt-list, and adds that path to the audit record.
+fn resolve_list(call: &Call) -> Result<String> {
     let name = super::resolve(&call.plan().store.list_names(), text(&call.query, "name"))?;
     call.note(&name);
     Ok(name)
 }
 
-async fn all(call: &Call) -> Result {
+async fn loaded_lists(call: &Call) -> Result {
     Ok(Value::from_iter(call.plan().store.list_names().iter().map(|name| json!({ "file": name }))).into())
 }
 
 async fn entries(call: &Call) -> Result {
-    let lines = call.plan().store.list_lines(&find(call)?).unwrap_or_default();
-    list(lines.into_iter().filter_map(|(number, line)| parse(number, &line))).await
+    let lines = call.plan().store.list_lines(&resolve_list(call)?).unwrap_or_default();
+    list(lines.into_iter().filter_map(|(number, line)| line_to_entry(number, &line))).await
 }
 
+/// Adds a line in memory, like `add ssl crt-list`.
 async fn add(call: &Call) -> Result {
-    // The command would read any other name from the disk, regardless of `shared-config restricted`.
-    let name = find(call)?;
+    let name = resolve_list(call)?;
     let mut entry = call.json.clone();
+    // Accept only a loaded certificate. The edit would read any other from the disk, regardless of
+    // `shared-config restricted`.
     entry["file"] = super::tls::loaded_file(call, Kind::Certificate, text(&call.json, "file"))?.into();
-    super::tls::edit(call, Edit::Enlist(name, format(&entry)?)).await?;
+    super::tls::edit(call, Edit::Enlist(name, entry_to_line(&entry)?)).await?;
     empty()
 }
 
+/// Deletes a line in memory, like `del ssl crt-list`.
 async fn delete(call: &Call) -> Result {
-    let line = call.query["line_number"].as_i64().map(|number| format!(":{number}")).unwrap_or_default();
-    super::tls::edit(call, Edit::Strike(find(call)?, format!("{}{line}", text(&call.query, "cert_file"))))
-        .await?;
+    let name = resolve_list(call)?;
+    let file = text(&call.query, "cert_file");
+    let certificate = match call.query["line_number"].as_i64() {
+        Some(number) => format!("{file}:{number}"),
+        None => file.to_owned(),
+    };
+    super::tls::edit(call, Edit::Strike(name, certificate)).await?;
     empty()
 }
 
@@ -113,12 +123,12 @@ async fn stored_entries(call: &Call) -> Result {
     let (_, content) = Area::CrtLists.read(call).await?;
     let content = String::from_utf8_lossy(&content);
     let entries: Value =
-        (1..).zip(content.lines()).filter_map(|(number, line)| parse(number, line)).collect();
+        (1..).zip(content.lines()).filter_map(|(number, line)| line_to_entry(number, line)).collect();
     Ok(entries.into())
 }
 
 async fn add_stored(call: &Call) -> Result {
-    let line = format(&call.json)?;
+    let line = entry_to_line(&call.json)?;
     let append = |mut content: Vec<u8>| {
         if !content.is_empty() && !content.ends_with(b"\n") {
             content.push(b'\n');
@@ -135,9 +145,9 @@ async fn delete_stored(call: &Call) -> Result {
         let is_wanted = |entry: Value| {
             entry["file"] == call.query["certificate"] && entry["line_number"] == call.query["line_number"]
         };
-        let index = (1..)
-            .zip(&lines)
-            .position(|(number, line)| parse(number, &String::from_utf8_lossy(line)).is_some_and(is_wanted));
+        let index = (1..).zip(&lines).position(|(number, line)| {
+            line_to_entry(number, &String::from_utf8_lossy(line)).is_some_and(is_wanted)
+        });
         lines.remove(index.ok_or_else(|| Error::missing("line", text(&call.query, "certificate")))?);
         Ok(Some(lines.concat()))
     };
