@@ -42,17 +42,18 @@ impl Supervisor {
     ) -> Result<Attempt, String> {
         let failed = |error: std::io::Error| format!("Cannot pass the configuration to the worker: {error}.");
         let reloader = &self.reloader;
-        let (loaded, snapshot) =
-            match run_yielding(|| load_and_record(reloader, kind)).map_err(|error| error.to_string())? {
-                ControlFlow::Continue(recorded) => recorded,
-                ControlFlow::Break(reason) => return Ok(Attempt::NeedsWorker(reason)),
-            };
+        // Loading is slow, so it runs on a thread that yields the CPU to traffic.
+        let outcome = run_yielding(|| load_and_record(reloader, kind)).map_err(|error| error.to_string())?;
+        let (loaded, snapshot) = match outcome {
+            ControlFlow::Continue(recorded) => recorded,
+            ControlFlow::Break(reason) => return Ok(Attempt::NeedsWorker(reason)),
+        };
 
         reloader.messages.notice("Reloading in place.");
         limits::apply(&loaded.limits, &loaded.config, &reloader.messages)
             .map_err(|error| error.to_string())?;
         let mut fds = vec![snapshot.into_file().map_err(failed)?];
-        let (sockets, files) =
+        let (sockets, socket_files) =
             reloader.bind(&self.addresses, &loaded.plan).map_err(|error| error.to_string())?;
         fds.extend(sockets.into_fds());
         // The worker may access the files of both configurations until the reload has succeeded.
@@ -61,12 +62,15 @@ impl Supervisor {
 
         let reply = worker.call(Message::Reload { hard }, fds, LOAD_TIMEOUT, signals)?;
         match reply.message {
+            // The worker has declined to reload in place.
             Message::Attempted { result, .. } => return result,
+            // The worker has reloaded, and has preserved changes made through the runtime API.
             Message::Kept(runtime_changes) => reloader.messages.notice(&runtime_changes),
+            // The worker has reloaded (`Done`). `call` returns `Failed` as an error.
             _ => {}
         }
 
-        files.commit();
+        socket_files.commit();
         self.addresses = listen::addresses(&loaded.plan);
         self.broker.restrict(grants);
         if self.reloader.adopt_vips(&loaded.config) {
@@ -100,6 +104,7 @@ fn load_and_record(
     if let Some(reason) = reloader.reason_for_new_worker(&parsed.config)
         && parsed.is_valid()
     {
+        // A refresh rereads only some files. A new worker would read all of them, and so apply unrelated edits.
         if kind.hides_changes() {
             return Err(ReloadError::RefreshNeedsWorker { reason });
         }
