@@ -49,7 +49,7 @@ impl ConfigFile {
         let extension = UndoExtension {
             maps: options.maps.clone(),
             notes,
-            displaced: plan.ended_commands,
+            ended: plan.ended_commands,
             reinstated: plan.reinstated,
             discards,
         };

@@ -4,6 +4,7 @@
 //! A push also *ends* the commands for the keys that it changes, and its rollback *reinstates* them.
 //!
 //! *Commands* are the runtime API edits of a list. An *edit in place* is a change made directly on the node's disk.
+//! Each push or rollback creates a *version*, whose *installation* writes its files and one undo record on a node.
 
 use super::Content;
 use super::commands::{CommandUndo, CommandsByList};
@@ -90,7 +91,7 @@ pub(crate) struct Undo {
     pub(crate) times: Vec<ListTime>,
     /// For each list, the lines in `changes` that commands had put into force before the push. A rollback keeps these
     /// lines. Only lb 0.5 fills this field; later releases include the lines in [`Change::before`].
-    commanded: Vec<(String, Difference)>,
+    lines_from_commands: Vec<(String, Difference)>,
     /// Unused, but part of the format of 0.5.
     adopted: Vec<(String, Difference)>,
 }
@@ -104,7 +105,7 @@ pub(crate) struct UndoExtension {
     pub(crate) notes: Vec<String>,
     /// The commands that the version has ended, and that its rollback reinstates. Commands whose lines were already
     /// in the file on the disk are omitted, because the rollback keeps those lines.
-    pub(crate) displaced: CommandsByList,
+    pub(crate) ended: CommandsByList,
     /// The commands that the version, a rollback, has put back.
     pub(crate) reinstated: CommandsByList,
     /// The notes that name the saved copies of overwritten files. The rollback of a failed trial repeats them, because
@@ -139,7 +140,7 @@ impl FileRollback {
     pub(crate) fn undo(&mut self, change: &Change, record: &Record) {
         let name = &change.name;
         let mut before = change.before.clone();
-        if let Some((_, lines)) = record.undo.commanded.iter().find(|(list, _)| list == name) {
+        if let Some((_, lines)) = record.undo.lines_from_commands.iter().find(|(list, _)| list == name) {
             before = before.map(|text| lines.apply(&text));
         }
         let kind = if record.extension.maps.contains(name) { ListKind::Map } else { ListKind::Acl };
@@ -147,19 +148,26 @@ impl FileRollback {
         self.file.undo(&before, &change.after, change.is_list.then_some(kind));
         self.has_edit_in_place |= change.has_edit_in_place;
 
-        // Reinstate the commands that this push has ended, but only for the keys that were just restored. Pushes are
-        // undone newest first, so first drop the commands that newer pushes have contributed for those keys.
-        let restored_lines = Difference::between(&old, self.file.content.as_deref().unwrap_or_default());
-        self.commands.reinstated.remove_keys_of(&restored_lines, kind);
-        let mut ended_by_push = record.extension.displaced.get(name).cloned().unwrap_or_default();
-        let to_reinstate = ended_by_push.remove_keys_of(&restored_lines, kind);
-        self.commands.reinstated.by_key.extend(to_reinstate.by_key);
+        let restored = Difference::between(&old, self.file.content.as_deref().unwrap_or_default());
+        self.undo_commands(name, &record.extension, &restored, kind);
+    }
 
-        // If the undone version was itself a rollback, end the commands that it put back.
-        let mut reinstated = record.extension.reinstated.get(name).cloned().unwrap_or_default();
-        let to_end = reinstated.remove_keys_of(&restored_lines, kind);
-        for (key, values) in to_end.by_key {
-            self.commands.ended.by_key.entry(key).or_insert(values);
+    /// Reverses the effect of one `version` on the commands of `list`, but only for the keys in `restored`.
+    fn undo_commands(&mut self, list: &str, version: &UndoExtension, restored: &Difference, kind: ListKind) {
+        let for_restored_keys = |by_list: &CommandsByList| {
+            let mut copy = by_list.get(list).cloned().unwrap_or_default();
+            copy.remove_keys_of(restored, kind)
+        };
+        let CommandUndo { reinstated: to_reinstate, ended: to_end } = &mut self.commands;
+
+        // Reinstate the commands that the version has ended. Versions are undone newest first, so first drop the
+        // commands that newer versions have contributed for the same keys.
+        to_reinstate.remove_keys_of(restored, kind);
+        to_reinstate.by_key.extend(for_restored_keys(&version.ended).by_key);
+
+        // If the version was itself a rollback, end the commands that it put back.
+        for (key, values) in for_restored_keys(&version.reinstated).by_key {
+            to_end.by_key.entry(key).or_insert(values);
         }
     }
 }
