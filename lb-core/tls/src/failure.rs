@@ -163,4 +163,10 @@ impl LibraryError {
         let code = library::error_code(first);
         Some(Self { code, text: format!("error:{code:08X}:{part}::{reason}") })
     }
+
+    /// Returns whether lb rejected the client because no certificate matches its server name.
+    #[doc(hidden)]
+    pub fn is_unrecognized_name(&self) -> bool {
+        self.code == library::CLIENT_HELLO_REJECTED
+    }
 }

@@ -3,6 +3,7 @@
 use crate::support::TIMEOUT;
 use crate::support::client::{Connection, get};
 use crate::support::site::Site;
+use crate::tls::client::Client;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
@@ -67,6 +68,15 @@ fn a_tap_masks_matching_requests_across_reloads() {
         assert_eq!(text.matches(part).count(), 2, "{part}: {text}");
     }
     assert!(!text.contains("SECRET") && !text.contains("other"), "{text}");
+}
+
+#[test]
+fn a_tap_explains_a_rejected_server_name() {
+    let site = Site::running("frontend web\n bind <0> ssl strict-sni");
+    let mut tap = Tap::start(&site.path("admin.sock"), "");
+    let client = Client { name: Some("other.test"), ..Client::default() };
+    assert!(client.connect(site.at[0]).is_err());
+    tap.read_until("No certificate matches the server name");
 }
 
 #[test]

@@ -117,6 +117,9 @@ pub(crate) fn error_code(error: &Error) -> u64 {
 /// `SSL_R_DECRYPTION_FAILED_OR_BAD_RECORD_MAC`.
 pub(crate) const BAD_RECORD_MAC: i32 = 139;
 
+/// The error code after the `ClientHello` callback has failed: `ERR_LIB_SSL` with `SSL_R_CONNECTION_REJECTED`.
+pub(crate) const CLIENT_HELLO_REJECTED: u64 = 0x1000_0085;
+
 /// Returns an error's reason in OpenSSL's style, converting `HTTP_REQUEST` to `http request`.
 pub(crate) fn reason(error: &Error) -> Option<String> {
     error.reason().map(|name| name.to_ascii_lowercase().replace('_', " "))

@@ -173,6 +173,9 @@ pub(crate) fn error_code(error: &Error) -> u64 {
 /// `SSL_R_DECRYPTION_FAILED_OR_BAD_RECORD_MAC`.
 pub(crate) const BAD_RECORD_MAC: i32 = 281;
 
+/// The error code after the `ClientHello` callback has failed: `ERR_LIB_SSL` with `SSL_R_CALLBACK_FAILED`.
+pub(crate) const CLIENT_HELLO_REJECTED: u64 = 0x0A00_00EA;
+
 /// Returns an error's reason string.
 pub(crate) fn reason(error: &Error) -> Option<String> {
     let reason = error.reason()?;

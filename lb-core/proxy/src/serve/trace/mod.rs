@@ -125,7 +125,8 @@ pub(crate) fn record_refusal_reason(exchange: &mut Exchange, reason: impl FnOnce
 /// Marks a connection or stream as closed by lb without a response, and delivers its trace at once.
 #[cold]
 pub(crate) fn end_as_rejected(exchange: &mut Exchange, reason: &str) {
-    record_refusal_reason(exchange, || reason::rejection(reason));
+    let tls = exchange.session.tls.clone();
+    record_refusal_reason(exchange, || reason::rejection(reason, tls.as_deref()));
     exchange.termination.cause = Cause::Proxy;
     exchange.termination.phase = Phase::Request;
     end(exchange);

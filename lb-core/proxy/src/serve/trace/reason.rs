@@ -2,6 +2,7 @@
 
 use crate::model::exchange::{Cause, Exchange, Phase};
 use crate::model::recorder::printable;
+use lb_tls::{LibraryError, SessionInfo};
 
 pub(crate) const MALFORMED_STREAM: &str = "The HTTP/2 or HTTP/3 request is malformed: a pseudo-header is missing or \
     misplaced, a field has an invalid character, or a header is only allowed in HTTP/1.";
@@ -61,9 +62,9 @@ fn generic_termination(cause: Cause, phase: Phase) -> String {
     format!("{event}{time}.")
 }
 
-/// Adds the usual cause to a message of OpenSSL that names none.
-pub(super) fn rejection(message: &str) -> String {
-    if message.contains("callback failed") {
+/// Adds the usual cause to a message of the TLS library that names none.
+pub(super) fn rejection(message: &str, tls: Option<&SessionInfo>) -> String {
+    if tls.and_then(|tls| tls.error.as_ref()).is_some_and(LibraryError::is_unrecognized_name) {
         format!("{message}. No certificate matches the server name; see 'strict-sni'.")
     } else {
         message.into()
