@@ -31,6 +31,7 @@ use std::{env, fs};
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 const CHANGING_CONFIGURATION: &str = "docs/operation/changing-configuration.md";
+const FILES_AND_COMMANDS: &str = "docs/operation/files-and-commands.md";
 const GETTING_STARTED: &str = "docs/start/getting-started.md";
 const TESTING_CONFIGURATION: &str = "docs/operation/testing-configuration.md";
 const TROUBLESHOOTING: &str = "docs/operation/troubleshooting.md";
@@ -189,6 +190,7 @@ fn configuration_examples_are_valid() {
         let blocks = Page::read(&path).blocks;
         let is_tutorial = [
             CHANGING_CONFIGURATION,
+            FILES_AND_COMMANDS,
             GETTING_STARTED,
             CLUSTER_TUTORIAL,
             TESTING_CONFIGURATION,
@@ -380,6 +382,12 @@ fn testing_configuration_runs() {
 #[test]
 fn troubleshooting_runs() {
     run_tutorial(TROUBLESHOOTING);
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn files_and_commands_runs() {
+    run_tutorial(FILES_AND_COMMANDS);
 }
 
 #[test]
