@@ -273,13 +273,10 @@ fn check_partial_request_line(text: &[u8], skipped: usize) -> Parsed {
     match text.get(method_len) {
         None | Some(b'\r') if method_len == 0 && text.len() <= 1 => Parsed::Partial,
         None => Parsed::Partial,
-        Some(b' ') if method_len > 0 => match text[method_len..]
-            .iter()
-            .position(|byte| !(0x20..0x7f).contains(byte))
-        {
-            Some(bad) if text[method_len + bad] != b'\r' => Parsed::Invalid(400, skipped + method_len + bad),
-            _ => Parsed::Partial,
-        },
+        Some(b' ' | b'\t') if method_len > 0 => {
+            let is_invalid = |byte: &u8| !matches!(byte, b'\t' | b'\r' | 0x20..0x7f);
+            text.iter().position(is_invalid).map_or(Parsed::Partial, |at| Parsed::Invalid(400, skipped + at))
+        }
         Some(_) => Parsed::Invalid(400, skipped + method_len),
     }
 }

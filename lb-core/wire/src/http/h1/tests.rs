@@ -20,6 +20,32 @@ fn written(request: &Request) -> Vec<u8> {
     out
 }
 
+/// Checks that every prefix of every accepted variation of `head` is incomplete, and not invalid.
+fn assert_splits_do_not_matter(head: &[u8], parse: impl Fn(&[u8]) -> Parsed) {
+    assert_eq!(parse(head), Parsed::Complete(head.len()));
+    for at in 0..head.len() {
+        for byte in *b"\0\t\n\r #:1a\x7f\xff" {
+            for replaced in 0..2 {
+                let varied = [&head[..at], &[byte], &head[at + replaced..]].concat();
+                let Parsed::Complete(length) = parse(&varied) else { continue };
+                for end in 0..length {
+                    assert_eq!(parse(&varied[..end]), Parsed::Partial, "{end} of {}", varied.escape_ascii());
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_valid_head_can_be_split_anywhere() {
+    assert_splits_do_not_matter(b"\r\nGET /a HTTP/1.1\r\nHost: a\r\nX: b\r\n c\r\n\r\n", |bytes| {
+        parse(bytes).0
+    });
+    assert_splits_do_not_matter(b"HTTP/1.1 200 OK\r\nX: b\r\n c\r\n\r\n", |bytes| {
+        parse_response(bytes, MAX_HEADERS, Method::Get, &mut Response::default(), &mut Connection::default())
+    });
+}
+
 #[test]
 fn heads_are_normalised() {
     for (raw, sent) in [
