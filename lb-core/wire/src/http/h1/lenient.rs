@@ -320,4 +320,10 @@ mod tests {
             let _ = response(bytes.as_bytes());
         }
     }
+
+    #[test]
+    fn a_tolerated_nul_is_reported_at_its_position() {
+        let head = b"GET / HTTP/1.1\r\nHost: a\r\nX: b\0c\r\n\r\n";
+        assert_eq!(request(head).2.first_violation, head.iter().position(|byte| *byte == 0));
+    }
 }

@@ -329,7 +329,7 @@ fn parse_headers(input: &[u8], max_headers: usize, headers: &mut Headers, scan: 
 
         let value_at = at + name_len + 1;
         let ValueExtent { length, next, folded } =
-            match find_value_end(&input[value_at..], &mut scan.lenience) {
+            match find_value_end(&input[value_at..], value_at, &mut scan.lenience) {
                 Ok(Some(value)) => value,
                 Ok(None) => return Parsed::Partial,
                 Err(offset) => return Parsed::Invalid(400, value_at + offset),
@@ -427,7 +427,8 @@ fn skip_invalid_header(
         InvalidName::Dropped(name_len) => {
             lenience.tolerate(invalid_byte_offset);
             let value_start = name_len + 1;
-            match find_value_end(text.get(value_start..).unwrap_or_default(), lenience) {
+            // Only the first violation is recorded, so the value's exact offset does not matter.
+            match find_value_end(text.get(value_start..).unwrap_or_default(), invalid_byte_offset, lenience) {
                 Ok(Some(value)) => Ok(Some(value_start + value.next)),
                 Ok(None) => Ok(None),
                 Err(offset) => Err(value_start + offset),
@@ -449,9 +450,13 @@ struct ValueExtent {
 }
 
 /// Finds the end of a header value. Returns `None` if more bytes are needed, or the offset of a
-/// forbidden byte as an error.
+/// forbidden byte as an error. `value_at` is the offset of `text` in the header section.
 #[inline]
-fn find_value_end(text: &[u8], lenience: &mut Lenience) -> Result<Option<ValueExtent>, usize> {
+fn find_value_end(
+    text: &[u8],
+    value_at: usize,
+    lenience: &mut Lenience,
+) -> Result<Option<ValueExtent>, usize> {
     let mut from = 0;
     loop {
         let rest = &text[from..];
@@ -466,7 +471,7 @@ fn find_value_end(text: &[u8], lenience: &mut Lenience) -> Result<Option<ValueEx
             Line::BareCr(at) => return Err(from + at),
         };
         if let Some(nul) = nul
-            && !lenience.tolerate(nul)
+            && !lenience.tolerate(value_at + nul)
         {
             return Err(nul);
         }
