@@ -542,6 +542,8 @@ fn parse_response_head(
         Line::Complete { content_len, line_len } => (content_len, line_len),
         Line::Partial if b"HTTP/".starts_with(&input[..input.len().min(5)]) => return Parsed::Partial,
         Line::Partial if lenience.allows() => return Parsed::Partial,
+        // This may be half of a blank line before the status line.
+        Line::Partial if input == b"\r" => return Parsed::Partial,
         Line::Partial => return Parsed::Invalid(502, 0),
         Line::BareCr(at) => return Parsed::Invalid(502, at),
     };

@@ -41,7 +41,7 @@ fn a_valid_head_can_be_split_anywhere() {
     assert_splits_do_not_matter(b"\r\nGET /a HTTP/1.1\r\nHost: a\r\nX: b\r\n c\r\n\r\n", |bytes| {
         parse(bytes).0
     });
-    assert_splits_do_not_matter(b"HTTP/1.1 200 OK\r\nX: b\r\n c\r\n\r\n", |bytes| {
+    assert_splits_do_not_matter(b"\r\nHTTP/1.1 200 OK\r\nX: b\r\n c\r\n\r\n", |bytes| {
         parse_response(bytes, MAX_HEADERS, Method::Get, &mut Response::default(), &mut Connection::default())
     });
 }
