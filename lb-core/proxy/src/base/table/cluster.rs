@@ -256,14 +256,22 @@ impl Table {
         has_totals
     }
 
+    /// Returns the entry for a key that has `ttl_millis` left on another node. A new entry gets only that time, because
+    /// otherwise every restart of a node would renew all entries.
+    fn find_or_add_received(&self, key: &[u8], now: Timestamp, ttl_millis: u64) -> Option<Arc<Entry>> {
+        let expires_at = self.received_expiry(now, ttl_millis);
+        let entry = self.find_or_add_until(key, now, false, expires_at)?;
+        if self.spec.expire.is_some() && ttl_millis > 0 {
+            entry.expires_at.fetch_max(expires_at, Relaxed);
+        }
+        Some(entry)
+    }
+
     /// Restores this node's cumulative counters for `key` after a restart, from the copy that another node
     /// kept. Every other node sends its copy, so each counter takes the highest value instead of the sum.
     fn restore(&self, ttl_millis: u64, key: &Key, values: &[ReceivedValue]) {
         let now = Timestamp::now();
-        let Some(entry) = self.find_or_add(key, now, false) else { return };
-        if self.spec.expire.is_some() {
-            entry.expires_at.fetch_max(now.0.saturating_add(ttl_millis.saturating_mul(1000)), Relaxed);
-        }
+        let Some(entry) = self.find_or_add_received(key, now, ttl_millis) else { return };
 
         let mut words = entry.words();
         for ReceivedValue { column, index, value } in
@@ -329,10 +337,7 @@ impl Table {
     ) {
         let now = Timestamp::now();
         // Drop the update if the table is full.
-        let Some(entry) = self.find_or_add(key, now, false) else { return };
-        if self.spec.expire.is_some() {
-            entry.expires_at.fetch_max(now.0.saturating_add(ttl_millis.saturating_mul(1000)), Relaxed);
-        }
+        let Some(entry) = self.find_or_add_received(key, now, ttl_millis) else { return };
 
         // An entry only gets room for a node's counts when that node first sends some.
         let mut words = entry.words();

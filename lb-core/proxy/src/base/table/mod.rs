@@ -325,7 +325,28 @@ impl Table {
 
     /// Returns the entry for a key, creating it if needed. If `tracked` is true, also marks the entry as in
     /// use while the lock is still held, so that no other thread can evict it first.
+    #[inline]
     fn find_or_add(&self, key: &[u8], now: Timestamp, tracked: bool) -> Option<Arc<Entry>> {
+        self.find_or_add_until(key, now, tracked, self.expires_at(now))
+    }
+
+    /// Returns the expiry time of an entry that has `ttl_millis` left on another node. 0 stands for a whole lifetime,
+    /// because that node is still tracking the entry, or its table has no `expire`.
+    fn received_expiry(&self, now: Timestamp, ttl_millis: u64) -> u64 {
+        if ttl_millis == 0 || self.spec.expire.is_none() {
+            return self.expires_at(now);
+        }
+        now.0.saturating_add(ttl_millis.saturating_mul(1000))
+    }
+
+    /// Works like [`Self::find_or_add`], but a new entry expires at `expires_at`.
+    fn find_or_add_until(
+        &self,
+        key: &[u8],
+        now: Timestamp,
+        tracked: bool,
+        expires_at: u64,
+    ) -> Option<Arc<Entry>> {
         let acquire = |entry: Arc<Entry>| {
             if tracked {
                 entry.trackers.fetch_add(1, Relaxed);
@@ -360,7 +381,7 @@ impl Table {
             self.used.fetch_add(1, Relaxed);
         }
 
-        let entry = self.new_entry(key, hash, self.expires_at(now));
+        let entry = self.new_entry(key, hash, expires_at);
         let mut partition = self.partitions.get(index)?.lock();
         match partition.find(hash, key) {
             // Another thread inserted the key first.

@@ -308,12 +308,9 @@ impl Table {
         is_selected: impl Fn(Data) -> bool,
     ) {
         let now = Timestamp::now();
+        let due = self.received_expiry(now, ttl_millis.map_or(0, u64::from));
         // Drop the peer's update if its key is new and the table is full.
-        let Some(entry) = self.find_or_add(key, now, false) else { return };
-        let due = match ttl_millis {
-            Some(millis @ 1..) if self.spec.expire.is_some() => now.0 + u64::from(millis) * 1000,
-            _ => self.expires_at(now),
-        };
+        let Some(entry) = self.find_or_add_until(key, now, false, due) else { return };
         entry.expires_at.fetch_max(due, Relaxed);
 
         let mut words = entry.words();
@@ -438,6 +435,17 @@ mod tests {
             prop_assert_eq!(take_varint(&mut rest), Some(value));
             prop_assert_eq!(rest, [7]);
         }
+    }
+
+    #[test]
+    fn new_entry_from_a_peer_keeps_its_remaining_lifetime() {
+        const HOUR_MILLIS: u32 = 3_600_000;
+        let mut spec = crate::base::table::tests::spec(10, &["gpc0"]);
+        spec.expire = Some(std::time::Duration::from_millis(24 * u64::from(HOUR_MILLIS)));
+        let table = Table::new(spec, false);
+        table.store(&Key::from_slice(b"banned"), Some(HOUR_MILLIS), &[], |_| true);
+        let left = table.left(&table.find(b"banned").unwrap()).unwrap();
+        assert!(left <= u64::from(HOUR_MILLIS), "{left}");
     }
 
     /// Parses a table definition captured from HAProxy 3.2.

@@ -301,6 +301,32 @@ fn totals_survive_a_restart_and_a_removal() {
 }
 
 #[test]
+fn restart_does_not_renew_entries() {
+    const HOUR_MILLIS: u64 = 3_600_000;
+    let start = || {
+        let mut spec = spec(1000, &["gpc0"]);
+        spec.cluster = true;
+        spec.expire = Some(std::time::Duration::from_millis(24 * HOUR_MILLIS));
+        tables(spec)
+    };
+    let nodes = Nodes(vec![start(), start()]);
+    let entry = nodes.table(0).enter(b"banned").unwrap();
+    nodes.table(0).add(&entry, Data::Gpc0, 0, 1);
+    entry.expires_at.store(Timestamp::now().0 + HOUR_MILLIS * 1000, Relaxed);
+    nodes.exchange_updates();
+
+    let full_sync = nodes.0[1].encode_full_sync(&mut FullSync::default()).unwrap();
+    let restore = nodes.0[1].restart_node(1).remove(0);
+    for (message, is_full_sync) in [(full_sync, true), (restore, false)] {
+        let restarted = start();
+        restarted.apply_message(1, is_full_sync, &message).unwrap();
+        let table = &restarted.all()[0];
+        let left = table.left(&table.find(b"banned").unwrap()).unwrap();
+        assert!(left <= HOUR_MILLIS, "{left}");
+    }
+}
+
+#[test]
 fn malformed_messages_are_rejected() {
     let nodes = Nodes::new(1, &["gpc0"]);
     nodes.table(0).enter(b"a").unwrap();
