@@ -242,7 +242,11 @@ impl Table {
     fn copy_entries_from(&self, other: &Self) {
         let now = Timestamp::now();
         other.each(|entry| {
-            let Some(new) = self.find_or_add(&entry.key, now, false) else { return };
+            // The entry keeps its remaining lifetime, unless the new `expire` is shorter.
+            let ttl_millis = other.left(entry).unwrap_or(0);
+            let expires_at = self.received_expiry(now, ttl_millis).min(self.expires_at(now));
+            let Some(new) = self.find_or_add_until(&entry.key, now, false, expires_at) else { return };
+
             let mut words = new.words();
             let old_words = entry.words();
             for column in self.layout.columns().filter(|column| column.data != Data::ConnCur) {

@@ -127,6 +127,19 @@ fn entries_expire() {
 }
 
 #[test]
+fn changed_table_does_not_renew_entries() {
+    let expiring =
+        |hours: u64| StickTable { expire: Some(Duration::from_secs(hours * 3600)), ..spec(10, &["gpc0"]) };
+    let before = Arc::new(Table::new(expiring(2), false));
+    before.enter(b"banned").unwrap();
+    for (new_hours, hours_left) in [(24, 2), (1, 1)] {
+        let after = Table::reuse_or_migrate(&expiring(new_hours), &Usage::default(), Some(&before));
+        let millis_left = after.left(&after.find(b"banned").unwrap()).unwrap();
+        assert_eq!(millis_left.div_ceil(3_600_000), hours_left);
+    }
+}
+
+#[test]
 fn changed_table_keeps_compatible_data() {
     let before = Arc::new(Table::new(spec(10, &["gpc0", "http_req_rate", "conn_cur"]), true));
     let tracked = Tracker::new(&before, b"a", &[(Event::Request, 3)]).unwrap();
