@@ -81,6 +81,7 @@ pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watc
             continue;
         };
 
+        let until_renewal = tables.start_renewals();
         let access = inner.access.acquire().await;
         let ack_tracker = &tables.heard;
         let mut local_updates = tables.counted();
@@ -163,7 +164,7 @@ pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watc
             () = inner.peer_progress.notified() => {}
             Ok(()) = local_updates.changed() => {}
             Some(_) = peers.join_next() => {}
-            () = sleep(pause) => {}
+            () = sleep(pause.min(until_renewal)) => {}
         }
     }
 }

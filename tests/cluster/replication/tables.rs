@@ -89,6 +89,26 @@ fn count_limit_applies_across_all_nodes() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_connection_that_outlasts_expire_still_counts_on_all_nodes() {
+    let rules = "
+        stick-table type string len 32 size 1000 expire 1s store conn_cur cluster
+        http-request track-sc0 path
+        timeout tarpit 1h
+        http-request tarpit\n";
+    let trio = Trio::start_with(|_| rules.to_owned());
+    let mut client = TcpStream::connect(trio.front(0)).unwrap();
+    client.write_all(b"GET /b/x HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
+    let is_counted = |index| trio.command(index, "show table b key /b/x").contains("conn_cur=1");
+
+    // The second round starts long after the first copies would have expired.
+    for pause in [Duration::ZERO, Duration::from_secs(4)] {
+        thread::sleep(pause);
+        wait::until("the connection counts on all nodes", || members().all(is_counted));
+    }
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn a_limit_below_the_number_of_nodes_admits_requests() {
     let rules = "
         stick-table type string len 32 size 1000 store http_req_cnt cluster

@@ -12,6 +12,7 @@ mod key;
 mod names;
 mod partition;
 mod rate;
+mod renewal;
 mod shard;
 #[cfg(test)]
 mod tests;
@@ -84,6 +85,8 @@ pub struct Table {
     shards: Shards,
     /// Progress of replication to the other cluster nodes.
     acks: Arc<AckTracker>,
+    /// The [`Timestamp`] from which the tracked entries of a cluster table need their next renewal.
+    renew_at: AtomicU64,
     /// Creation sequence number, which increases with each new table.
     number: u64,
     /// Table that also receives this table's updates from peers (`write-to`).
@@ -224,6 +227,7 @@ impl Table {
             hasher: RandomState::default(),
             names: Names::default(),
             journal: None,
+            renew_at: AtomicU64::new(0),
             shards: Shards::default(),
             acks: Arc::default(),
             number: cluster::next_table_number(),
