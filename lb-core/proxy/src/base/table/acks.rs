@@ -125,15 +125,16 @@ fn is_settled(words: &[u32], acks: &AckTracker) -> bool {
     latest != 0 && latest <= acks.acked.load(Relaxed)
 }
 
-/// Adds `events` to the unacknowledged count of the entry's counter at index `counter_index`.
-pub(super) fn count(words: &mut [u32], counter_index: usize, events: u64, acks: &AckTracker) {
+/// Adds `events` to the unacknowledged count of the entry's counter at index `counter_index`. Returns the number of
+/// its events since the awaited batch.
+pub(super) fn count(words: &mut [u32], counter_index: usize, events: u64, acks: &AckTracker) -> u64 {
     if is_settled(words, acks) {
         words.fill(0);
     }
     set_batch(words, LATEST_BATCH, 0);
-    if let Some(word) = words.get_mut(COUNTERS + 2 * counter_index) {
-        *word = word.saturating_add(u32::try_from(events).unwrap_or(u32::MAX));
-    }
+    let Some(later) = words.get_mut(COUNTERS + 2 * counter_index) else { return events };
+    *later = later.saturating_add(u32::try_from(events).unwrap_or(u32::MAX));
+    u64::from(*later)
 }
 
 /// Returns the number of this node's events that at least one other node has not acknowledged. `counter_index` is the

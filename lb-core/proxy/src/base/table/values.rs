@@ -3,7 +3,7 @@
 use super::{Cell, Data, Entry, Event, Table, Timestamp, Urgency, acks, cluster};
 use std::sync::Arc;
 
-/// A counter's unacknowledged events are not urgent while this node's count is over this many times their number. With
+/// A counter's unsent events are not urgent while this node's count is over this many times their number. With
 /// three nodes, rules then read less than 1 % too much.
 const LOW_URGENCY_RATIO: u64 = 256;
 
@@ -72,9 +72,8 @@ impl Table {
     fn count_unacked(&self, cell: Cell, words: &mut [u32], now: u32, amount: u64) -> Urgency {
         let own = cell.read_unsummed(words, now);
         let state = self.layout.unacked_words(words).unwrap_or_default();
-        acks::count(state, cell.number(), amount, &self.acks);
-        let unacked = acks::unacked(state, cell.number(), &self.acks);
-        if own > unacked * LOW_URGENCY_RATIO { Urgency::Low } else { Urgency::High }
+        let unsent = acks::count(state, cell.number(), amount, &self.acks);
+        if unsent < own.div_ceil(LOW_URGENCY_RATIO) { Urgency::Low } else { Urgency::High }
     }
 
     /// Queues an entry for immediate replication to the other cluster nodes. Does nothing unless the table is
