@@ -105,9 +105,7 @@ async fn release(mut waiters: mpsc::UnboundedReceiver<Waiter>) {
         tokio::task::yield_now().await;
         let budget = start.elapsed().saturating_sub(SPENT.get()).max(MIN_BUDGET);
         let cost = (SPENT.get() / released).max(MIN_COST);
-        // Grow gradually, so that a single slow round is not followed by an equally slow one.
-        let largest = MAX_BATCH.min(2 * batch);
-        batch = (budget.div_duration_f32(cost) as u32).clamp(1, largest);
+        batch = (budget.div_duration_f32(cost) as u32).clamp(1, MAX_BATCH);
     }
 }
 
