@@ -18,27 +18,43 @@ pub(super) enum Urgency {
 /// A table's changed entries that are waiting to be replicated.
 #[derive(Debug)]
 pub(super) struct Journal {
-    changed: Mutex<Vec<Arc<Entry>>>,
+    changed: Mutex<Queue>,
     /// Whether `changed` may contain entries. Written under its lock, and read without it.
     has_changes: AtomicBool,
     /// Whether any of the changes has [`Urgency::High`].
     is_urgent: AtomicBool,
     /// Wakes the replication task.
     notify: Arc<watch::Sender<()>>,
-    /// Maximum number of queued entries. The queue is discarded if it grows beyond this.
-    max_len: usize,
+    /// Length from which the queue is pruned.
+    prune_len: usize,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    entries: Vec<Arc<Entry>>,
+    /// Number of entries that the last pruning kept.
+    kept: usize,
+}
+
+impl Queue {
+    /// Drops the entries that the table has removed. All others must stay, because no full sync would replace them.
+    #[cold]
+    fn prune(&mut self) {
+        self.entries.retain(|entry| !entry.is_removed());
+        self.kept = self.entries.len();
+    }
 }
 
 impl Journal {
     /// Creates a journal for a table with capacity for `size` entries.
     pub(super) fn new(notify: &Arc<watch::Sender<()>>, size: u64) -> Self {
-        let max_len = usize::try_from(size).unwrap_or(usize::MAX).saturating_mul(2);
+        let prune_len = usize::try_from(size).unwrap_or(usize::MAX).saturating_mul(2);
         Self {
             changed: Mutex::default(),
             has_changes: AtomicBool::new(false),
             is_urgent: AtomicBool::new(false),
             notify: Arc::clone(notify),
-            max_len,
+            prune_len,
         }
     }
 
@@ -61,13 +77,12 @@ impl Journal {
             return false;
         }
         let mut changed = self.changed.lock();
-        changed.push(Arc::clone(entry));
-        if changed.len() > self.max_len {
-            for discarded in changed.drain(..) {
-                discarded.is_journaled.store(false, Relaxed);
-            }
+        // Tracked entries can exceed the table's size. Waiting for the queue to double avoids a scan per change then.
+        if changed.entries.len() >= self.prune_len && changed.entries.len() >= 2 * changed.kept {
+            changed.prune();
         }
-        let is_first = changed.len() == 1;
+        changed.entries.push(Arc::clone(entry));
+        let is_first = changed.entries.len() == 1;
         if is_first {
             self.has_changes.store(true, SeqCst);
         }
@@ -94,7 +109,7 @@ impl Table {
             let mut queued = journal.changed.lock();
             journal.has_changes.store(false, SeqCst);
             journal.is_urgent.store(false, SeqCst);
-            std::mem::take(&mut *queued)
+            std::mem::take(&mut *queued).entries
         };
         // Clear each entry's `is_journaled` flag, so that a later change queues the entry again.
         for entry in &changed {

@@ -11,8 +11,12 @@ struct Nodes(Vec<Tables>);
 
 impl Nodes {
     fn new(count: usize, names: &[&'static str]) -> Self {
+        Self::with_table_size(count, 1000, names)
+    }
+
+    fn with_table_size(count: usize, size: u64, names: &[&'static str]) -> Self {
         let shared = || {
-            let mut spec = spec(1000, names);
+            let mut spec = spec(size, names);
             spec.cluster = true;
             tables(spec)
         };
@@ -105,6 +109,36 @@ fn only_small_additions_to_large_counters_can_wait() {
     let wakeup = tables.counted();
     nodes.table(0).add(&tracker.entry, Data::Gpc0, 0, 1);
     assert!(wakeup.has_changed().unwrap() && was_urgent(), "a ban of an entry that is already queued");
+}
+
+#[test]
+fn ban_is_replicated_despite_a_flood_of_new_keys() {
+    let nodes = Nodes::with_table_size(2, 4, &["gpt0"]);
+    let table = nodes.table(0);
+    let flood = || {
+        for key in 0..100_u32 {
+            Tracker::new(table, &key.to_be_bytes(), &[]).unwrap();
+        }
+    };
+
+    let banned = Tracker::new(table, b"banned", &[]).unwrap();
+    table.set(&banned.entry, Data::Gpt0, 0, 1);
+    table.touch(&banned.entry);
+    flood();
+    nodes.exchange_updates();
+    assert_eq!(nodes.read(b"banned", Data::Gpt0), [1, 1]);
+
+    flood();
+    assert!(table.changes().len() <= 8, "evicted entries do not accumulate");
+}
+
+#[test]
+fn tracked_entries_beyond_the_table_size_stay_queued() {
+    let nodes = Nodes::with_table_size(1, 4, &["conn_cur"]);
+    let table = nodes.table(0);
+    let track = |key: u32| Tracker::new(table, &key.to_be_bytes(), &[]).unwrap();
+    let open: Vec<Tracker> = (0..50).map(track).collect();
+    assert_eq!(table.changes().len(), open.len());
 }
 
 /// Stick-table updates in transit between two simulated nodes. `batch` is the number of the sender's
