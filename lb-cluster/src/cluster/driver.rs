@@ -286,6 +286,10 @@ impl Driver {
         self.update_relays(status);
         let earlier_claims = self.claims;
         let mut backend = self.poll_backend();
+        if !self.config.backend.is_starting_relay() {
+            self.node.relay_inbox().confirm_relays();
+        }
+
         let has_new_claims = backend.claims > earlier_claims;
         let is_claimed = self.confirm_claim(status, has_new_claims);
         // `stirred` makes this node announce the VIPs again. A claim causes that only once `confirm_claim` allows it.

@@ -219,6 +219,35 @@ mod tests {
         });
     }
 
+    /// A successor's first relay after a boot makes the kernel load modules, which blocks its VIP agent.
+    #[test]
+    #[ignore = "runs with ./tests/run --all"]
+    fn holder_serves_until_its_successor_has_started_the_relay() {
+        for stall in [200 * MS, 900 * MS, 4000 * MS] {
+            simulate_script(1, || {
+                run_for(3000 * MS);
+                let holder = with(|sim| sim.world.serving_machines(sim.executor.now())[0]);
+                with(|sim| {
+                    let until = sim.executor.now() + stall;
+                    for follower in [(holder + 1) % 3, (holder + 2) % 3] {
+                        sim.world.machines[follower].agent.paused_until = until;
+                    }
+                    sim.send_command(holder, DriverCommand::StepDown);
+                });
+
+                let mut outage = 0;
+                for _ in 0..800 {
+                    run_for(SAMPLE_INTERVAL);
+                    if !with(|sim| sim.is_served()) {
+                        outage += SAMPLE_INTERVAL;
+                    }
+                }
+                assert!(outage <= 50 * MS, "{} simulated ms after a stall of {}", outage / MS, stall / MS);
+                assert_ne!(with(|sim| sim.world.serving_machines(sim.executor.now())), [holder]);
+            });
+        }
+    }
+
     /// A holder with a stalled disk cannot vote, so its successor needs the vote of the third node.
     #[test]
     #[ignore = "runs with ./tests/run --all"]

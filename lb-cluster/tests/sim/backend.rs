@@ -235,6 +235,10 @@ impl VipBackend for InstrumentedBackend {
         self.inner.is_degraded()
     }
 
+    fn is_starting_relay(&self) -> bool {
+        self.inner.is_starting_relay()
+    }
+
     fn prober(&mut self) -> Option<&mut dyn Prober> {
         self.inner.prober()
     }

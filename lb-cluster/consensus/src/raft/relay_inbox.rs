@@ -2,17 +2,22 @@
 //!
 //! In a planned move, that node sends `Leaves` to request relaying, `Update` to list its connections, `Stays` as a
 //! keepalive, and finally `Over`. The inbox accepts or refuses each at once, and queues it for the cluster's event
-//! loop.
+//! loop. Only the response to an accepted `Leaves` waits, until the relay is in place.
 
 use crate::messages::handover::{Connection, VipLocation};
+use crate::runtime::timeout;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Maximum number of queued handover messages.
 const MAX_QUEUED_MESSAGES: usize = 1024;
+/// Maximum time for which a request to relay waits for the relay. It exceeds the sender's timeout, so that the sender
+/// repeats the request instead of concluding that this node cannot relay.
+const RELAY_START_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Message from a node that gives up the VIPs but keeps serving its open connections. The new VIP holder
 /// relays the packets of those connections to that node.
@@ -61,6 +66,8 @@ pub struct RelayInbox(Arc<Shared>);
 struct Shared {
     inner: Mutex<Inner>,
     received: Notify,
+    /// Notified when all requested relays are in place.
+    relays_started: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -79,9 +86,25 @@ struct Inner {
 }
 
 impl RelayInbox {
+    /// Handles a message from a previous VIP holder, and returns whether it was accepted.
+    ///
+    /// The sender releases the VIPs as soon as its `Leaves` is accepted. Starting the relay can take long, for example
+    /// while the kernel loads its modules, and this node cannot serve meanwhile. The response therefore waits for it.
+    pub(super) async fn deliver(&self, sender: &str, message: HandoverMessage) -> bool {
+        let requests_relay = matches!(message, HandoverMessage::Leaves(_));
+        let started = self.0.relays_started.notified();
+        if !self.push(sender, message) {
+            return false;
+        }
+        if requests_relay {
+            return timeout(RELAY_START_TIMEOUT, started).await.is_ok();
+        }
+        true
+    }
+
     /// Queues a handover message from a previous VIP holder. Returns false if this node has not agreed to
     /// relay packets to the sender, or if the queue is full.
-    pub(super) fn push(&self, sender: &str, message: HandoverMessage) -> bool {
+    fn push(&self, sender: &str, message: HandoverMessage) -> bool {
         let mut inner = self.0.inner.lock();
         let starts_relaying = match &message {
             HandoverMessage::Leaves(_) => {
@@ -118,6 +141,14 @@ impl RelayInbox {
         let mut inner = self.0.inner.lock();
         inner.ready = ready;
         inner.predecessor = predecessor.map(str::to_owned);
+    }
+
+    /// Reports that the relays are in place for all messages that [`Self::take`] has returned.
+    pub fn confirm_relays(&self) {
+        let inner = self.0.inner.lock();
+        if inner.messages.is_empty() {
+            self.0.relays_started.notify_waiters();
+        }
     }
 
     /// Sets whether [`HandoverMessage::Returns`] is accepted.

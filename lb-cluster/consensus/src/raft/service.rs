@@ -257,7 +257,9 @@ impl Service {
             Request::TableUpdatesWithAck(with_ack) => {
                 Ok(Response::TablesUpdated(self.services.update_tables_with_ack(&with_ack).await))
             }
-            Request::Handover(message) => Ok(Response::Handover(self.relay_inbox.push(&peer.name, message))),
+            Request::Handover(message) => {
+                Ok(Response::Handover(self.relay_inbox.deliver(&peer.name, message).await))
+            }
             Request::SyncSecrets(sync) => match self.services.sync_secrets(&sync) {
                 Some(reply) => Ok(Response::SecretsSynced(reply)),
                 None => Err(RequestError::NoCertificateReplication),

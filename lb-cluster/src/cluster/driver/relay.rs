@@ -4,7 +4,8 @@
 //! A previous holder keeps serving (*drains*) its connections, but their packets now arrive here. It controls the relay
 //! with a sequence of [`HandoverMessage`]s:
 //!
-//! 1. `Leaves` starts the relay before the VIPs move. A holder that resumes after a pause sends `Returns` instead.
+//! 1. `Leaves` starts the relay before the VIPs move, and is confirmed once the relay is in place. A holder that
+//!    resumes after a pause sends `Returns` instead.
 //! 2. `Update` adds connections to its list, and removes those that have ended. lb 0.2 sends `Runs`.
 //! 3. `Stays` marks the list as complete, and is repeated as a keepalive.
 //! 4. `Over` ends the relay.
@@ -169,7 +170,11 @@ impl Driver {
 
         match message {
             HandoverMessage::Leaves(places) => {
-                backend.execute(VipCommand::StartRelay(&places));
+                // The sender repeats its request while the agent is slow, and the copies could fill the agent's socket.
+                let is_repeated = relay.awaits_list && relay.places == places && backend.is_starting_relay();
+                if !is_repeated {
+                    backend.execute(VipCommand::StartRelay(&places));
+                }
                 relay.places = places;
                 relay.awaits_list = true;
                 relay.listed = 0;

@@ -165,6 +165,7 @@ impl Driver {
             self.stopping_since.is_some() || (self.retiring_since.is_some() && !self.ineligible);
         !is_releasing
             && !self.config.backend.has_relay_backlog()
+            && !self.config.backend.is_starting_relay()
             && status.role != Role::Leader
             && !self.holds_vips()
             && !self.is_probing()

@@ -326,6 +326,10 @@ impl VipBackend for DefaultVipBackend {
         self.agent.as_ref().is_some_and(VipBackend::has_relay_backlog)
     }
 
+    fn is_starting_relay(&self) -> bool {
+        self.agent.as_ref().is_some_and(VipBackend::is_starting_relay)
+    }
+
     fn policy(&mut self) -> Option<&mut GroupPolicy> {
         Some(&mut self.policy)
     }

@@ -133,6 +133,11 @@ impl BackendHandle {
         self.0.has_relay_backlog()
     }
 
+    /// Returns whether the last [`VipCommand::StartRelay`] had not taken effect at the last [`Self::status`] call.
+    pub fn is_starting_relay(&self) -> bool {
+        self.0.is_starting_relay()
+    }
+
     /// Returns whether established connections can continue on this node after another node has taken over
     /// the VIPs.
     pub fn can_drain(&self) -> bool {

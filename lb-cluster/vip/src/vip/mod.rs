@@ -159,6 +159,11 @@ pub trait VipBackend: Send {
     fn has_relay_backlog(&self) -> bool {
         false
     }
+    /// Returns whether the last call to the `relay` method has yet to take effect.
+    #[doc(hidden)]
+    fn is_starting_relay(&self) -> bool {
+        false
+    }
     /// Stores the encoded message with which the VIP agent reports this process's exit to the peers.
     #[doc(hidden)]
     fn set_farewell(&mut self, _farewell: &[u8]) {}

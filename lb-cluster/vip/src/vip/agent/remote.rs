@@ -61,6 +61,8 @@ pub struct Remote {
     /// Commands for the connection relay (which forwards packets to a draining node) that have not been
     /// sent to the agent yet, in order.
     relay_backlog: VecDeque<Command>,
+    /// Sequence number of the last command that starts a relay.
+    last_relay_start: u64,
     service: Option<Service>,
     /// The VIPs whose established connections can drain after a handover, with their interfaces. Empty if
     /// draining is disabled.
@@ -82,6 +84,7 @@ impl Remote {
             oldest_unacked: None,
             is_disconnected: false,
             relay_backlog: VecDeque::new(),
+            last_relay_start: 0,
             service: None,
             vips: Vec::new(),
             farewell: Vec::new(),
@@ -154,6 +157,9 @@ impl Remote {
         match self.channel.send(command) {
             Ok(()) => {
                 self.sent += 1;
+                if matches!(command, Command::Order(Order::Relay(_))) {
+                    self.last_relay_start = self.sent;
+                }
                 self.oldest_unacked
                     .get_or_insert_with(|| SentCommand { sequence: self.sent, sent_at: now() });
             }
@@ -339,6 +345,12 @@ impl VipBackend for Remote {
 
     fn has_relay_backlog(&self) -> bool {
         !self.is_disconnected && !self.relay_backlog.is_empty()
+    }
+
+    fn is_starting_relay(&self) -> bool {
+        let is_queued =
+            self.relay_backlog.iter().any(|command| matches!(command, Command::Order(Order::Relay(_))));
+        is_queued || self.last_report.done < self.last_relay_start
     }
 
     /// Returns whether this node could hold the VIPs as a last resort. That is also true of a healthy node.
