@@ -354,7 +354,7 @@ impl Subject {
         let mut outcome = search.run();
         if let WarmOutcome::Differs(hit) = &mut outcome {
             let text = format!("the request arrives {}", hit.condition());
-            hit.result.assumptions.push(Assumption { name: None, place: lookup.to_string(), text });
+            hit.result.assumptions.push(Assumption::unnamed(lookup.to_string(), text));
         }
         outcome
     }

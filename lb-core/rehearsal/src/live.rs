@@ -10,7 +10,9 @@
 
 use crate::explanation::Explanation;
 use crate::isolate::is_opaque_filter;
-use crate::stand_in::{report_assumption, report_log_alias_assumptions, supplied_value};
+use crate::stand_in::{
+    report_assumption, report_log_alias_assumptions, report_server_choice, supplied_value,
+};
 use crate::{Request, Subject};
 use haproxy_cfg_parser::model::Proxy;
 use lb_core::admin::Change;
@@ -140,8 +142,7 @@ impl Subject {
             candidates.map(|(_, server)| format!("{} {}", server.name, server.config.address_text)).collect();
         result.servers.sort();
         if result.servers.len() > 1 {
-            report_assumption(
-                None,
+            report_server_choice(
                 &section.place,
                 format!(
                     "'balance {}' selects {name}, one of {} servers",

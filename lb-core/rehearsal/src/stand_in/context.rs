@@ -29,13 +29,20 @@ pub(crate) struct Assumption {
     pub(crate) place: String,
     /// The description, which follows the name in a report, such as "is 0".
     pub(crate) text: String,
+    /// Whether the assumption is the balancing algorithm's choice among several servers.
+    #[serde(skip)]
+    pub(crate) is_server_choice: bool,
 }
 
 impl Assumption {
+    /// Creates an assumption that the user cannot override with `--assume`.
+    pub(crate) fn unnamed(place: String, text: String) -> Self {
+        Self { name: None, place, text, is_server_choice: false }
+    }
+
     /// Returns whether this is one of the assumptions that every forwarded request has.
     pub(crate) fn is_about_servers(&self) -> bool {
-        self.text.starts_with("'balance ")
-            || self.name.as_ref().is_some_and(|name| name.starts_with("srv_is_up("))
+        self.is_server_choice || self.name.as_ref().is_some_and(|name| name.starts_with("srv_is_up("))
     }
 }
 
@@ -97,8 +104,22 @@ pub(crate) fn supplied_value(key: &str) -> Option<String> {
 
 /// Records an assumption of the current rehearsal, once.
 pub(crate) fn report_assumption(name: Option<&str>, place: &Place, text: impl Into<String>) {
+    let name = name.map(str::to_owned);
+    record_assumption(Assumption {
+        name,
+        place: place.to_string(),
+        text: text.into(),
+        is_server_choice: false,
+    });
+}
+
+/// Records which of several servers the balancing algorithm is assumed to select.
+pub(crate) fn report_server_choice(place: &Place, text: String) {
+    record_assumption(Assumption { name: None, place: place.to_string(), text, is_server_choice: true });
+}
+
+fn record_assumption(new: Assumption) {
     const MAX_ASSUMPTIONS: usize = 100;
-    let new = Assumption { name: name.map(str::to_owned), place: place.to_string(), text: text.into() };
     RUN_CONTEXT.with_borrow_mut(|RunContext { assumptions, .. }| {
         if assumptions.iter().any(|known| known.name == new.name && known.text == new.text) {
             return;
@@ -106,11 +127,7 @@ pub(crate) fn report_assumption(name: Option<&str>, place: &Place, text: impl In
         if assumptions.len() < MAX_ASSUMPTIONS {
             assumptions.push(new);
         } else if assumptions.len() == MAX_ASSUMPTIONS {
-            assumptions.push(Assumption {
-                name: None,
-                text: "further assumptions are not listed".into(),
-                ..new
-            });
+            assumptions.push(Assumption::unnamed(new.place, "further assumptions are not listed".into()));
         }
     });
 }

@@ -14,7 +14,7 @@ mod samples;
 pub(crate) use actions::{StandInService, is_guard};
 pub(crate) use context::{
     Assumption, RUN_CONTEXT, RunContext, note_ineffective, reject_value, report_assumption,
-    report_log_alias_assumptions, supplied_value,
+    report_log_alias_assumptions, report_server_choice, supplied_value,
 };
 
 use haproxy_cfg_parser::model::{Arg, Call};
