@@ -17,7 +17,7 @@ pub(crate) use context::{
     report_log_alias_assumptions, report_server_choice, supplied_value,
 };
 
-use haproxy_cfg_parser::model::{Arg, Call};
+use haproxy_cfg_parser::model::{Arg, Call, Scope};
 use haproxy_cfg_parser::tables;
 use lb_core::exchange::Exchange;
 use lb_core::module::{self, Module};
@@ -45,7 +45,7 @@ pub(crate) fn key(call: &Call) -> String {
                 Arg::Int(number) => number.to_string(),
                 Arg::Time(number) | Arg::Size(number) => number.to_string(),
                 Arg::Ip(ip) | Arg::Mask(ip) => ip.to_string(),
-                Arg::Var(name) => format!("{:?}.", name.scope).to_lowercase() + &name.name,
+                Arg::Var(name) => format!("{}.{}", scope_name(name.scope), name.name),
                 Arg::Absent => return None,
             })
         })
@@ -57,6 +57,19 @@ pub(crate) fn key(call: &Call) -> String {
 
     let name = if call.name == "lua" && !args.is_empty() { args.remove(0) } else { call.name.into() };
     if args.is_empty() { name } else { format!("{name}({})", args.join(",")) }
+}
+
+/// Returns the prefix of a variable's name in a key.
+fn scope_name(scope: Scope) -> &'static str {
+    match scope {
+        Scope::Proc => "proc",
+        Scope::Sess => "sess",
+        Scope::Txn => "txn",
+        Scope::Req => "req",
+        Scope::Res => "res",
+        Scope::Check => "check",
+        Scope::Parent => "parent",
+    }
 }
 
 fn is_in_opaque_module(has_keyword: impl Fn(&Module) -> bool) -> bool {
