@@ -193,7 +193,13 @@ impl FamilyCollector {
         if out.len() > start && !self.has_header {
             self.has_header = true;
             let help = self.family.help().replace('\\', "\\\\").replace('\n', "\\n");
-            let kind = format!("{:?}", self.family.kind()).to_lowercase();
+            let kind = match self.family.kind() {
+                proto::MetricType::COUNTER => "counter",
+                proto::MetricType::GAUGE => "gauge",
+                proto::MetricType::HISTOGRAM => "histogram",
+                proto::MetricType::SUMMARY => "summary",
+                proto::MetricType::UNTYPED => "untyped",
+            };
             out.insert_str(start, &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
         }
         has_more
