@@ -1,5 +1,6 @@
 //! `lb --reload`: a reload whose exit code reports the outcome, for a service manager.
 
+use super::command::{RELOAD_LOGS_SEPARATOR, RELOAD_SUCCEEDED};
 use crate::cli::message::Messages;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::socket::getsockopt;
@@ -45,8 +46,8 @@ fn reload(mut socket: UnixStream, messages: &Messages) -> io::Result<()> {
     socket.write_all(b"reload;quit\n")?;
     let mut response = String::new();
     socket.take(MAX_RESPONSE).read_to_string(&mut response)?;
-    match response.split_once("\n--\n") {
-        Some(("Success=1", _)) => Ok(()),
+    match response.split_once(RELOAD_LOGS_SEPARATOR) {
+        Some((RELOAD_SUCCEEDED, _)) => Ok(()),
         Some((_, logs)) => {
             messages.write_raw(|| format!("{}\n", logs.trim_end()));
             Err(io::Error::other("the previous configuration is still running"))
