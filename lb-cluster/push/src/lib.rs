@@ -91,9 +91,9 @@ pub use lists::{ChangedKeys, LoadNotice, VersionLoad, assign, keys_of};
 #[doc(hidden)]
 pub use merge::version::mark_in_place;
 pub(crate) use push::PushRequest;
-pub use push::{DONE, WATCH};
 #[doc(hidden)]
-pub use push::{INTERRUPTED, TRIAL_EXTRA_TIME};
+pub use push::{AS_VERSION, INTERRUPTED, TRIAL_EXTRA_TIME};
+pub use push::{DONE, WATCH};
 pub use register::Register;
 #[doc(hidden)]
 pub use standalone::Standalone;

@@ -39,6 +39,9 @@ pub const WATCH: u64 = 60;
 pub const DONE: &str = "Version";
 /// Start of the response of a node that stops during a push. The number of the version follows, if it has one.
 pub const INTERRUPTED: &str = "This node is stopping; a committed push continues";
+/// Text between [`INTERRUPTED`] and the version's number. Neither may change, because `lb cluster push`, which may be
+/// of another version, reads them from a response that is not JSON.
+pub const AS_VERSION: &str = " as version ";
 /// Error message of a node that does not accept pushes.
 pub(super) const PUSH_DISABLED_MESSAGE: &str = "Configuration pushes are disabled on this node: add \
     'shared-config on' to its 'cluster' section and restart it.";

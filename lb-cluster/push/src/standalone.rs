@@ -17,7 +17,7 @@ use super::tls_edits::TlsEdits;
 use super::traffic::is_baseline_complete;
 use super::trial::{TrialMonitor, Verdict};
 use super::writer::{ConfigWriter, Failure, Order};
-use super::{DONE, Digest, FileStatus, Files, INTERRUPTED, commands, follow};
+use super::{AS_VERSION, DONE, Digest, FileStatus, Files, INTERRUPTED, commands, follow};
 use crate::runtime::{now, since, sleep};
 use async_trait::async_trait;
 use lb_core::admin::deploy::DeployError::{self, Conflict, Rejected, Unavailable};
@@ -205,7 +205,7 @@ impl Standalone {
 
         match verdict {
             None => {
-                let message = format!("{INTERRUPTED} as version {number}. Check 'lb cluster history'.");
+                let message = format!("{INTERRUPTED}{AS_VERSION}{number}. Check 'lb cluster history'.");
                 Err(DeployError::Continuing { version: number, message })
             }
             Some(Verdict::Keep) => {

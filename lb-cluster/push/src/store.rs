@@ -11,7 +11,7 @@ use super::history::Entry;
 use super::register::{Register, Trial, Version, author};
 use super::rollback::{note_on_stores, note_on_undone};
 use super::writer::{Failure, Order, Report};
-use super::{DONE, Digest, Files, INTERRUPTED, MAX_TEXT, PushRequest, follow, push};
+use super::{AS_VERSION, DONE, Digest, Files, INTERRUPTED, MAX_TEXT, PushRequest, follow, push};
 use crate::merge::version::VersionFiles;
 use crate::raft::Node;
 use crate::runtime::{now, since, sleep};
@@ -159,7 +159,7 @@ impl Files {
             _ => undone.map(|undone| undone.number).filter(|number| *number >= min_number),
         };
 
-        let as_version = number.map(|number| format!(" as version {number}")).unwrap_or_default();
+        let as_version = number.map(|number| format!("{AS_VERSION}{number}")).unwrap_or_default();
         let message = format!("{INTERRUPTED}{as_version}. Check 'show cluster config' on another node.");
         match number {
             Some(version) => DeployError::Continuing { version, message },

@@ -4,7 +4,7 @@
 use super::{PushOutcome, explain, follow};
 use crate::commands::client::{self, Target};
 use crate::sys::reason;
-use lb_cluster::files::{DONE, INTERRUPTED, WATCH};
+use lb_cluster::files::{AS_VERSION, DONE, INTERRUPTED, WATCH};
 use lb_core::admin::deploy::DeployError;
 use std::io::{Read, Write};
 
@@ -68,7 +68,7 @@ fn parse_text_response(response: &str) -> Result<String, DeployError> {
 }
 
 fn mentioned_version(response: &str) -> Option<u64> {
-    let (_, rest) = response.split_once(" as version ")?;
+    let (_, rest) = response.split_once(AS_VERSION)?;
     let (number, _) = rest.split_once('.')?;
     number.parse().ok()
 }
