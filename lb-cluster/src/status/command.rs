@@ -1,7 +1,9 @@
 //! The table of cluster runtime API commands, and the handlers of `show cluster`,
 //! `show cluster events` and `cluster step-down`.
 
-use super::{CommandError, Observer, Report, alone, config, health, maintenance, membership, spread};
+use super::{
+    CommandError, Observer, Report, alone, config, health, maintenance, membership, role_name, spread,
+};
 use crate::control::DriverCommand;
 use crate::events::Event;
 use lb_core::admin::Level;
@@ -132,7 +134,7 @@ fn text_or_json(
 
 /// Fails unless this node is the Raft leader.
 pub(super) fn require_leadership(report: &Report) -> Result<(), CommandError> {
-    if report.role == "leader" {
+    if report.role == role_name::LEADER {
         return Ok(());
     }
     match &report.leader {
@@ -154,7 +156,7 @@ fn step_down(observer: &Observer, args: &[String]) -> Result<ResponseFuture, Com
 
     let report = observer.report();
     require_leadership(&report)?;
-    if !report.nodes.iter().any(|node| node.role == "follower" && node.reachable == Some(true)) {
+    if !report.nodes.iter().any(|node| node.role == role_name::FOLLOWER && node.reachable == Some(true)) {
         return Err(CommandError::NoSuccessor);
     }
     observer.send_command(DriverCommand::StepDown)?;

@@ -1,7 +1,7 @@
 //! A node's `lb_cluster_*` Prometheus metrics.
 
 use super::config::ConfigComparison;
-use super::{Observer, Report};
+use super::{Observer, Report, role_name};
 use crate::control::SessionCounts;
 use crate::counts::{BOUNDS, Counts, Histogram};
 use lb_core::extension::{Metric, Reading};
@@ -9,7 +9,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 pub(super) type Labels = Vec<(&'static str, String)>;
 
-const ROLES: [&str; 6] = ["silent", "learner", "follower", "candidate", "leader", "stopped"];
+const ROLES: [&str; 6] = [
+    role_name::SILENT,
+    role_name::LEARNER,
+    role_name::FOLLOWER,
+    role_name::CANDIDATE,
+    role_name::LEADER,
+    role_name::STOPPED,
+];
 
 /// Collects the node's cluster metrics, except those for shared health checks.
 pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
@@ -78,12 +85,12 @@ fn route_metric(observer: &Observer) -> Option<Metric> {
 
 /// Returns the metrics about cluster members and two-node failover (`pair on`).
 fn member_metrics(report: &Report, leader: Option<&str>) -> Vec<Metric> {
-    let witnesses = report.nodes.iter().filter(|node| node.role == "witness").count();
+    let witnesses = report.nodes.iter().filter(|node| node.role == role_name::WITNESS).count();
     let proxies = report.nodes.len() - witnesses;
     let heard = report
         .nodes
         .iter()
-        .filter(|node| report.role == "leader" || Some(node.name.as_str()) == leader)
+        .filter(|node| report.role == role_name::LEADER || Some(node.name.as_str()) == leader)
         .filter_map(|node| Some((vec![("node", node.name.clone())], Reading::Number(seconds(node.heard?)))));
     let maintenance = report
         .nodes

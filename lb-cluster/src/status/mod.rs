@@ -16,6 +16,7 @@ mod panel;
 mod reachability;
 mod report;
 mod restart;
+mod role_name;
 mod spread;
 
 pub(crate) use error::CommandError;
@@ -86,8 +87,8 @@ impl Observer {
         let is_set = |flag: &AtomicBool| flag.load(Ordering::Relaxed);
         // Do not report `follower` until this node has caught up: in a rolling restart, operators take that
         // role as the signal to restart the next node.
-        if report.role == "follower" && report.quorum && is_set(&self.flags.catching_up) {
-            report.role = "silent";
+        if report.role == role_name::FOLLOWER && report.quorum && is_set(&self.flags.catching_up) {
+            report.role = role_name::SILENT;
         }
         if report.nodes.len() <= 2 {
             report.pair = alone::pair_status(self);

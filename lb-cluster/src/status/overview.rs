@@ -4,7 +4,7 @@
 //! It combines them with its own view of the cluster into outages, which are critical, and warnings.
 
 use super::config::ConfigComparison;
-use super::{Observer, Report};
+use super::{Observer, Report, role_name};
 use crate::state::Difference;
 use lb_consensus::raft::Defects;
 use lb_core::problems::{Problem, codes, unix_seconds};
@@ -175,7 +175,9 @@ impl Overview {
             cluster: report.cluster.clone(),
             node: report.node.clone(),
             state: State::Ok,
-            is_member: votes && report.quorum && matches!(report.role, "leader" | "follower"),
+            is_member: votes
+                && report.quorum
+                && matches!(report.role, role_name::LEADER | role_name::FOLLOWER),
             problems: Vec::new(),
             silenced: Vec::new(),
             checked: observer.files.status_coverage(),
@@ -186,7 +188,7 @@ impl Overview {
         };
 
         let outages = overview.outages(report);
-        let traffic = overview.nodes.iter().filter(|node| node.role != "witness");
+        let traffic = overview.nodes.iter().filter(|node| node.role != role_name::WITNESS);
         let traffic = status::merge(
             traffic.filter_map(|node| Some((node.name.clone(), node.findings.traffic.clone()?))),
         );
@@ -269,7 +271,7 @@ impl Overview {
             problems.extend(node.warnings(&self.node, member.and_then(|member| member.heard)));
         }
 
-        let proxy_count = self.nodes.iter().filter(|node| node.role != "witness").count();
+        let proxy_count = self.nodes.iter().filter(|node| node.role != role_name::WITNESS).count();
         if self.nodes.iter().all(|node| node.is_up) && (report.tolerated_failures == 0 || proxy_count < 2) {
             let remedy = match report.pair {
                 _ if proxy_count < 2 => "Add a node",
@@ -316,8 +318,11 @@ impl Node {
         sections.extend_from_slice(&findings.other_files);
 
         let is_recent = member.heard.is_some_and(|millis| millis < 2 * report.heartbeat);
-        let role =
-            if member.name == report.node && observer.about.me.witness { "witness" } else { member.role };
+        let role = if member.name == report.node && observer.about.me.witness {
+            role_name::WITNESS
+        } else {
+            member.role
+        };
         Self {
             name: member.name.clone(),
             address: member.address.clone(),
@@ -361,7 +366,7 @@ impl Node {
     }
 
     fn is_unhealthy(&self) -> bool {
-        self.role != "witness"
+        self.role != role_name::WITNESS
             && !self.maintenance
             && self.report.as_ref().is_some_and(|description| !description.is_healthy)
     }
@@ -408,7 +413,7 @@ impl Node {
                 "starting or stopping, or an interface, listener or script fails on it"
             };
             warn(codes::NODE_UNHEALTHY, format!("{name} is {cause}."));
-        } else if self.findings.traffic.is_none() && self.role != "witness" {
+        } else if self.findings.traffic.is_none() && self.role != role_name::WITNESS {
             warn(codes::NODE_UNCHECKED, format!("{name} does not report the state of its traffic."));
         }
 

@@ -1,6 +1,7 @@
 //! Snapshot of a node's status, from which the text, JSON, metrics and statistics page outputs are
 //! rendered.
 
+use super::role_name;
 use crate::control::View;
 use crate::state::{Member, NodeId};
 use crate::transport::{Counted, Identity};
@@ -183,7 +184,7 @@ impl Report {
         Self {
             cluster: about.cluster.clone(),
             node: about.me.name.clone(),
-            role: view.map_or("silent", |view| role(view.status.role)),
+            role: view.map_or(role_name::SILENT, |view| role(view.status.role)),
             term: view.map_or(0, |view| view.status.term),
             quorum: view.is_some_and(|view| view.quorum),
             leader: leader.and_then(name),
@@ -224,23 +225,23 @@ fn holder(view: &View) -> Option<String> {
 
 fn role(role: Role) -> &'static str {
     match role {
-        Role::Learner => "learner",
-        Role::Follower => "follower",
-        Role::Candidate => "candidate",
-        Role::Leader => "leader",
-        Role::Stopped => "stopped",
+        Role::Learner => role_name::LEARNER,
+        Role::Follower => role_name::FOLLOWER,
+        Role::Candidate => role_name::CANDIDATE,
+        Role::Leader => role_name::LEADER,
+        Role::Stopped => role_name::STOPPED,
     }
 }
 
 fn peer_role(seat: &Seat, leader: Option<NodeId>) -> &'static str {
     if leader == Some(seat.node) {
-        "leader"
+        role_name::LEADER
     } else if seat.member.witness {
-        "witness"
+        role_name::WITNESS
     } else if seat.voter {
-        "follower"
+        role_name::FOLLOWER
     } else {
-        "learner"
+        role_name::LEARNER
     }
 }
 
