@@ -20,6 +20,7 @@ pub enum Severity {
 pub(crate) const PARSING_PREFIX: &str = "config : ";
 
 /// Suffix of the warnings that `zero-warning` tolerates, because HAProxy or an earlier lb accepts the file silently.
+/// The mark is in the text, because [`Diagnostic`] is a released struct that cannot gain a field.
 #[doc(hidden)]
 pub const ADVISORY: &str = " (advisory)";
 

@@ -98,6 +98,9 @@ fn unsupported_values(config: &Arc<Config>, world: &dyn World) -> Vec<Gap> {
 
 /// Converts a compiler diagnostic into an incompatibility. Returns `None` for ordinary
 /// configuration errors.
+///
+/// Matches the message, because `Diagnostic` is a released struct that cannot gain a field for the cause. The compiler
+/// writes a refusal with the same `Display` implementation, and [`SUBJECTS`] selects only a heading.
 fn gap_from_diagnostic(finding: &Diagnostic) -> Option<Gap> {
     let place = finding.place.clone()?;
     let start = format!("{place}] : ");
