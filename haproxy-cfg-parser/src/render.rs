@@ -77,6 +77,7 @@ fn render_excerpt<'a>(diagnostic: &Diagnostic, source_line: impl Fn(&Place) -> O
         let line = source_line(place).map(<[u8]>::trim_ascii_end);
         let number = place.line.to_string();
         let margin = " ".repeat(number.len());
+        // Writing to a string cannot fail.
         let _ = write!(text, "\n{margin}--> {place}");
         if let Some(line) = line.filter(|line| !line.is_empty()) {
             // A tab becomes one space, so that the carets line up.

@@ -124,6 +124,7 @@ impl Management {
                 (None, None) => "open".to_owned(),
             };
             let kind = if witness { " (witness)" } else { "" };
+            // Writing to a string cannot fail.
             let _ = writeln!(text, "{name}{kind}: {state}, for {} s", (expires - now) / 1000);
         }
         Ok(if text.is_empty() { "This node has no open invitation.\n".into() } else { text })

@@ -140,6 +140,7 @@ pub(super) fn status_lines(report: &Report, observer: &Observer) -> String {
         }
         let mode = if status.alone { "serving alone" } else { "not serving alone" };
         let tie_breaker = if status.tie_breaker { "responds" } else { "does not respond" };
+        // Writing to a string cannot fail.
         let _ = writeln!(out, "pair {}: {mode}, tie-breaker {tie_breaker}", address.ip);
     }
 

@@ -170,6 +170,7 @@ pub(super) fn json(value: &impl serde::Serialize) -> Result<String, CommandError
 fn routes_text(observer: &Observer) -> String {
     let mut out = String::new();
     for (ip, state) in observer.routes() {
+        // Writing to a string cannot fail.
         let _ = match state {
             Ok(()) => writeln!(out, "{ip}: announced"),
             Err(reason) => writeln!(out, "{ip}: withdrawn, {reason}"),

@@ -71,6 +71,7 @@ impl PushStatus {
         let mut out = String::new();
         if let Some(version) = self.version {
             let at = i64::try_from(self.at).ok().and_then(|at| jiff::Timestamp::from_second(at).ok());
+            // Writing to a string cannot fail.
             let _ = writeln!(
                 out,
                 "pushed: version {version}, {}, at {}",

@@ -138,6 +138,7 @@ pub(super) fn text(report: &Report) -> String {
     let mut out = format!("sharing: {}{trust}\n# server verdict here prober views\n", report.sharing);
     for server in &report.servers {
         let prober = server.prober.as_deref().unwrap_or("-");
+        // Writing to a string cannot fail.
         let _ =
             writeln!(out, "{} {} {} {prober} {}", server.name, server.verdict, server.here, views(server));
     }

@@ -149,6 +149,7 @@ fn non_empty_values(
 
 fn typed_row(row: &Row<'_>, totals: &Totals, style: Style, out: &mut String) {
     for (position, column, value) in non_empty_values(row, totals, style) {
+        // Writing to a string cannot fail.
         let _ = write!(out, "{}.{}.{}.{position}.{}.1:", row.letter(), row.proxy_id(), row.id(), column.name);
         typed(column.tags, &value, column.doc, style, out);
     }

@@ -82,6 +82,7 @@ pub fn print_resolvers(plan: &Plan, style: Style) -> String {
                 format!("[{}]", fields.collect::<Vec<_>>().join(","))
             })
             .collect();
+        // Writing to a string cannot fail.
         let _ = writeln!(out, "[{}]", rows.join(","));
         return out;
     }

@@ -82,6 +82,7 @@ fn write_rfc3164_time(time: Time<'_>, out: &mut Vec<u8>) {
     {
         out.extend_from_slice(&text);
     } else {
+        // Writing to a vector cannot fail.
         let _ = write!(out, "{}", now().strftime("%b %e %H:%M:%S"));
     }
     out.push(b' ');

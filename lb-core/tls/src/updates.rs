@@ -265,6 +265,7 @@ impl Updates {
             let last_success = entry.last_success.map_or_else(|| "-".to_owned(), date);
             let Entry { id, next, successes, failures, outcome, .. } = entry;
             let text = OUTCOMES[usize::from(*outcome)];
+            // Writing to a string cannot fail.
             let _ = writeln!(
                 out,
                 "{id} | {name} | {} | {last_success} | {successes} | {failures} | {outcome} | {text}",

@@ -77,6 +77,7 @@ impl Report {
             }
 
             let total = count_lines(subjects.values().flat_map(BTreeMap::values));
+            // Writing to a string cannot fail.
             let _ = writeln!(text, "{title}: {}", format_line_count(total));
             for (subject, reasons) in &subjects {
                 let _ = writeln!(text, "  {subject}: {}", format_line_count(count_lines(reasons.values())));

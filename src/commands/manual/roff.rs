@@ -20,6 +20,7 @@ impl Roff {
     }
 
     pub(super) fn heading(&mut self, title: &str) {
+        // Writing to a string cannot fail.
         let _ = writeln!(self.0, ".SH {}", quoted(&title.to_uppercase()));
     }
 

@@ -53,6 +53,7 @@ fn header(comment: &str, name: &str) -> String {
 
 pub(super) fn bash() -> String {
     let mut text = header("#", "lb.bash");
+    // Writing to a string cannot fail.
     let _ = write!(
         text,
         "_lb() {{\n    local word=${{COMP_WORDS[COMP_CWORD]}} before=${{COMP_WORDS[COMP_CWORD - 1]}}\n    \

@@ -34,6 +34,7 @@ impl Digest {
     pub fn of(text: &[u8]) -> Self {
         let mut hex = String::with_capacity(HEX_LENGTH);
         for byte in sha256(text) {
+            // Writing to a string cannot fail.
             let _ = write!(hex, "{byte:02x}");
         }
         Self(hex)

@@ -184,6 +184,7 @@ pub(super) fn format_objections(validations: &[(String, Validation)], force: boo
         _ => None,
     });
     for (nodes, reason) in group_by_message(refusals) {
+        // Writing to a string cannot fail.
         let _ = writeln!(out, "{} rejected the file:\n{}", join_names(&nodes), reason.trim_end());
     }
 

@@ -153,6 +153,7 @@ fn shared_id(context: CheckContext<'_>) -> TargetId {
         format!("{}\0{}\0{}\0{:x}", server.backend, server.name, watch.place(), watch.definition());
     // The definition covers host names, which may resolve differently on each node.
     for address in other_addresses(watch) {
+        // Writing to a string cannot fail.
         let _ = write!(text, "\0{address}");
     }
     hash(&text)

@@ -113,6 +113,7 @@ impl Broadcasts {
         match &response {
             Ok(Some(update)) => self.receive(name, update, Some(sent)),
             Err(Error::Refused(_)) => self.receive_refusal(name, sent),
+            // The caller receives the error with `response`.
             Ok(None) | Err(_) => {}
         }
         response

@@ -168,6 +168,7 @@ fn show(call: &Call<'_>, kind: ListKind) -> CommandResult {
     let chunks = std::iter::from_fn(move || {
         let mut chunk = String::new();
         for entry in reference.versions().starting_at(version, next_id).take(256) {
+            // Writing to a string cannot fail.
             let _ = match entry.value.as_deref() {
                 Some(value) if kind == ListKind::Map => {
                     writeln!(chunk, "0x{:x} {} {value}", entry.id, entry.key)

@@ -332,6 +332,7 @@ fn cell(table: &Table, word: &str) -> Result<(Data, Option<Cell>), &'static str>
 
 fn write_header(table: &Table, out: &mut String) {
     let spec = &table.spec;
+    // Writing to a string cannot fail.
     let _ = writeln!(
         out,
         "# table: {}, type: {}, size:{}, used:{}",

@@ -194,6 +194,7 @@ impl<'a> StatsOwner<'a> {
         out.push(',');
         for source in COLUMNS.iter().filter_map(|column| column.source(side)) {
             if let Some(number) = self.read(source) {
+                // Writing to a string cannot fail.
                 let _ = write!(out, "{number}");
             }
             out.push(',');

@@ -151,6 +151,7 @@ impl Html {
         };
         let on_node = node.map_or_else(String::new, |node| format!(" on {}", escaped(node)));
 
+        // Writing to a string cannot fail.
         let _ = write!(
             out,
             "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\

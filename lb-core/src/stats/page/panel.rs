@@ -16,6 +16,7 @@ pub(super) fn restrict(mut panel: Panel, in_scope: impl Fn(&str) -> bool) -> Opt
         cells.first().and_then(|name| name.split_once('/')).is_some_and(|(backend, _)| in_scope(backend))
     });
     if panel.rows.len() > MAX_SERVERS {
+        // Writing to a string cannot fail.
         let _ = write!(panel.summary, "; {} more servers are not shown", panel.rows.len() - MAX_SERVERS);
         panel.rows.truncate(MAX_SERVERS);
     }

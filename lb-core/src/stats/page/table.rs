@@ -47,6 +47,7 @@ impl Table {
         } else {
             "<div class=\"proxy\">"
         });
+        // Writing to a string cannot fail.
         let _ = write!(out, "<h3 id=\"{name}\"><a href=\"#{name}\">{name}</a>");
         if let Some(text) = description(row) {
             let _ = write!(out, " <small>{}</small>", escaped(text));

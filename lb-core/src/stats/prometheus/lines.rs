@@ -56,6 +56,7 @@ impl Lines<'_> {
         if integer as f64 == value && value.abs() <= MAX_EXACT_INTEGER {
             self.out.push_str(itoa::Buffer::new().format(integer));
         } else {
+            // Writing to a string cannot fail.
             let _ = write!(self.out, "{value}");
         }
         self.out.push('\n');

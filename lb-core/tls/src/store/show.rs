@@ -32,6 +32,7 @@ impl Store {
         };
         if let Some(name) = transactions.name(kind) {
             let staged = transactions.ca_file.as_ref().map_or(0, |(_, draft)| draft.certificates.len());
+            // Writing to a string cannot fail.
             let _ = writeln!(out, "# transaction\n*{name}{}", count(staged));
         }
 

@@ -89,6 +89,7 @@ pub(super) fn convert(
 
     if let Some(ip) = checker.setting("connect_ip").and_then(|text| text.parse::<IpAddr>().ok()) {
         // The last colon of an address separates the port, so an IPv6 address needs a trailing one.
+        // Writing to a string cannot fail.
         let _ = write!(options, " addr {ip}{}", if ip.is_ipv6() { ":" } else { "" });
     }
     if let Some(port) = checker.setting("connect_port").and_then(|text| text.parse().ok()).or(port) {

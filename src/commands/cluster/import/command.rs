@@ -52,6 +52,7 @@ impl Command {
 
     pub(super) fn with_arguments(mut self, arguments: &[&str]) -> Self {
         for argument in arguments {
+            // Writing to a string cannot fail.
             let _ = write!(self.text, " {}", shell_word(argument));
         }
         self

@@ -35,6 +35,7 @@ pub(super) fn convert(file: &[Entry]) -> String {
         };
         let Some(addresses) = addresses else {
             let reason = "only TCP and UDP services with addresses and ports are converted";
+            // Writing to a string cannot fail.
             let _ = writeln!(out, "\n{}", comment(&format!("To do: '{}': {reason}", block.text())));
             continue;
         };

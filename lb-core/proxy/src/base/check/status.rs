@@ -190,6 +190,7 @@ impl Report {
         use std::fmt::Write;
         let mut out = format!(", reason: {}", self.status.text());
         if self.status.has_code() {
+            // Writing to a string cannot fail.
             let _ = write!(out, ", code: {}", self.code);
         }
         if !self.info.is_empty() {

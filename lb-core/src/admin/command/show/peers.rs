@@ -25,6 +25,7 @@ fn show(call: &Call<'_>) -> Result<Outcome, String> {
 }
 
 fn dump(section: &Arc<Section>, out: &mut String) {
+    // Writing to a string cannot fail.
     let _ = writeln!(out, "{:#x}: id={} disabled=0", Arc::as_ptr(section).addr(), section.name);
     for peer in &section.peers {
         dump_peer(section, peer, out);

@@ -24,6 +24,7 @@ fn resolvers(call: &Call<'_>) -> Outcome {
         if !requested.is_empty() && section.config.name != requested {
             continue;
         }
+        // Writing to a string cannot fail.
         let _ = writeln!(out, "Resolvers section {}", section.config.name);
         for server in section.nameservers.iter() {
             let _ = writeln!(out, " nameserver {}:", server.name);

@@ -53,6 +53,7 @@ fn conn(call: &Call<'_>) -> Outcome {
             let delay = server.config.pool_purge_delay.unwrap_or(pool::PURGE_DELAY).as_millis();
             let idle_per_thread = server.idle_connections.by_thread(call.plan.threads);
             let idle_per_thread = idle_per_thread.iter().map(usize::to_string).collect::<Vec<_>>().join(" ");
+            // Writing to a string cannot fail.
             let _ = writeln!(
                 out,
                 "{}/{} {}/{} {ip} {} - {delay} {used} {max_used} {max_used} 0 {idle} {} {idle} {idle_per_thread}",

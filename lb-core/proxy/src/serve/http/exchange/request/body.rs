@@ -167,7 +167,8 @@ impl Run<'_> {
             return;
         }
         if self.client.link.is_multiplexed() {
-            // A stream's data stays in its connection until it is read.
+            // A stream's data stays in its connection until it is read. Only the buffered bytes are counted, so
+            // the outcome of the read does not matter.
             let mut cx = Context::from_waker(Waker::noop());
             _ = poll_fill(&mut cx, &mut self.client.link, framing, &mut self.work.client);
         }
