@@ -168,6 +168,7 @@ pub(crate) fn describe(
     let cwnd = path.cwnd;
     let mtu = path.current_mtu;
 
+    // Writing to a string cannot fail.
     let _ = write!(
         out,
         "\n{thread} {owner} {state} {local} {remote} {total_requests} {active_requests} {rtt} {cwnd} {mtu}"
