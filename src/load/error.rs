@@ -53,7 +53,7 @@ pub(crate) enum ClusterChangeError {
     SectionRemoved { data_dir: String },
     #[error(
         "config : this node could not rejoin the cluster, because the file changes {}. To make such a change, \
-         edit the files and restart lb; the manual's page on reloads has the steps.",
+         edit the files and restart lb; the manual has the steps under 'Changes that would isolate a node'.",
         .conflicts.join(", and ")
     )]
     CannotRejoin { conflicts: Vec<&'static str> },
