@@ -10,6 +10,7 @@
 //! - [`transport`]: authenticated connections between nodes. Also carries opaque bytes.
 //! - `messages`: what the nodes exchange outside the Raft log.
 //! - `runtime`: clock, timers and tasks, which a `simulation` replaces.
+//! - `peer_tasks`: one background task per peer, which follows the membership.
 //! - [`events`], [`counts`]: a node's event history, current problems and metrics.
 //! - [`urgency`]: real-time scheduling for the threads on which a VIP lease depends.
 //!
@@ -18,14 +19,23 @@
 //! - **Cluster code waits, spawns tasks and reads clocks only through `runtime`**, and uses `biased` in
 //!   `select!`. Otherwise the simulator cannot replay a seed.
 //! - **A new type of log entry needs a feature level** (`state::feature_level`), because older members could not
-//!   decode it. Only `state::records` encodes records as fake nodes.
-//! - **A request's changes are one log entry** (`Decision::Batch`), if its size and the members' versions allow.
-//!   Several entries of the journal can therefore have the same log index.
-//! - **Replaying the compacted journal has the same result as applying every change.**
-//! - **A node supports no leader or candidate that is behind what its peers report** (`raft::floor`), because its
-//!   data directory may have been restored from a copy. Election rounds wait for slow disks (`raft::round`).
-//! - **Failing checks and old files only lower a node's `raft::Fitness`.** The holder keeps its VIPs until a better
-//!   node is known to be electable, and renewing its lease never waits for a disk.
+//!   decode it.
+//! - **Only `state::records` depends on the encoding of records.** A *record* is a cluster-wide value, such as a node's
+//!   maintenance flag. It is stored as the configuration hashes of a node that does not exist, because every version
+//!   of lb can replicate those.
+//! - **Replaying the journal has the same result as applying every change ever made.** The *journal* is the part of
+//!   the replicated state that lists the runtime API changes, without those that later ones supersede. The Raft log is
+//!   purged after a snapshot, whereas the journal is part of the snapshot.
+//! - **The changes of one runtime API request are one log entry** (`Decision::Batch`), if they fit and all members can
+//!   decode a batch. Several changes in the journal can therefore have the same log index.
+//! - **A restarted node follows no leader and votes for no candidate that is behind its peers** (`raft::floor`). Its
+//!   data directory may have been restored from a copy, so it first queries their votes and log positions. It then
+//!   rejects leaders and candidates with a lower vote, and candidates whose log lacks those entries.
+//! - **A slow disk does not make elections restart** (`raft::round`). After storing a vote, a node holds back
+//!   pre-votes for a time that grows with the duration of that write.
+//! - **Renewing the VIP lease never waits for a disk**, on the leader or on a follower (`raft::heartbeat_ack`).
+//! - **Failing checks and outdated configuration files only lower a node's `raft::Fitness`.** The VIP holder keeps the
+//!   VIPs until it has confirmed that a fitter node can be elected.
 //! - **A real-time thread whose work grows with traffic calls `urgency::pace`**, so that it cannot starve its machine.
 //! - **A lasting fault is raised with `Events::raise`**, which logs it once and shows it in every node's status.
 
