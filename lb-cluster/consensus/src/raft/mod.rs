@@ -3,6 +3,30 @@
 //!
 //! The openraft version is pinned exactly, because its types are part of the stored and transmitted formats
 //! and its leader leases keep the VIPs on one node.
+//!
+//! # Code map
+//!
+//! Start with `node` for the interface, `network` for the requests that a node sends, and `service` for their handlers.
+//!
+//! | Topic | Modules |
+//! |---|---|
+//! | Starting and observing a node | `setup`, `node`, `status`, `role_changes`, `replica` |
+//! | openraft's storage and runtime | `log`, `machine`, `async_runtime` |
+//! | Requests and their encoding | `network`, `service`, `messenger`, `wire`, `encoding` |
+//! | Writes and linearisable reads | `proposals` |
+//! | Heartbeats and the state of peers | `heartbeat_ack`, `heartbeat_schedule`, `contacts`, `reachability` |
+//! | Additions to Raft's election rules | `floor`, `round`, `handover`, `departure` |
+//! | Forming and changing the membership | `bootstrap`, `membership`, `readmission`, `recovery`, `listing` |
+//! | Which nodes may connect | `admission` |
+//! | Requests that bypass the Raft log | `line`, `eligibility`, `relay_inbox`, `sessions`, `manager` |
+//!
+//! # Terms
+//!
+//! - A [`Member`] is a node's name and address, and a [`Seat`] is an entry of the Raft membership: a `Member` with its
+//!   ID. A node whose data directory is emptied stays the same `Member`, but needs a new seat.
+//! - The *listed* nodes are those in the configuration. They can differ from the Raft membership.
+//! - A *vote* is openraft's term and candidate ID. It is *committed* once a quorum has granted it, and then identifies
+//!   a leader.
 
 mod admission;
 mod async_runtime;
