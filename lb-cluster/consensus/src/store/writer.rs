@@ -156,7 +156,7 @@ fn write_batches(mut store: Store, mut queue: WriteQueue, low_on_space: &AtomicB
 }
 
 /// Writes a batch, retrying for as long as the disk is full. Writing a batch twice is harmless. During the
-/// retries the node counts as stalled ([`Writer::stalled`]) and gives up the VIPs.
+/// retries the node counts as stalled ([`Writer::stalled`]), which makes it less fit to hold the VIPs.
 ///
 /// The returned store is `None` if the database file could not be reopened after an error.
 fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, Result<(), Error>) {
