@@ -132,13 +132,13 @@ impl Watcher {
                 self.report_election_timeout_mismatch(peer_timeout);
             }
 
-            let has_interval_elapsed = tokio::select! {
-                            biased;
-                            () = sleep_coarse(CHECK_INTERVAL) => true,
             // Check at once when a peer requests a session. A peer with blocked UDP does so repeatedly, so
             // such an early check extends the streak only if a full interval has passed.
-                            () = started => since(streak.last_counted) >= CHECK_INTERVAL,
-                        };
+            let has_interval_elapsed = tokio::select! {
+                biased;
+                () = sleep_coarse(CHECK_INTERVAL) => true,
+                () = started => since(streak.last_counted) >= CHECK_INTERVAL,
+            };
             if has_interval_elapsed {
                 streak.checks = streak.checks.saturating_add(1);
                 streak.last_counted = now();
