@@ -79,7 +79,7 @@ fn removal_hazard(status: &Status, node: NodeId, election_timeout: Duration) -> 
     None
 }
 
-/// Removes a voter, unless that would leave the cluster unable to operate. Must be called on the leader.
+/// Removes a voter or learner, unless that would leave the cluster unable to operate. Must be called on the leader.
 pub(super) async fn remove(raft: &Raft, node: NodeId, election_timeout: Duration) -> Result<(), Error> {
     let status = Status::from_metrics(&raft.metrics().borrow_watched());
     if status.role == Role::Leader
@@ -88,16 +88,27 @@ pub(super) async fn remove(raft: &Raft, node: NodeId, election_timeout: Duration
         return Err(not_committed(hazard));
     }
 
-    let change = async {
-        announce_removal(raft, node).await?;
-        raft.change_membership(ChangeMembers::RemoveVoters(BTreeSet::from([node])), false)
-            .await
-            .map_err(convert_write_error)
-    };
+    let is_learner = status.seats.iter().any(|seat| seat.node == node && !seat.voter);
+    let change =
+        async { if is_learner { remove_learner(raft, node).await } else { remove_voter(raft, node).await } };
     match timeout(COMMIT_TIMEOUT, change).await {
-        Ok(result) => result.map(drop),
+        Ok(result) => result,
         Err(_) => Err(not_committed(format!("no quorum within {} s", COMMIT_TIMEOUT.as_secs()))),
     }
+}
+
+async fn remove_voter(raft: &Raft, node: NodeId) -> Result<(), Error> {
+    announce_removal(raft, node).await?;
+    let change = ChangeMembers::RemoveVoters(BTreeSet::from([node]));
+    raft.change_membership(change, false).await.map_err(convert_write_error)?;
+    Ok(())
+}
+
+/// Removes a learner, which an interrupted [`admit`] leaves behind. openraft's changes of the voters keep all learners.
+async fn remove_learner(raft: &Raft, node: NodeId) -> Result<(), Error> {
+    let change = ChangeMembers::RemoveNodes(BTreeSet::from([node]));
+    raft.change_membership(change, false).await.map_err(convert_write_error)?;
+    Ok(())
 }
 
 /// Commits a joint configuration, from which `node` learns of its removal. Left to itself, openraft would skip that

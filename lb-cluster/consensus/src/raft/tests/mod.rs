@@ -1,4 +1,5 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 mod founding;
+mod learners;
 mod storage;
