@@ -19,7 +19,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// change was interrupted and completes it.
 const JOINT_CONSENSUS_GRACE: Duration = Duration::from_millis(500);
 
-/// Adds `member` as a voter, replacing any voter of the same name. Leader only.
+/// Adds `member` as a voter, replacing any voter or learner of the same name. Leader only.
 pub(super) async fn admit(raft: &Raft, caller: &Caller, member: Member) -> Result<NodeId, Error> {
     let mut link = Link::new(caller.clone(), member.clone());
     let info = match send_request(&mut link, None, Request::NodeInfo, COMMIT_TIMEOUT).await {
@@ -42,7 +42,13 @@ pub(super) async fn admit(raft: &Raft, caller: &Caller, member: Member) -> Resul
     let other_voters = seats.iter().filter(|seat| seat.voter && !is_replaced(seat));
     let mut voters: BTreeSet<_> = other_voters.map(|seat| seat.node).collect();
     voters.insert(info.node);
+    let replaced_learners: Vec<NodeId> =
+        seats.iter().filter(|seat| !seat.voter && is_replaced(seat)).map(|seat| seat.node).collect();
+
     let change = async {
+        for learner in replaced_learners {
+            remove_learner(raft, learner).await?;
+        }
         raft.add_learner(info.node, member, true).await.map_err(convert_write_error)?;
         raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), false)
             .await

@@ -124,3 +124,17 @@ async fn learner_can_be_removed() {
     wait::for_value(BTreeSet::from([leader.status().node]), || member_ids(&leader));
     leader.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wiped_node_replaces_its_learner() {
+    let home = tempfile::tempdir().unwrap();
+    let (member, listener) = bind("lb2");
+    let leader = start_leader(home.path(), member.clone()).await;
+    let listed = vec![leader.caller.me.clone(), member.clone()];
+    let wiped = start(home.path(), member.clone(), listener, listed).await;
+
+    let id = retry(|| leader.admit(member.clone())).await;
+    wait::for_value(BTreeSet::from([leader.status().node, id]), || member_ids(&leader));
+    wiped.stop().await;
+    leader.stop().await;
+}
