@@ -23,6 +23,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 const MAX_IDLE_LINKS: usize = 8;
 /// Number of election timeouts without leader contact after which reads fail immediately.
 const ISOLATION_TIMEOUTS: u32 = 4;
+/// Time since the last quorum acknowledgement after which the leader rejects proposals, unless its heartbeats are slow.
+const MAX_QUORUM_AGE: Duration = Duration::from_secs(1);
 
 /// Error of a proposal that was not confirmed as committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -262,7 +264,8 @@ async fn propose(raft: &Raft, writer: &Writer, decision: Decision) -> Attempt<(u
     if !writer.has_room() {
         return Attempt::Permanent(ProposalError::DiskFull);
     }
-    if has_lost_quorum(&Status::from_metrics(&raft.metrics().borrow_watched())) {
+    let status = Status::from_metrics(&raft.metrics().borrow_watched());
+    if has_lost_quorum(&status, Duration::from_millis(raft.config().heartbeat_interval)) {
         return Attempt::Retryable(ProposalError::NoQuorum);
     }
 
@@ -291,12 +294,11 @@ async fn propose(raft: &Raft, writer: &Writer, decision: Decision) -> Attempt<(u
 }
 
 /// Returns whether the leader has had no recent quorum contact and should reject proposals.
-fn has_lost_quorum(status: &Status) -> bool {
-    /// Time since the last quorum acknowledgement after which the leader rejects proposals. It is longer
-    /// than any typical election timeout.
-    const MAX_QUORUM_AGE: Duration = Duration::from_secs(1);
+fn has_lost_quorum(status: &Status, heartbeat: Duration) -> bool {
+    // An idle leader is acknowledged only once per heartbeat.
+    let max_age = MAX_QUORUM_AGE.max(heartbeat * 2);
     let has_other_voters = status.seats.iter().filter(|seat| seat.voter).count() > 1;
-    let has_recent_ack = status.quorum_acked.is_some_and(|at| since(at) < MAX_QUORUM_AGE);
+    let has_recent_ack = status.quorum_acked.is_some_and(|at| since(at) < max_age);
     has_other_voters && !has_recent_ack
 }
 
@@ -334,5 +336,37 @@ pub(super) async fn handle_read_index(raft: &Raft) -> Response {
         Attempt::Retryable(error) | Attempt::Permanent(error) | Attempt::Indeterminate(error) => {
             Response::Failed(error.to_string())
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::{Role, Seat};
+
+    #[tokio::test(start_paused = true)]
+    async fn leader_keeps_its_quorum_between_slow_heartbeats() {
+        let seat = |number| {
+            let address = ([127, 0, 0, 1], 7000).into();
+            let member = Member { name: format!("lb{number}"), address, witness: false };
+            Seat { node: NodeId(number), member, voter: true }
+        };
+        let status = Status {
+            node: NodeId(1),
+            role: Role::Leader,
+            term: 1,
+            leader: Some(NodeId(1)),
+            seats: vec![seat(1), seat(2), seat(3)],
+            quorum_acked: Some(now()),
+            acked: Default::default(),
+            settled: true,
+            removed: false,
+            last: None,
+            applied: None,
+        };
+
+        tokio::time::advance(Duration::from_secs(4)).await;
+        assert!(!has_lost_quorum(&status, Duration::from_secs(5)));
+        assert!(has_lost_quorum(&status, Duration::from_secs(1)));
     }
 }
