@@ -30,7 +30,8 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(5);
 /// Time after the last failure of the agent for which the node counts as unhealthy.
 const FAILURE_PENALTY: Duration = Duration::from_secs(5);
 
-/// Length of the anycast addresses' listen lease. It is practically unlimited, because all nodes may listen at once.
+/// Length of the anycast addresses' listen lease, which each round renews. It is long, because all nodes may listen at
+/// once, so a stalled thread need not close the listeners.
 const ANYCAST_LEASE: Duration = Duration::from_secs(365 * 86_400);
 
 /// The node's state in the cluster.
@@ -90,9 +91,7 @@ impl RouteAnnouncer {
             failed_at: None,
             bgp,
         };
-        if let Some(lease) = announcer.anycast_lease() {
-            lease.grant_anycast(started + ANYCAST_LEASE);
-        }
+        announcer.grant_anycast_lease(started);
 
         let is_stopping = Arc::<AtomicBool>::default();
         let is_dropped = Arc::<AtomicBool>::default();
@@ -127,6 +126,12 @@ impl Announcer {
         self.client.settings.anycast.first().map(|ip| self.leases.of(*ip))
     }
 
+    fn grant_anycast_lease(&self, now: Instant) {
+        if let Some(lease) = self.anycast_lease() {
+            lease.grant_anycast(now + ANYCAST_LEASE);
+        }
+    }
+
     async fn run(mut self, is_stopping: &AtomicBool, is_dropped: &AtomicBool) {
         let mut lease_terms = Vec::new();
         // While a guard exists, its VIP group counts as failing on this node. Each round replaces the guards.
@@ -135,6 +140,10 @@ impl Announcer {
         loop {
             let now = Instant::now();
             let is_stopping = is_stopping.load(Ordering::Relaxed);
+            if !is_stopping {
+                self.grant_anycast_lease(now);
+            }
+
             let can_route = self.can_route(now);
             _failure_guards =
                 self.failing_leases(can_route).iter().map(ListenLease::report_failure).collect();
@@ -287,5 +296,43 @@ impl Announcer {
                 _ => {}
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::vip::kernel::routes::Links;
+    use crate::vip::route::RouteSettings;
+    use lb_core::channel::Channel;
+    use lb_harness::wait;
+
+    #[test]
+    fn anycast_lease_is_renewed_until_the_node_stops() {
+        let ip = IpAddr::from([192, 0, 2, 1]);
+        let settings = RouteSettings {
+            routed: Vec::new(),
+            anycast: vec![ip],
+            interfaces: Vec::new(),
+            group_interfaces: Vec::new(),
+            track_bgp: Some(false),
+            has_holder: false,
+            last_resort: Arc::default(),
+        };
+        let (channel, _agent) = Channel::<Announce, Failed>::nonblocking_pair().unwrap();
+        let client = RouteClient { settings, channel, links: Links::open().unwrap() };
+        let leases = ListenLeases::default();
+        let lease = leases.of(ip);
+        let node = || NodeStatus { is_catching_up: false, in_maintenance: false, is_removed: false };
+        let outputs = (RouteStatus::default(), Events::quiet());
+        let announcer = RouteAnnouncer::start(client, leases, None, node, outputs).unwrap();
+
+        // This leaves the lease in the same state as its expiry.
+        lease.withdraw();
+        wait::until("the renewal of the lease", || lease.is_granted());
+
+        drop(announcer);
+        assert!(!lease.is_granted());
     }
 }
