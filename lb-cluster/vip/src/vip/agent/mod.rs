@@ -48,6 +48,30 @@ const MAX_DRAIN_EXTENSION: Duration = Duration::from_secs(2);
 /// timeouts in milliseconds.
 const MIN_GUARD_TIMEOUT: Duration = Duration::from_millis(1);
 
+/// The traffic that the agent lets through the guard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// The guard is closed.
+    Released,
+    /// The guard admits all VIP traffic until the given time.
+    Held(Moment),
+    /// The VIPs are released, but established connections may continue until the given time.
+    Draining(Moment),
+    /// The guard is closed and the VIPs are removed, only because a renewal was late. The cluster thread may still
+    /// count as the holder, so the agent restores the VIPs by itself at the next valid renewal.
+    AwaitingRenewal,
+}
+
+impl Phase {
+    /// Returns the time at which the guard stops admitting traffic.
+    fn deadline(self) -> Option<Moment> {
+        match self {
+            Self::Held(until) | Self::Draining(until) => Some(until),
+            Self::Released | Self::AwaitingRenewal => None,
+        }
+    }
+}
+
 /// State of the VIP agent, the privileged helper that executes the cluster thread's VIP commands on a
 /// `Kernel`.
 #[derive(Debug)]
@@ -56,20 +80,16 @@ pub struct VipAgent<K> {
     /// Length of the VIP lease: the maximum time for which one command can make the packet filter admit VIP
     /// traffic.
     lease: Duration,
-    /// Time until which the packet filter admits VIP traffic, or `None` if the VIPs are not held.
-    until: Option<Moment>,
-    /// Time until which established connections may continue after the VIPs were released.
-    drain_until: Option<Moment>,
+    phase: Phase,
     /// Whether the guard (the VIP packet filter) is installed.
     is_installed: bool,
-    /// Whether the last command for the guard (the VIP packet filter) failed, or the guard was lost.
+    /// Whether the last command for the guard (the VIP packet filter) failed, or the guard was lost. Renewals are
+    /// ignored until the cluster thread acknowledges that with `Close` or `Rebuild`.
     failed: bool,
     /// Time of the next attempt to install the guard (the VIP packet filter), after a failure.
     retry_install_at: Option<Moment>,
     announcements: RateLimiter,
     must_announce: bool,
-    /// Whether the VIPs were withdrawn only because a renewal was late. The next valid renewal restores them.
-    awaits_renewal: bool,
     /// The status for the cluster thread. Its `done` counter acknowledges the commands, so each one must increment it.
     report: Report,
     /// The prepared datagrams that report the worker's exit to the peers.
@@ -83,14 +103,12 @@ impl<K: Kernel> VipAgent<K> {
         Self {
             kernel,
             lease,
-            until: None,
-            drain_until: None,
+            phase: Phase::Released,
             is_installed: false,
             failed: false,
             retry_install_at: None,
             announcements: RateLimiter::default(),
             must_announce: false,
-            awaits_renewal: false,
             farewell: None,
             report,
         }
@@ -146,7 +164,7 @@ impl<K: Kernel> VipAgent<K> {
 
     fn divert(&mut self) {
         self.report.done += 1;
-        if self.drain_until.is_some() {
+        if matches!(self.phase, Phase::Draining(_)) {
             self.kernel.divert();
         }
     }
@@ -177,11 +195,11 @@ impl<K: Kernel> VipAgent<K> {
     /// Handles kernel events: removal of the VIP packet filter or of a VIP, link changes and address
     /// conflicts.
     pub fn handle_events(&mut self, events: KernelEvents) {
-        let held = self.until.is_some();
+        let held = self.is_open();
         if events.guard_lost {
             self.reinstall_guard();
         }
-        let is_needed = self.is_open() || self.drain_until.is_some();
+        let is_needed = matches!(self.phase, Phase::Held(_) | Phase::Draining(_));
         if events.address_lost && is_needed {
             self.add_addresses();
         }
@@ -198,12 +216,13 @@ impl<K: Kernel> VipAgent<K> {
     /// VIP announcements.
     pub fn tick(&mut self) {
         let now = self.kernel.now();
-        if self.until.is_some_and(|until| now >= until) {
-            self.withdraw_until_renewed();
-        }
-        if self.drain_until.is_some_and(|until| now >= until) {
-            self.close();
-            self.kernel.remove();
+        match self.phase {
+            Phase::Held(until) if now >= until => self.withdraw_until_renewed(),
+            Phase::Draining(until) if now >= until => {
+                self.close();
+                self.kernel.remove();
+            }
+            _ => {}
         }
         if self.retry_install_at.is_some_and(|retry_install_at| now >= retry_install_at) {
             self.install_guard();
@@ -216,7 +235,7 @@ impl<K: Kernel> VipAgent<K> {
     /// Returns the time at which `tick` must be called next.
     pub fn due(&self) -> Option<Moment> {
         let announcement = self.must_announce.then(|| self.announcements.next());
-        [self.until, self.drain_until, self.retry_install_at, announcement].into_iter().flatten().min()
+        [self.phase.deadline(), self.retry_install_at, announcement].into_iter().flatten().min()
     }
 
     /// At shutdown, stops relaying connections and removes the VIPs and the guard (the VIP packet filter).
@@ -237,13 +256,14 @@ impl<K: Kernel> VipAgent<K> {
     }
 
     fn is_open(&self) -> bool {
-        self.until.is_some()
+        matches!(self.phase, Phase::Held(_))
     }
 
     /// Installs a closed guard, or schedules a retry.
     fn install_guard(&mut self) {
-        self.until = None;
-        self.drain_until = None;
+        if self.phase != Phase::AwaitingRenewal {
+            self.phase = Phase::Released;
+        }
         self.failed = false;
         self.is_installed = match self.kernel.build() {
             Ok(()) => true,
@@ -260,18 +280,17 @@ impl<K: Kernel> VipAgent<K> {
 
     /// Replaces the guard without giving up the lease or the drain.
     fn reinstall_guard(&mut self) {
-        let until = self.until;
-        let drain_until = self.drain_until;
+        let phase = self.phase;
         let failed = self.failed;
         self.install_guard();
         self.failed = failed;
 
         if !self.is_installed {
             self.force_release();
-        } else if let Some(until) = until {
+        } else if let Phase::Held(until) = phase {
             self.open(until);
             self.restore_addresses();
-        } else if let Some(until) = drain_until {
+        } else if let Phase::Draining(until) = phase {
             self.drain(until);
         } else {
             // A new VIP may already be on the interface.
@@ -292,7 +311,7 @@ impl<K: Kernel> VipAgent<K> {
             let now = self.kernel.now();
             let Some(remaining) = until.checked_sub(now).filter(|remaining| *remaining >= MIN_GUARD_TIMEOUT)
             else {
-                if attempt > 0 || !self.awaits_renewal {
+                if attempt > 0 || self.phase != Phase::AwaitingRenewal {
                     // The deadline has already passed. `fenced` counts such late renewals, once per interruption.
                     self.report.fenced += 1;
                     self.withdraw_until_renewed();
@@ -318,12 +337,10 @@ impl<K: Kernel> VipAgent<K> {
 
     fn record_guard_open(&mut self, until: Moment) {
         if !self.is_open() {
-            self.drain_until = None;
             self.announcements = RateLimiter::default();
         }
-        self.until = Some(until);
-        if self.awaits_renewal {
-            self.awaits_renewal = false;
+        let previous = std::mem::replace(&mut self.phase, Phase::Held(until));
+        if previous == Phase::AwaitingRenewal {
             self.restore_addresses();
         }
     }
@@ -338,7 +355,7 @@ impl<K: Kernel> VipAgent<K> {
     fn withdraw_until_renewed(&mut self) {
         self.close();
         self.kernel.remove();
-        self.awaits_renewal = true;
+        self.phase = Phase::AwaitingRenewal;
     }
 
     /// Adds and announces the VIPs if the guard is open.
@@ -355,15 +372,9 @@ impl<K: Kernel> VipAgent<K> {
     }
 
     fn close(&mut self) {
-        self.forget_lease();
-        self.kernel.close();
-    }
-
-    fn forget_lease(&mut self) {
-        self.until = None;
-        self.drain_until = None;
-        self.awaits_renewal = false;
+        self.phase = Phase::Released;
         self.must_announce = false;
+        self.kernel.close();
     }
 
     /// Releases the VIPs but lets established connections continue. Does nothing if the VIP packet filter is
@@ -377,8 +388,8 @@ impl<K: Kernel> VipAgent<K> {
         if remaining < MIN_GUARD_TIMEOUT {
             self.withdraw_until_renewed();
         } else if self.kernel.drain(remaining).is_ok() && self.kernel.add().is_ok() {
-            self.forget_lease();
-            self.drain_until = Some(until);
+            self.phase = Phase::Draining(until);
+            self.must_announce = false;
         } else {
             self.force_release();
         }
