@@ -190,6 +190,19 @@ pub struct Inputs {
     pub peer_departed: bool,
 }
 
+/// A series of claims to the VIPs by another host. A gap longer than `MAX_GAP` starts a new series.
+#[derive(Clone, Copy, Debug)]
+struct Conflict {
+    first_claim: Moment,
+    last_claim: Moment,
+}
+
+impl Conflict {
+    fn is_ongoing(self, now: Moment) -> bool {
+        now <= self.last_claim + MAX_GAP
+    }
+}
+
 /// State of one node in pair mode, in which two nodes that lose contact use a tie-breaker host to decide
 /// which of them holds the VIPs.
 #[derive(Clone, Debug)]
@@ -214,9 +227,8 @@ pub struct Pair {
     /// Time at which another host last answered for a VIP, or the peer last announced its intent to acquire
     /// the VIPs.
     contested_at: Moment,
-    /// Times of the first and the latest claim to the VIPs by another host during the ongoing address
-    /// conflict. A gap longer than `MAX_GAP` between claims starts a new conflict.
-    conflict: Option<(Moment, Moment)>,
+    /// The latest address conflict, which may have ended.
+    conflict: Option<Conflict>,
     /// Send time of the latest reply that came soon enough after the previous one to allow a failover.
     responsive_at: Moment,
     /// The rank that the peer last offered, and the time of that offer.
@@ -290,8 +302,11 @@ impl Pair {
             ProbeEvent::Intent if self.is_senior => {}
             ProbeEvent::Intent => self.restart_quiet_period(now),
             ProbeEvent::Conflict => {
-                let ongoing_conflict = self.conflict.filter(|(_, last)| now <= *last + MAX_GAP);
-                self.conflict = Some((ongoing_conflict.map_or(now, |(first, _)| first), now));
+                let first_claim = match self.conflict {
+                    Some(conflict) if conflict.is_ongoing(now) => conflict.first_claim,
+                    _ => now,
+                };
+                self.conflict = Some(Conflict { first_claim, last_claim: now });
                 self.restart_quiet_period(now);
             }
         }
@@ -300,14 +315,20 @@ impl Pair {
     /// Records that the tie-breaker has answered the probe of the time `sent`.
     fn record_reply(&mut self, sent: Moment) {
         let is_continuous = self.answered_at.is_some_and(|before| sent <= before + MAX_REPLY_GAP);
-        if !self.is_probing() || is_continuous && self.answered_at < Some(sent) {
+        // One probe can be answered twice, by ping and by ARP or NDP.
+        let is_new = self.answered_at < Some(sent);
+        // A takeover needs continuous replies. The pings that only monitor the tie-breaker are too rare for that, so
+        // each of their replies counts.
+        if !self.is_probing() || is_continuous && is_new {
             self.responsive_at = self.responsive_at.max(sent);
         }
 
         if !is_continuous {
             self.quiet_since = None;
         }
-        if sent > self.contested_at && self.probing_since.is_some_and(|since| sent >= since) {
+        // A quiet period starts only with a probe that followed the last claim, and was not merely a monitoring ping.
+        let was_sent_while_probing = self.probing_since.is_some_and(|since| sent >= since);
+        if sent > self.contested_at && was_sent_while_probing {
             self.quiet_since.get_or_insert(sent);
         }
         self.answered_at = self.answered_at.max(Some(sent));
@@ -322,26 +343,24 @@ impl Pair {
     pub fn step(&mut self, inputs: &Inputs) -> Option<Probe> {
         let now = inputs.now;
         let silence = now.saturating_sub(inputs.contact);
+        // Probing starts well before a Raft lease ends, so that a holder can continue without a gap.
         let probe_after = (self.heartbeat * 2).min(self.election_timeout / 2);
-        let delay = match inputs.rank {
-            _ if inputs.holds => Duration::ZERO,
-            Rank::Healthy => Duration::ZERO,
-            Rank::Maintenance => MAINTENANCE_DELAY,
-            _ => UNHEALTHY_DELAY,
-        };
+        let delay = rank_delay(inputs);
 
         // A fresh report of the peer's exit proves that the VIPs are free, because even a restarted peer would need a whole
         // `QUIET_WINDOW` to acquire them again.
         let is_vacated = inputs.peer_departed && delay.is_zero() && silence < ECHO_VALIDITY;
         let is_silent = is_vacated || silence >= probe_after + delay;
         // Contact alone does not end the probing: a lone holder depends on it until Raft decides again.
-        let needs_tie_breaker = is_silent || self.may_hold_alone && inputs.holds && !inputs.raft_decides;
-        let should_probe = needs_tie_breaker && inputs.rank != Rank::Unable;
+        let is_lone_holder = self.may_hold_alone && inputs.holds && !inputs.raft_decides;
+        let should_probe = (is_silent || is_lone_holder) && inputs.rank != Rank::Unable;
         self.set_probing(should_probe, now);
-        if silence < probe_after {
+
+        let has_contact = silence < probe_after;
+        if has_contact {
             self.offer_delay = OFFER_DELAY.first;
         }
-        let defers = self.defers_to_peer(inputs);
+        let defers = self.step_offer(inputs);
 
         let probes_allow_holding = if inputs.holds {
             self.was_answered_within(ECHO_VALIDITY, now) && !self.must_yield(now)
@@ -381,7 +400,8 @@ impl Pair {
     /// Returns whether the probes of a standby show that the VIPs are free, after `silence` from its peer.
     fn may_acquire(&self, now: Moment, silence: Duration, is_vacated: bool) -> bool {
         let Some((first, last)) = self.quiet_since.zip(self.answered_at) else { return false };
-        let has_waited = last >= first + QUIET_WINDOW && silence >= self.election_timeout;
+        let has_raft_lease_expired = silence >= self.election_timeout;
+        let has_waited = last >= first + QUIET_WINDOW && has_raft_lease_expired;
         self.was_answered_within(MAX_GAP, now) && (has_waited || is_vacated)
     }
 
@@ -408,19 +428,21 @@ impl Pair {
         let is_connected = self.was_answered_within(MAX_REPLY_GAP, now);
         let has_continuous_replies = now < self.responsive_at + MAX_REPLY_GAP;
         // The offer outlasts the conflict, so that the former holder waits until this node has acquired the VIPs.
-        let has_recent_holder = self.conflict.is_some_and(|(_, last)| now < last + QUIET_WINDOW * 2);
+        let has_recent_holder =
+            self.conflict.is_some_and(|conflict| now < conflict.last_claim + QUIET_WINDOW * 2);
+        let is_in_quiet_window = self.quiet_since.is_some_and(|since| now <= since + QUIET_WINDOW);
         Probe {
             vips: is_connected || self.tie_breaker_responds(now),
-            sweep: has_continuous_replies
-                && self.quiet_since.is_some_and(|since| now <= since + QUIET_WINDOW),
+            sweep: has_continuous_replies && is_in_quiet_window,
             intent: self.is_senior && is_connected && !defers,
             offer: (has_continuous_replies && has_recent_holder).then_some(inputs.rank as u8),
             ..Probe::default()
         }
     }
 
-    /// Returns whether this node must leave the VIPs to a peer that offers a higher rank.
-    fn defers_to_peer(&mut self, inputs: &Inputs) -> bool {
+    /// Returns whether this node must leave the VIPs to a peer that offers a higher rank. A standby does so at once. A
+    /// holder does so once the offer has lasted for `offer_delay`, which this call then doubles.
+    fn step_offer(&mut self, inputs: &Inputs) -> bool {
         let now = inputs.now;
         let is_outranked =
             self.offer.is_some_and(|(rank, at)| rank > inputs.rank as u8 && now <= at + MAX_REPLY_GAP);
@@ -440,7 +462,21 @@ impl Pair {
     /// priority (`is_senior`) first gives its peer time to release them.
     fn must_yield(&self, now: Moment) -> bool {
         let delay = if self.is_senior { QUIET_WINDOW } else { Duration::ZERO };
-        self.conflict.is_some_and(|(first, last)| now <= last + MAX_GAP && last >= first + delay)
+        let Some(conflict) = self.conflict else { return false };
+        conflict.is_ongoing(now) && conflict.last_claim >= conflict.first_claim + delay
+    }
+}
+
+/// Returns the additional silence after which a standby starts probing, so that a peer of a higher rank acquires the
+/// VIPs first. A holder never waits, because it needs the replies before its Raft lease ends.
+fn rank_delay(inputs: &Inputs) -> Duration {
+    if inputs.holds {
+        return Duration::ZERO;
+    }
+    match inputs.rank {
+        Rank::Healthy => Duration::ZERO,
+        Rank::Maintenance => MAINTENANCE_DELAY,
+        _ => UNHEALTHY_DELAY,
     }
 }
 
