@@ -86,12 +86,13 @@ impl RelayCheck {
     /// Probes the connections that have not answered yet. Returns the result once each has answered or has been reset.
     fn step(&mut self) -> Option<RelayVerdict> {
         let began = self.began;
-        self.pending.retain_mut(|probed| {
-            let has_answered = probed.poll(began);
-            if has_answered == Some(true) {
+        self.pending.retain_mut(|probed| match probed.poll(began) {
+            Some(ProbeStatus::Pending) => true,
+            Some(ProbeStatus::Answered) => {
                 self.answered.insert(probed.connection.client.ip());
+                false
             }
-            has_answered == Some(false)
+            None => false,
         });
 
         let silent: HashSet<_> = self
@@ -110,8 +111,10 @@ impl RelayCheck {
         }
 
         for probed in self.pending.drain(..) {
-            let is_lost =
-                probed.is_silent || is_blocked && !self.answered.contains(&probed.connection.client.ip());
+            // A connection with a closed receive window gets too few probes to count as silent. It is reset only if the
+            // path is blocked and no other connection of its client has answered.
+            let has_client_answered = self.answered.contains(&probed.connection.client.ip());
+            let is_lost = probed.is_silent || is_blocked && !has_client_answered;
             if !is_lost {
                 continue;
             }
@@ -140,12 +143,20 @@ impl RelayVerdict {
     }
 }
 
+/// Whether a client has sent a segment since the check began.
+enum ProbeStatus {
+    Answered,
+    Pending,
+}
+
 /// A connection whose keepalive settings are changed until this value is dropped.
 #[derive(Debug)]
 struct ProbedConnection {
     fd: RawFd,
     connection: Connection,
+    /// Whether at least [`MIN_UNANSWERED`] probes or retransmissions are unanswered.
     is_silent: bool,
+    // The settings to restore.
     had_keepalive: bool,
     keepalive: TcpKeepalive,
     user_timeout: Option<Duration>,
@@ -181,17 +192,18 @@ impl ProbedConnection {
 
     /// Returns whether a segment has arrived since `began`, and sends a probe if not. Returns `None` if the connection
     /// has been closed.
-    fn poll(&mut self, began: Instant) -> Option<bool> {
+    fn poll(&mut self, began: Instant) -> Option<ProbeStatus> {
         let socket = self.open()?;
         let elapsed = began.elapsed();
         let info = lb_core::tcp_info(&socket).ok()?;
-        if Duration::from_millis(info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv).into()) < elapsed {
-            return Some(true);
+        let idle_millis = info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv);
+        if Duration::from_millis(idle_millis.into()) < elapsed {
+            return Some(ProbeStatus::Answered);
         }
         self.is_silent = info.tcpi_probes.max(info.tcpi_retransmits) >= MIN_UNANSWERED;
         // Setting the idle time again makes the kernel find the keepalive overdue, and send a probe at once.
         socket.set_tcp_keepalive(&PROBING).ok()?;
-        Some(false)
+        Some(ProbeStatus::Pending)
     }
 }
 
