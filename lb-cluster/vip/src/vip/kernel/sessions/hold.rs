@@ -142,8 +142,8 @@ impl PacketHold {
         let _ = self.change(connections, &[ElementChange::Add, ElementChange::Delete]);
     }
 
-    /// Applies `changes` in small transactions. The kernel runs one at a time, so a large one would delay the renewal
-    /// of the VIPs' lease, which is also an nftables transaction.
+    /// Applies `changes` in small transactions. The kernel runs one at a time, so a large one would delay those that
+    /// open and close the VIPs' guard.
     fn change(&mut self, connections: &[Connection], changes: &[ElementChange]) -> io::Result<()> {
         for chunk in connections.chunks(ELEMENTS_PER_MESSAGE) {
             self.filter.execute(&change_inet_table(&self.table, |table, batch| {
