@@ -147,11 +147,12 @@ impl CleanupJob {
             let tuple = find(entry, ORIGINAL_TUPLE)?;
             let (source, destination, protocol) = parse_tuple(tuple)?;
             let status = u32::from_be_bytes(*find(entry, STATUS)?.first_chunk()?);
+            // After a drain, a TCP flow may already belong to the new holder, and must stay.
+            let may_have_moved = protocol == TCP && self.release == Release::Drained;
             let is_stranded = self.vips.contains(&destination)
                 && !own.contains(&source)
                 && status & (SEEN_REPLY | NAT) == SEEN_REPLY
-// After a drain, a TCP flow may already belong to the new holder, and must stay.
-                && (protocol != TCP || self.release == Release::Abrupt);
+                && !may_have_moved;
             if !is_stranded {
                 return None;
             }
