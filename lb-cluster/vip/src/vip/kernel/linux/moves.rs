@@ -30,7 +30,11 @@ impl Linux {
             return Ok(());
         };
 
-        self.filter.execute(&self.relay.install(&interfaces, false))?;
+        if let Err(error) = self.filter.execute(&self.relay.install(&interfaces, false)) {
+            // Forget the tables, so that the next call tries again. The kernel has none to delete.
+            self.relay.uninstall();
+            return Err(error);
+        }
         let text = format!(
             "cluster: cannot relay the connections of programs on this node, which needs the kernel modules \
              nft_fib_netdev, nft_dup_ipv4 and nft_dup_ipv6: {error}"
