@@ -92,6 +92,11 @@ impl Relay {
         self.installed
     }
 
+    /// Returns the locations of the previous VIP holder, unless it has listed its connections.
+    pub(super) fn unlisted_locations(&self) -> Option<Vec<VipLocation>> {
+        self.awaiting_list.then(|| self.locations.clone())
+    }
+
     pub(super) fn needs_repair(&self, event: &Message<'_>) -> bool {
         needs_repair(event, &self.table, self.installed)
     }

@@ -126,7 +126,15 @@ impl Linux {
 
     pub(super) fn reinstall_relay(&mut self) {
         let batches = self.relay.reinstall(&self.relay_interfaces());
-        if let Err(error) = self.send_batches(&batches) {
+        let mut result = self.send_batches(&batches);
+        // Until the previous holder has listed its connections, they depend on the entries that relay all but this
+        // node's own. Only the kernel had the current set of those, so the handover must start again.
+        if result.is_ok()
+            && let Some(locations) = self.relay.unlisted_locations()
+        {
+            result = self.relay(&locations);
+        }
+        if let Err(error) = result {
             tracing::warn!("cluster: cannot restore the connection relay: {error}");
         }
     }

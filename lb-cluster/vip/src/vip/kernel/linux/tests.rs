@@ -8,7 +8,7 @@ use super::frames::{ARP, IPV6, announcements, parse_claim, probe};
 use super::{GuardKind, InterfaceAddress, Kernel, Linux, VipOptions};
 use crate::vip::VipBackend;
 use crate::vip::agent::{self, Service, VipUpdates};
-use crate::vip::kernel::VirtualRoute;
+use crate::vip::kernel::{VipLocation, VirtualRoute};
 use lb_harness::host::Need;
 use lb_harness::{debian, eventually, skip, wait};
 use nix::sched::{CloneFlags, unshare};
@@ -275,6 +275,25 @@ fn renewal_restores_a_deleted_guard() {
         sh("nft flush ruleset");
         linux.close();
         assert!(linux.is_guard_in_force() && !far.probe_is_answered(FRAME_WAIT));
+    });
+}
+
+#[test]
+fn firewall_reload_during_a_handover_keeps_relaying_unlisted_connections() {
+    in_a_namespace(|| {
+        let mut linux = opened();
+        let relays_unlisted =
+            || output("nft list map netdev lb_edge_relay settling4").contains(&IP.to_string());
+        linux.relay(&[VipLocation { ip: IP.into(), mac: [2; 6] }]).unwrap();
+        assert!(relays_unlisted());
+
+        sh("nft flush ruleset");
+        linux.repair_handover_tables();
+        assert!(relays_unlisted());
+
+        linux.settle();
+        linux.repair_handover_tables();
+        assert!(!relays_unlisted());
     });
 }
 
