@@ -40,6 +40,7 @@ impl Monitor<'_> {
         hard: bool,
         rejoin_settings: Option<Box<RejoinSettings>>,
     ) -> Result<MasterSettings, String> {
+        // If the installed binary has been deleted, the running one loads the new configuration.
         let running = self.running_program();
         let running_id = self.current.binary;
         let installed_id = file_id(&self.invocation.program);
@@ -49,6 +50,8 @@ impl Monitor<'_> {
         if result.is_ok() {
             self.current.binary = installed_id.or(running_id);
         } else if self.current.has_left_cluster && !self.signals.has_stop_signal() {
+            // A worker cannot restart its cluster node, so another successor starts the running binary with the running
+            // configuration. The reload still counts as failed.
             self.messages.warning("Restarting the cluster node with the previous configuration.");
             let load = self.load_request(self.settings.cluster_sources.clone(), None);
             match self.hand_over_to(&running, load, false) {
@@ -104,7 +107,7 @@ impl Monitor<'_> {
     }
 
     /// Executes `program` as a successor, and makes its worker the current one. After a failure, the old worker
-    /// resumes.
+    /// resumes. After a success, the caller must set the new worker's `binary`.
     fn hand_over_to(&mut self, program: &Path, load: Message, hard: bool) -> Result<MasterSettings, String> {
         let failed = |error| cannot(&format!("execute {}", program.display()), &error);
         // All listening sockets pass through this process.
@@ -128,10 +131,14 @@ impl Monitor<'_> {
                 Ok(settings)
             }
             other => {
+                // The channel is readable if the successor has closed it. Test that first, because dropping this end
+                // makes the successor exit too.
                 let has_exited = crate::sys::signals::is_readable(successor.as_fd());
                 drop(successor);
                 let code = end_successor(child).code();
                 let _ = self.current.channel.send(Message::Resume, Vec::new()); // fails if the worker has exited
+                // If the successor has exited on its own, the error only reports the closed channel. The cause is in
+                // `log`.
                 match other {
                     Err(error) if !has_exited => Err(error),
                     _ => Err(format!("The new worker ({child}) failed to start, with code {code}.")),
@@ -158,16 +165,7 @@ impl Monitor<'_> {
 
         if old.is_hung {
             // Killing the old worker frees its sockets and VIPs, and the successor starts without them or any state.
-            // The call fails only if the worker has already exited.
-            let _ = kill(old.worker, Signal::SIGKILL);
-            let deadline = Instant::now() + REPLY_TIMEOUT;
-            loop {
-                let reaped = old.reap();
-                if reaped.is_err() || old.exit.is_some() || Instant::now() >= deadline {
-                    break;
-                }
-                std::thread::sleep(POLL_INTERVAL);
-            }
+            kill_and_reap(old);
             successor.call(Message::Bind, Vec::new(), LOAD_TIMEOUT, signals)?;
             return successor.call(Message::Start, Vec::new(), LOAD_TIMEOUT, signals);
         }
@@ -177,11 +175,16 @@ impl Monitor<'_> {
         // Wait until no other cluster node is restarting.
         old.channel.call(Message::AwaitTurn { hard }, Vec::new(), LOAD_TIMEOUT, signals)?;
 
-        // Only a cluster node has `cluster_sources`, and `Release` stops that node.
+        // Only a cluster node has `cluster_sources`, and `Release` stops that node. Record that first, because the node
+        // may stop even if the request fails.
         let is_cluster_node = !self.settings.cluster_sources.is_empty();
         old.has_left_cluster = is_cluster_node;
+        // A stuck thread may hold a lock on the state, and the worker then never replies. Wait only for its VIPs to
+        // drain.
         let timeout = if old.is_stuck { VIP_DRAIN_TIMEOUT + REPLY_TIMEOUT } else { LOAD_TIMEOUT };
         let state = old.channel.call(Message::Release { hard }, Vec::new(), timeout, signals)?;
+
+        // The old node's helpers must have removed the VIPs before the new node starts.
         old.join_helpers(signals)?;
         successor.call(Message::Start, state.fds, LOAD_TIMEOUT, signals)
     }
@@ -192,10 +195,25 @@ impl Monitor<'_> {
         if old.channel.call(Message::Retire, Vec::new(), REPLY_TIMEOUT, &mut self.signals).is_err() {
             old.signal(Signal::SIGUSR1);
         }
+        // The master serves only the current worker's config writer, but polls all that are open.
         if let Some(supervisor) = old.supervisor() {
             supervisor.config_writer = None;
         }
         self.former.insert(0, old);
+    }
+}
+
+/// Kills a hung worker, and waits up to [`REPLY_TIMEOUT`] for it to exit.
+fn kill_and_reap(hung: &mut Generation) {
+    // The call fails only if the worker has already exited.
+    let _ = kill(hung.worker, Signal::SIGKILL);
+    let deadline = Instant::now() + REPLY_TIMEOUT;
+    loop {
+        let reaped = hung.reap();
+        if reaped.is_err() || hung.exit.is_some() || Instant::now() >= deadline {
+            break;
+        }
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
