@@ -120,11 +120,13 @@ impl Loaded {
 pub(crate) enum Stage<'a> {
     /// Initial load, before anything runs.
     Start,
-    /// A reload. `previous` and `cluster` are the compiled configuration and the cluster's settings now in use.
-    /// `threads` is the number of traffic threads, or 0 if this process carries no traffic.
+    /// A reload in place, or the validation of files for one.
     Reload {
+        /// The running worker's number of traffic threads.
         threads: usize,
+        /// The running plan, whose state the new one takes over. A monitor has none.
         previous: Option<&'a Plan>,
+        /// The `cluster` section with which the node runs after the reload. It may differ from the one in the files.
         cluster: Option<(&'a Cluster, &'a ClusterOptions)>,
         /// Reads the node's cluster credentials. The `world` of a pushed configuration is not permitted to read them.
         credential_files: &'a dyn World,
@@ -267,6 +269,9 @@ fn parse_for(
 
 /// Validates and compiles a configuration, printing all diagnostics.
 ///
+/// At [`Stage::Start`], this also applies the process-wide settings that a reload in place cannot change: the
+/// environment, the TLS providers, the nice value and the CPU set.
+///
 /// # Errors
 /// Fails if the configuration is invalid.
 pub(crate) fn compile(
@@ -296,6 +301,8 @@ pub(crate) fn compile(
         }
     }
     diagnostics.extend(check_programs_and_acme(&config, options, stage));
+
+    // A start needs all of a cluster node's settings. A reload only renews the running node's credentials.
     let membership = match stage {
         Stage::Start => Membership::read(&config, world, &mut diagnostics),
         Stage::Reload { .. } => None,
@@ -316,44 +323,13 @@ pub(crate) fn compile(
     };
     let is_witness = active_cluster.as_ref().is_some_and(|cluster| cluster::is_witness(cluster, &config));
     if is_witness {
+        // A witness carries no traffic, even if it has the same file as the other nodes.
         config.proxies.clear();
         config.log_forwards.clear();
     }
-    let held = managed_vips(&config, stage);
 
-    let (threads, previous) = match stage {
-        Stage::Start => {
-            scheduling::renice_for_startup(&config.global, messages);
-            affinity::restrict(&config.global).map_err(LoadError::CpuSet)?;
-            (scheduling::thread_count(&config.global, messages), None)
-        }
-        Stage::Reload { threads, previous, .. } => (threads, previous),
-    };
-    let current_limits = limits::current().map_err(LoadError::ReadFdLimit)?;
-    let limits = limits::compute(&config, config.global.maxconn, threads as u64, current_limits);
-    let maxconn = limits.maxconn;
     let config = Arc::new(config);
-
-    // `-c` compiles for one thread, to avoid allocating per-thread counters that it will not use.
-    let threads = if matches!(options.action, Action::Check) { 1 } else { threads };
-    let passphrase_command = config.global.all(setting::SSL_PASSPHRASE_CMD).next_back().unwrap_or_default();
-    let world = &Decrypting::new(world, passphrase_command);
-    let compile_options = compile::Options { threads, maxconn, world, previous, held: &held };
-    let (mut plan, warnings) = match compile::compile(&config, &compile_options) {
-        Ok(compiled) => compiled,
-        Err(errors) => {
-            print_all(&errors, messages);
-            return Err(LoadError::Invalid(Arc::clone(&config)));
-        }
-    };
-    plan.maxconn_reserve = u32::try_from(limits.maxconn_reserve).unwrap_or(u32::MAX);
-    print_all(&warnings, messages);
-
-    let collisions = cluster::port_collisions(&plan, world);
-    print_all(&collisions, messages);
-    if collisions.iter().any(|collision| collision.severity == Severity::Alert) {
-        return Err(LoadError::Invalid(config));
-    }
+    let (plan, limits) = build_plan(&config, options, messages, world, stage)?;
     if !is_witness && let Some(active_cluster) = &active_cluster {
         print_all(&unserved_vip_warnings(active_cluster, &plan), messages);
     }
@@ -373,6 +349,51 @@ pub(crate) fn compile(
         sources,
         local_state,
     })
+}
+
+/// Computes the thread count and the limits for a valid configuration, and compiles it. Prints the diagnostics.
+fn build_plan(
+    config: &Arc<Config>,
+    options: &Options,
+    messages: &Messages,
+    world: &dyn Machine,
+    stage: Stage<'_>,
+) -> Result<(Plan, Limits), LoadError> {
+    let vips = managed_vips(config, stage);
+    let (threads, previous) = match stage {
+        Stage::Start => {
+            scheduling::renice_for_startup(&config.global, messages);
+            // `cpu-set` comes first, because the default thread count is the number of usable CPUs.
+            affinity::restrict(&config.global).map_err(LoadError::CpuSet)?;
+            (scheduling::thread_count(&config.global, messages), None)
+        }
+        Stage::Reload { threads, previous, .. } => (threads, previous),
+    };
+    let current_limits = limits::current().map_err(LoadError::ReadFdLimit)?;
+    let limits = limits::compute(config, config.global.maxconn, threads as u64, current_limits);
+    let maxconn = limits.maxconn;
+
+    // `-c` compiles for one thread, to avoid allocating per-thread counters that it will not use.
+    let threads = if matches!(options.action, Action::Check) { 1 } else { threads };
+    let passphrase_command = config.global.all(setting::SSL_PASSPHRASE_CMD).next_back().unwrap_or_default();
+    let world = &Decrypting::new(world, passphrase_command);
+    let compile_options = compile::Options { threads, maxconn, world, previous, held: &vips };
+    let (mut plan, warnings) = match compile::compile(config, &compile_options) {
+        Ok(compiled) => compiled,
+        Err(errors) => {
+            print_all(&errors, messages);
+            return Err(LoadError::Invalid(Arc::clone(config)));
+        }
+    };
+    plan.maxconn_reserve = u32::try_from(limits.maxconn_reserve).unwrap_or(u32::MAX);
+    print_all(&warnings, messages);
+
+    let collisions = cluster::port_collisions(&plan, world);
+    print_all(&collisions, messages);
+    if collisions.iter().any(|collision| collision.severity == Severity::Alert) {
+        return Err(LoadError::Invalid(Arc::clone(config)));
+    }
+    Ok((plan, limits))
 }
 
 fn print_all(diagnostics: &[Diagnostic], messages: &Messages) {
