@@ -11,7 +11,7 @@ use haproxy_cfg_parser::model::{Address, Config, Host, Level};
 use lb_core::admin::REPORT_STATUS;
 use socket2::{SockAddr, Socket, Type};
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -19,6 +19,9 @@ const DEFAULT_FILE: &str = "/etc/haproxy/haproxy.cfg";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Length of `sun_path`, to which HAProxy pads an abstract name.
 const ABSTRACT_LENGTH: usize = 108;
+/// Distinguishes `HOST:PORT` from a relative path. The name is resolved only when its socket is tried, so that the
+/// other sockets stay usable while DNS is down.
+const HOST_NAME_PREFIX: &str = "tcp@";
 
 pub(crate) fn default_file() -> PathBuf {
     std::env::var_os("LB_CONFIG").map_or(DEFAULT_FILE.into(), PathBuf::from)
@@ -159,6 +162,9 @@ fn socket_addresses(config: &Config, directories: &[&Path]) -> Vec<String> {
                 addresses.push(format!("\0{name}"));
                 addresses.push(format!("\0{name:\0<0$}", ABSTRACT_LENGTH - 1));
             }
+            Address::Inet { host: Host::Name(name), ports, .. } => {
+                addresses.push(format!("{HOST_NAME_PREFIX}{name}:{}", ports.0));
+            }
             Address::Inet { host, ports, .. } => {
                 let ip = match host {
                     Host::Ip(ip) => *ip,
@@ -174,11 +180,20 @@ fn socket_addresses(config: &Config, directories: &[&Path]) -> Vec<String> {
     addresses
 }
 
+fn to_sock_addr(address: &str) -> io::Result<SockAddr> {
+    if let Some(host_and_port) = address.strip_prefix(HOST_NAME_PREFIX) {
+        // A listener binds only the first address of its host name.
+        let first = host_and_port.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
+        return Ok(first.into());
+    }
+    match address.parse::<SocketAddr>() {
+        Ok(inet) => Ok(inet.into()),
+        Err(_) => SockAddr::unix(address),
+    }
+}
+
 pub(crate) fn connect(address: &str) -> io::Result<Socket> {
-    let address = match address.parse::<SocketAddr>() {
-        Ok(inet) => inet.into(),
-        Err(_) => SockAddr::unix(address)?,
-    };
+    let address = to_sock_addr(address)?;
     let socket = Socket::new(address.domain(), Type::STREAM, None)?;
     if address.is_unix() {
         socket.connect(&address)?;
@@ -275,6 +290,21 @@ mod tests {
             target.addresses().unwrap_err(),
             "config : the configuration files are empty. Name the configuration with -f."
         );
+    }
+
+    #[test]
+    fn a_socket_with_a_host_name_is_reached_at_that_name() {
+        let text = "global
+            stats socket ipv4@localhost:99 level admin\n";
+        let (config, _) = haproxy_cfg_parser::parse(
+            &[haproxy_cfg_parser::Source::new("f", text)],
+            &HostWorld::new(&Options::default()),
+        );
+        let addresses = socket_addresses(&config, &[]);
+        assert_eq!(addresses, ["tcp@localhost:99"]);
+
+        let bound = ("localhost", 99).to_socket_addrs().unwrap().next();
+        assert_eq!(to_sock_addr(&addresses[0]).unwrap().as_socket(), bound);
     }
 
     #[test]
