@@ -16,7 +16,7 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b
 #[derive(Default)]
 pub(super) struct Curl {
     pub(super) request: Request,
-    /// The headers that options imply, unless `-H` names them.
+    /// The headers that options imply, unless `-H` names them. If a name repeats, its last value applies.
     implied: Vec<(&'static str, String)>,
     has_data_in_query: bool,
     keeps_path: bool,
@@ -45,7 +45,10 @@ impl Curl {
                 if !cookie.contains('=') {
                     return Err("expected NAME=VALUE, not a file".into());
                 }
-                implied.push(("Cookie", cookie));
+                match implied.iter_mut().find(|(header, _)| *header == "Cookie") {
+                    Some((_, cookies)) => *cookies += &format!("; {cookie}"),
+                    None => implied.push(("Cookie", cookie)),
+                }
             }
             "-u" | "--user" => implied.push(("Authorization", basic(&value()?))),
             "--oauth2-bearer" => implied.push(("Authorization", format!("Bearer {}", value()?))),
@@ -57,8 +60,9 @@ impl Curl {
                     implied.push(("Accept", "application/json".into()));
                 }
                 let part = body_part(name, value()?)?;
+                let separator = if name == "--json" { "" } else { "&" };
                 match &mut request.body {
-                    Some(body) => *body += &format!("&{part}"),
+                    Some(body) => *body += &format!("{separator}{part}"),
                     None => request.body = Some(part),
                 }
             }
@@ -87,7 +91,7 @@ impl Curl {
     /// Returns the request for `url`. `is_curl_command` means that the user gave a whole `curl` command. The request
     /// then also gets curl's default headers, and its path is normalised as curl would do.
     pub(super) fn finish(self, url: &str, is_curl_command: bool) -> Request {
-        let Self { mut request, mut implied, .. } = self;
+        let Self { mut request, implied, .. } = self;
         request.url =
             if is_curl_command && !self.keeps_path { without_dot_segments(url) } else { url.into() };
         if self.has_data_in_query
@@ -97,10 +101,15 @@ impl Curl {
             request.url.push_str(&data);
         }
 
-        if is_curl_command {
-            implied.extend([("User-Agent", "curl/8".into()), ("Accept", "*/*".into())]);
-        }
+        let mut headers: Vec<(&str, String)> = Vec::new();
         for (name, value) in implied {
+            headers.retain(|(earlier, _)| *earlier != name);
+            headers.push((name, value));
+        }
+        if is_curl_command {
+            headers.extend([("User-Agent", "curl/8".into()), ("Accept", "*/*".into())]);
+        }
+        for (name, value) in headers {
             let mut names = request.headers.iter().filter_map(|line| line.split([':', ';']).next());
             if !names.any(|explicit| explicit.eq_ignore_ascii_case(name)) {
                 request.headers.push(format!("{name}: {value}"));
@@ -144,4 +153,34 @@ fn without_dot_segments(url: &str) -> String {
         segments.push("");
     }
     segments.join("/") + query
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn repeated_options_combine_as_in_curl() {
+        let options =
+            [("-b", "a=1"), ("-A", "x"), ("-b", "b=2"), ("-A", "y"), ("--json", "[1"), ("--json", "]")];
+        let mut curl = Curl::default();
+        for (name, text) in options {
+            let mut value = || -> Fallible<String> { Ok(text.to_owned()) };
+            let is_known = curl.option(name, &mut value).unwrap();
+            assert!(is_known, "{name}");
+        }
+
+        let request = curl.finish("a.test", true);
+        assert_eq!(
+            request.headers,
+            [
+                "Cookie: a=1; b=2",
+                "User-Agent: y",
+                "Content-Type: application/json",
+                "Accept: application/json"
+            ]
+        );
+        assert_eq!(request.body.as_deref(), Some("[1]"));
+    }
 }
