@@ -104,10 +104,7 @@ fn load_and_record(
     if let Some(reason) = reloader.reason_for_new_worker(&parsed.config)
         && parsed.is_valid()
     {
-        // A refresh rereads only some files. A new worker would read all of them, and so apply unrelated edits.
-        if kind.hides_changes() {
-            return Err(ReloadError::RefreshNeedsWorker { reason });
-        }
+        check_refresh(kind, &reason)?;
         // The new worker repeats this check, unless the master is older than 0.5 and sends it nothing to compare.
         reloader.fixed.check_new_worker(&parsed.config)?;
         return Ok(ControlFlow::Break(reason));
@@ -117,7 +114,17 @@ fn load_and_record(
     restricted::record_grants(&loaded.plan);
     load::program::check_identities(&loaded.config)?;
     if reloader.is_confined() && lb_core::scripts_use_system(&loaded.plan) {
+        check_refresh(kind, PRIVILEGED_SCRIPT)?;
         return Ok(ControlFlow::Break(PRIVILEGED_SCRIPT.to_owned()));
     }
     Ok(ControlFlow::Continue((loaded, recorder.finish())))
+}
+
+/// Refuses to start a new worker for a load that rereads only some files, if others have changed too. The new worker
+/// would read all files, and so apply unrelated edits.
+fn check_refresh(kind: &LoadKind, reason: &str) -> Result<(), ReloadError> {
+    if kind.hides_changes() {
+        return Err(ReloadError::RefreshNeedsWorker { reason: reason.to_owned() });
+    }
+    Ok(())
 }
