@@ -73,9 +73,15 @@ impl Change {
 
     /// Returns whether the configured value is unchanged since `stored_base` was recorded as this change's
     /// [`Self::base`], possibly by an older release of lb. Also returns true if the stored or the current base is 0,
-    /// which means that the change overrides no configured value.
+    /// where that means that the change overrides no configured value.
     #[doc(hidden)]
     pub fn matches_base(&self, plan: &Plan, stored_base: u64) -> bool {
+        // Every release stores a flag instead of a hash for this change, so 0 is a value too: no `be-unpublished`.
+        if let Self::Publish { backend, .. } = self
+            && plan.backends.find(backend).is_some()
+        {
+            return self.base(plan) == stored_base;
+        }
         if stored_base == 0 || [0, stored_base].contains(&self.base(plan)) {
             return true;
         }
@@ -139,4 +145,28 @@ fn is_hash_of_automatic_maxconn(plan: &Plan, stored_base: u64) -> bool {
     };
     plan.config.global.maxconn.is_none()
         && (is_near(plan.maxconn) || is_near(plan.maxconn.saturating_add(plan.maxconn_reserve)))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use crate::change::Change;
+    use crate::testing::plan;
+
+    #[test]
+    fn adding_or_removing_be_unpublished_ends_a_stored_command() {
+        let published = plan("backend b\n", None).unwrap();
+        let unpublished = plan("backend b\n be-unpublished\n", None).unwrap();
+        let change = Change::Publish { backend: "b".into(), published: true };
+
+        // Released versions have stored these values.
+        assert_eq!(change.base(&published), 0);
+        assert_eq!(change.base(&unpublished), 1);
+
+        assert!(change.matches_base(&published, 0));
+        assert!(change.matches_base(&unpublished, 1));
+        assert!(!change.matches_base(&unpublished, 0));
+        assert!(!change.matches_base(&published, 1));
+    }
 }
