@@ -125,9 +125,7 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
     take_sockets(index, shared, acceptors);
 
     let mut tick = tokio::time::interval(Duration::from_secs(1));
-    // Pending `hard-stop-after` deadlines, one per reload, each with a configuration generation. At the
-    // deadline, sessions that use an older generation are terminated.
-    let mut hard_stops: VecDeque<(tokio::time::Instant, u64)> = VecDeque::new();
+    let mut hard_stops = VecDeque::<HardStopDeadline>::new();
     let mut master_sessions = shared.session_receiver.lock().take();
     let mut mailbox = shared.mailboxes.get(index).and_then(|slot| slot.lock().take());
     let mut activity = ActivityReporter::default();
@@ -169,12 +167,13 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
                 if let Some(plan) = active
                     && let Some(after) = plan.hard_stop_after
                 {
-                    hard_stops.push_back((tokio::time::Instant::now() + after, plan.generation));
+                    let at = tokio::time::Instant::now() + after;
+                    schedule_hard_stop(&mut hard_stops, HardStopDeadline { at, generation: plan.generation });
                 }
                 wake_all();
             }
             Some(generation) = async {
-                let (at, generation) = next_hard_stop?;
+                let HardStopDeadline { at, generation } = next_hard_stop?;
                 tokio::time::sleep_until(at).await;
                 Some(generation)
             } => {
@@ -207,6 +206,21 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
             return;
         }
     }
+}
+
+/// The time at which `hard-stop-after` expires for a reload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct HardStopDeadline {
+    at: tokio::time::Instant,
+    /// The generation that the reload has activated. The deadline ends the sessions of all older ones.
+    generation: u64,
+}
+
+/// Adds the deadline of the latest reload to `pending`, which stays sorted by time.
+fn schedule_hard_stop(pending: &mut VecDeque<HardStopDeadline>, latest: HardStopDeadline) {
+    // If the reload has lowered `hard-stop-after`, an older deadline may expire later. It would find no session left.
+    pending.retain(|older| older.at < latest.at);
+    pending.push_back(latest);
 }
 
 /// Terminates the sessions that still use a configuration older than `generation`. Each session is logged.
@@ -255,5 +269,27 @@ async fn drained() {
 async fn wait_while(condition: impl Fn() -> bool) {
     while condition() {
         tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{HardStopDeadline, schedule_hard_stop};
+    use std::collections::VecDeque;
+    use std::time::Duration;
+
+    #[test]
+    fn a_lowered_hard_stop_after_does_not_wait_for_an_older_deadline() {
+        let start = tokio::time::Instant::now();
+        let deadline = |seconds: u64, generation: u64| HardStopDeadline {
+            at: start + Duration::from_secs(seconds),
+            generation,
+        };
+
+        let mut pending = VecDeque::new();
+        for latest in [deadline(5, 1), deadline(3600, 2), deadline(10, 3), deadline(20, 4)] {
+            schedule_hard_stop(&mut pending, latest);
+        }
+        assert_eq!(pending, [deadline(5, 1), deadline(10, 3), deadline(20, 4)]);
     }
 }
