@@ -206,6 +206,7 @@ fn unmatchable_path_regex(regex: &str) -> Option<&'static str> {
 fn wrong_form(test: &AclTest, field: &Field, word: &str) -> Option<&'static str> {
     let is_anchored = matches!(matcher(test), "str" | "beg");
     let has_capitals = !test.ignore_case && word.contains(char::is_uppercase);
+    let is_lowercased = test.expr.converters.iter().any(|call| matches!(call.name, "lower" | "host_only"));
     let splits_values = matches!(test.expr.fetch.name, "hdr" | "req.hdr" | "res.hdr");
     let is_invalid_in_host = |c: char| !c.is_ascii() || "/!$?".contains(c);
     let name = if matcher(test) == "dom" { word.trim_matches('/') } else { word };
@@ -234,8 +235,12 @@ fn wrong_form(test: &AclTest, field: &Field, word: &str) -> Option<&'static str>
         Field::Base if is_anchored && (word.starts_with('/') || word.contains("://")) => {
             "never matches, because 'base' starts with the host"
         }
-        Field::Query if is_anchored && word.starts_with('?') => "includes the '?', which 'query' omits",
-        Field::Method if !test.ignore_case && word.contains(char::is_lowercase) => {
+        Field::Query
+            if is_anchored && word.starts_with('?') && first_argument(&test.expr.fetch) != "with_qm" =>
+        {
+            "includes the '?', which 'query' omits"
+        }
+        Field::Method if !test.ignore_case && !is_lowercased && word.contains(char::is_lowercase) => {
             "is not in upper case, as methods are"
         }
         _ if splits_values && word.contains(',') && !word.contains('"') => {
