@@ -241,12 +241,12 @@ pub fn compile(
     compiler.diagnostics.extend(dynamic::check_discoveries(&plan));
     compiler.diagnostics.extend(modules::link(&plan, options));
     if compiler.diagnostics.iter().any(|diagnostic| diagnostic.severity == Severity::Alert) {
-        return Err(compiler.diagnostics);
+        return Err(without_duplicates(compiler.diagnostics));
     }
     if options.previous.is_none() {
         registry::initialise(&plan);
     }
-    Ok((plan, compiler.diagnostics))
+    Ok((plan, without_duplicates(compiler.diagnostics)))
 }
 
 /// Removes repeated diagnostics. A line in `global` or `defaults` is compiled once per proxy that inherits it.
@@ -621,5 +621,30 @@ impl Compiler {
         self.diagnostics.append(&mut context.diagnostics);
         self.referred.append(&mut context.referred);
         self.saved.append(&mut context.saved);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::compile;
+    use crate::testing::options;
+    use haproxy_cfg_parser::{Source, SystemWorld, parse};
+    use std::sync::Arc;
+
+    #[test]
+    fn an_inherited_line_gets_one_warning() {
+        let text = "defaults shared
+                mode http
+                http-request set-header x-query %[query(other)]
+            frontend a
+                bind 127.0.0.1:80
+            frontend b
+                bind 127.0.0.1:81\n";
+        let (config, _) = parse(&[Source::new("a.cfg", text)], &SystemWorld::default());
+        let (_, warnings) = compile(&Arc::new(config), &options(None)).unwrap();
+        let count = warnings.iter().filter(|warning| warning.message.contains("'query' ignores")).count();
+        assert_eq!(count, 1, "{warnings:#?}");
     }
 }
