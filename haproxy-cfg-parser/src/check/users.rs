@@ -3,7 +3,7 @@
 use super::names::alert;
 use crate::Diagnostic;
 use crate::context::Cx;
-use crate::model::{AclTest, Arg, Proxy, Test, Userlist};
+use crate::model::{AclTest, Arg, Condition, Config, Proxy, Test, Userlist};
 
 /// Reports references to users and groups that the userlist does not define.
 pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
@@ -59,12 +59,44 @@ fn check_acl_groups(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic
     for acl in &proxy.acls {
         check_acl(&acl.name, &acl.test);
     }
-    for rule in &proxy.http_request {
-        let Some(condition) = &rule.condition else { continue };
+    for condition in conditions(&cx.config, proxy) {
         for term in condition.any_of.iter().flatten() {
             if let Test::Anonymous(test) = &term.test {
                 check_acl("", test);
             }
         }
     }
+}
+
+/// Returns the conditions of all lines of `proxy`.
+fn conditions<'a>(config: &'a Config, proxy: &'a Proxy) -> Vec<&'a Condition> {
+    let rulesets = [
+        &proxy.tcp_request_connection,
+        &proxy.tcp_request_session,
+        &proxy.tcp_request_content,
+        &proxy.http_request,
+        &proxy.redirects,
+        &proxy.tcp_response_content,
+        &proxy.http_response,
+        &proxy.http_after_response,
+    ];
+    let mut all: Vec<&Condition> =
+        rulesets.into_iter().flatten().filter_map(|rule| rule.condition.as_ref()).collect();
+    all.extend(proxy.use_backend.iter().filter_map(|rule| rule.condition.as_ref()));
+    all.extend(proxy.use_server.iter().filter_map(|rule| rule.condition.as_ref()));
+    all.extend(proxy.stick.iter().filter_map(|rule| rule.condition.as_ref()));
+    all.extend(&proxy.monitor_fail);
+    if let Some(page) = &proxy.stats {
+        all.extend(page.http_request.iter().filter_map(|rule| rule.condition.as_ref()));
+        all.extend(&page.admin);
+    }
+
+    // Lines such as `force-persist` and `metric` keep their conditions outside the proxy.
+    for (_, _, place) in &proxy.others {
+        all.extend(config.line_conditions.get(place));
+        if let Some(metric) = config.modules.metrics.iter().find(|metric| metric.place == *place) {
+            all.extend(metric.condition.as_ref());
+        }
+    }
+    all
 }
