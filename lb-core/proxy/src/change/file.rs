@@ -51,6 +51,7 @@ impl Change {
             Self::Checks { agent: false, .. } => {
                 hash_server_setting(|server| pinned::hash(&server.config.check.enabled))
             }
+            // The address, port or `agent-send` string of a check.
             Self::Aim { .. } => hash_server_setting(|server| pinned::hash(&server.config.check)),
             // `del server` overrides the whole `server` line, so hash all of it. A server added at runtime
             // has no such line, so use 0.
@@ -67,7 +68,22 @@ impl Change {
                 let Some(backend) = plan.backends.find(backend) else { return 0 };
                 u64::from(backend.extras.as_ref().is_some_and(|extras| extras.starts_unpublished))
             }
-            _ => 0,
+            // `enable agent` and `disable agent` have an effect only while the line has `agent-check`.
+            Self::Checks { agent: true, .. } => 0,
+            // No release stores a base for these, so a stored command outlasts an edit of `maxconnrate`,
+            // `maxsessrate` or `set-var`.
+            Self::RateLimit { .. } | Self::Variable { .. } => 0,
+            // These override no configured value, or are never stored.
+            Self::Health { .. }
+            | Self::Agent { .. }
+            | Self::AddServer { .. }
+            | Self::Frontend { .. }
+            | Self::AddBackend { .. }
+            | Self::DeleteBackend { .. }
+            | Self::Encryption { .. }
+            | Self::Tls(_)
+            | Self::ClearServer { .. }
+            | Self::ClearCounters { .. } => 0,
         }
     }
 
@@ -109,8 +125,9 @@ impl Change {
     #[doc(hidden)]
     pub fn former_base(&self, plan: &Plan) -> Option<u64> {
         let Self::Patterns { list, .. } = self else { return None };
-        // The fallback, `origin().2`, is the hash of the list's content as it was loaded.
-        find_list(plan, list).ok().map(|list| list.former_hash.get().copied().unwrap_or(list.origin().2))
+        let list = find_list(plan, list).ok()?;
+        let (_, _, content_hash) = list.origin();
+        Some(list.former_hash.get().copied().unwrap_or(content_hash))
     }
 
     /// Returns the name by which releases up to 0.3 identify the edited list: its file name, or else `#<position>`.
@@ -140,6 +157,7 @@ impl Change {
 /// result are tried too.
 fn is_hash_of_automatic_maxconn(plan: &Plan, stored_base: u64) -> bool {
     let is_near = |center: u32| {
+        // Allow at most about 6%, because `MAX_AUTOMATIC_DRIFT` would make all small limits count as near.
         let drift = MAX_AUTOMATIC_DRIFT.min(center / 16);
         (center - drift..=center.saturating_add(drift)).any(|maxconn| pinned::hash(&maxconn) == stored_base)
     };
