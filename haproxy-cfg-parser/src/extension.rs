@@ -34,7 +34,7 @@ pub(crate) fn words() -> impl Iterator<Item = Word> {
     WORDS.iter().copied()
 }
 
-/// Parses a size with an optional unit of `k`, `m` or `g`.
+/// Parses a size with an optional unit of `k`, `m` or `g`, for a module that validates its own arguments.
 pub fn size(text: &str) -> Option<u64> {
     crate::value::size(text).ok()
 }

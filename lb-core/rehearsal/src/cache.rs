@@ -196,6 +196,7 @@ impl<'a> Search<'a> {
         });
         for index in 0..same_request.headers.len() {
             let mut other = same_request.clone();
+            // Any other value will do.
             other.headers[index].push('0');
             self.push(other);
         }
@@ -226,9 +227,10 @@ impl<'a> Search<'a> {
 
     /// Queues variations of `filler` for each rule that it has reached, starting with the last rule.
     fn queue_variations(&mut self, filler: &Request, result: &Explanation) {
+        let is_thorough = false;
         for step in Vec::from_iter(result.steps()).into_iter().rev() {
             let Some(line) = self.rules.get(&step.place).copied() else { continue };
-            for mut edits in self.rule_index.edits_for_rule(line, false) {
+            for mut edits in self.rule_index.edits_for_rule(line, is_thorough) {
                 edits.retain(|edit| self.keeps_cache_key(edit));
                 if let Some(other) = edited(filler, &edits) {
                     self.push(other);
@@ -255,6 +257,9 @@ impl<'a> Search<'a> {
             // Only a filler that takes a new path through the rules is varied further.
             let is_new_path = seen_rule_paths
                 .insert(Vec::from_iter(result.steps().map(|step| (step.place.clone(), step.path))));
+
+            // A hit differs from the cold result in two cases: the filler has reached another backend, or it has taken
+            // a new path and the hit has another status.
             let is_rerouted = serving_backend(&result) != serving_backend(self.cold);
             if serving_backend(&result).is_some()
                 && (is_rerouted || is_new_path)
@@ -291,6 +296,7 @@ impl Subject {
         }
         let mut repeated = request.clone();
         repeated.assume.remove(HIT_FETCH);
+        // An assumed result of `cache-use` would replace the lookup in the real cache.
         repeated.assume.remove("cache-use");
         let mut filler = cacheable(&repeated);
         filler.response.status = request.response.status;
@@ -300,6 +306,7 @@ impl Subject {
 
     /// Returns the result of `request` right after `filler`, if a cache has served it.
     fn hit_after(&self, filler: &Request, request: &Request) -> Option<Explanation> {
+        // `empty_caches` only invalidates the responses of earlier runs, which still take up space.
         self.runtime.block_on(free_discarded(&self.plan));
         let run = |request: &Request| {
             let request = Request { experiment: Some(Experiment::Cached), ..request.clone() };

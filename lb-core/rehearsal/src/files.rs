@@ -35,7 +35,8 @@ pub(crate) fn resolve_pattern(name: &str) -> Option<IpAddr> {
 
 pub(crate) struct OfflineWorld<'a> {
     pub(crate) real: &'a dyn World,
-    /// The parser resolves the names of networks, which need stand-ins. The compiler resolves those of servers.
+    /// Whether the parser is running. It resolves the host names in ACL address patterns, which need stand-ins. The
+    /// compiler resolves the host names of servers.
     pub(crate) is_parsing: Cell<bool>,
     /// The contents of the files that were read, by path.
     pub(crate) read: RefCell<BTreeMap<String, Vec<u8>>>,

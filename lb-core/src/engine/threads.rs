@@ -129,8 +129,8 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
     let mut master_sessions = shared.session_receiver.lock().take();
     let mut mailbox = shared.mailboxes.get(index).and_then(|slot| slot.lock().take());
     let mut activity = ActivityReporter::default();
-    // A VIP lease permits this node to serve a VIP, and each grant has a new number, its term. When a term changes, the
-    // accept loops and sessions are woken to check their lease.
+    // A VIP lease (`Plan::permits`) allows this node to serve a VIP, and each grant has a new number, its term. When a
+    // term changes, the accept loops and sessions are woken to check their lease.
     let mut lease_terms = Vec::new();
     let mut stuck = shared.stuck.subscribe();
     let mut kill_flags = sessions::KillFlag::watch_all();
@@ -140,10 +140,10 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
     // worker has taken over, runtime API sessions. The thread that serves the master CLI also waits for all other
     // threads that are not stuck, so that `show sess` works until the end.
     let has_remaining_work = || {
-        phase_watchers() > 0
-            || thread::is_superseded() && listen::has_sessions()
-            || serves_master
-                && shared.running_threads.load(Ordering::Acquire) as usize > 1 + shared.stuck.borrow().len()
+        let has_api_sessions = thread::is_superseded() && listen::has_sessions();
+        let running_threads = shared.running_threads.load(Ordering::Acquire) as usize;
+        let awaits_other_threads = serves_master && running_threads > 1 + shared.stuck.borrow().len();
+        phase_watchers() > 0 || has_api_sessions || awaits_other_threads
     };
 
     loop {

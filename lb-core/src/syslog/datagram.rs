@@ -54,6 +54,7 @@ pub(crate) fn spawn(listener: Arc<Listener>, socket: Socket) -> io::Result<()> {
 }
 
 async fn run(mut listener: Arc<Listener>, receiver: Receiver) {
+    // Register this task to be woken when the thread pauses, resumes or stops.
     let _phase_watch = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
     // A longer datagram is truncated.
     let mut storage = vec![0; current::plan().map_or(16_384, |plan| plan.bufsize)];

@@ -123,6 +123,7 @@ pub(crate) fn show_modules(_: &mut Cx<'_>, draft: &mut Draft, _: &Args<'_>) {
 
 pub(crate) fn show_node(_: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let name = args.get(2);
+    // `Some(None)` enables the option without a name of its own.
     page(draft).show_node = Some((!name.is_empty()).then(|| name.to_owned()));
 }
 
@@ -131,6 +132,7 @@ pub(crate) fn show_desc(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         cx.advise(args, 1, "'show-desc' requires a parameter or 'desc' to be set in the global section.");
         return;
     }
+    // `Some(None)` selects the `description` of the `global` section.
     page(draft).show_desc = Some(args.has(2).then(|| args.rest(2).join(" ")));
 }
 

@@ -22,7 +22,7 @@ pub(super) struct SectionSolver<'a> {
     /// Name of the certificate.
     name: &'a str,
     apply: &'a ApplyAction,
-    /// Exclusive access to the ACME server; released while waiting for DNS records.
+    /// Exclusive access to the ACME server; released until the challenge responses are ready.
     server_lock: RefCell<Option<MutexGuard<'a, ()>>>,
     /// Tokens added to the `http-01` map, to be removed after the order.
     tokens: RefCell<Vec<String>>,
@@ -67,8 +67,8 @@ impl ChallengeSolver for SectionSolver<'_> {
     }
 
     async fn wait_ready(&self) -> Result<(), String> {
-        // Release the lock that serialises certificate orders, so that other orders can proceed. Deploying
-        // this challenge's DNS record may have to wait for an operator.
+        // Release the lock that serialises certificate orders, so that other orders can proceed. An `http-01` response
+        // must first reach the other nodes, and a DNS record may have to wait for an operator.
         drop(self.server_lock.take());
         if matches!(self.section.challenge_type, ChallengeType::Http { .. }) {
             (self.apply)(AcmeAction::AwaitChallenges).await?;

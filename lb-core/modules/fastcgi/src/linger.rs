@@ -67,15 +67,17 @@ impl Linger {
         let io = connection.lock().release(id);
         if let Some(io) = io
             && connection.application.keeps_connections
-            && let Some((server, moves)) = self.pool
+            && let Some((server, address_changes)) = self.pool
         {
             let in_use = pool::begin(&server);
-            if in_use.address_changes() == moves {
-                pool::give(&server, in_use, io, false, Instant::now());
+            if in_use.address_changes() == address_changes {
+                let is_proven = false;
+                pool::give(&server, in_use, io, is_proven, Instant::now());
             }
         }
 
-        connection.close(id, true);
+        let has_begun = true;
+        connection.close(id, has_begun);
         connection.application.lingering.fetch_sub(1, Relaxed);
     }
 }

@@ -604,7 +604,8 @@ impl Compiler {
             let logger = logger.or_else(|| frontend::logger(proxy, &mut context));
             if let Some(mut backend) = backend::backend(proxy, id, options, &mut context) {
                 backend.logger = logger;
-                // The two sides of a `listen` section have the same ID.
+                // The two sides of a `listen` section have the same ID. Its rules and statistics page are compiled only
+                // once, with the frontend, but also apply to requests that other frontends route to the backend.
                 if let Some(frontend) = self.frontends.last()
                     && frontend.id == id
                 {

@@ -42,6 +42,7 @@ impl ResolvedServer {
             backend: Arc::clone(backend),
             server: Arc::clone(server),
             assigned_ip: None,
+            // No lookup of an inherited target is running yet. The flag makes `resolve_srv_target` start one if needed.
             is_from_additional: record.is_some(),
             slot: SrvSlot { record, free_since: None },
         }
@@ -122,6 +123,7 @@ pub(super) fn assign_addresses(
                     changed += 1;
                 }
             }
+            // HAProxy's message has the trailing space too.
             None => resolved.mark_unresolved("No IP for server "),
         }
     }
@@ -170,8 +172,10 @@ fn resolve_srv_target(
     had_record: bool,
 ) -> Option<TargetChange> {
     let server = Arc::clone(&follower.server);
+    // Servers may share an address, because several SRV records can name one host with different ports.
+    let is_taken = |_: IpAddr| false;
     let from_additional =
-        assign::additional_address(service, server.address().ip(), |_| false, &server.config.resolve);
+        assign::additional_address(service, server.address().ip(), is_taken, &server.config.resolve);
     let has_own_lookup = had_record && !follower.is_from_additional;
     follower.is_from_additional = from_additional.is_some();
 

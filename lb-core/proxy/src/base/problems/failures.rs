@@ -26,7 +26,7 @@ pub struct FailureWatch {
     episode: Mutex<Option<Episode>>,
 }
 
-/// A period during which calls fail.
+/// A period during which calls fail. Only successes end it, so that a service with rare calls is reported too.
 #[derive(Debug)]
 struct Episode {
     first_failure: Instant,

@@ -71,8 +71,8 @@ pub enum Needs {
     Response,
     /// The fetch needs the original response head (`capture.res.*`, and `status` in logs).
     ResponseHistory,
-    /// The fetch needs the original response status line (`capture.res.ver`). Request rules may use the fetch
-    /// too, but it yields no value there.
+    /// The fetch needs a fact about the response that is kept until the exchange ends (`capture.res.ver`,
+    /// `res.comp`). Request rules may use the fetch too, although there is no response yet.
     Kept,
     /// The fetch needs the request head in request rules, or the response head in response rules (for
     /// example `hdr`).

@@ -36,6 +36,7 @@ fn port(build: &mut ActionBuilder<'_, '_>, endpoint: Endpoint) -> BuildResult {
     act((build.expr(0)?, build.kind), move |(expr, kind), exchange| {
         let port = expr.eval(exchange).and_then(|sample| sample.to_int());
         if let (Some(port), Some(address)) = (port, endpoint.get(exchange)) {
+            // As in HAProxy, a number that is out of range is truncated to 16 bits.
             endpoint.set(*kind, exchange, SocketAddr::new(address.ip(), port as u16));
         }
         Verdict::Continue
@@ -55,9 +56,10 @@ impl Endpoint {
     /// current request.
     fn set(self, kind: Kind, exchange: &mut Exchange, address: SocketAddr) {
         let session = &mut exchange.session;
+        let (connection_src, connection_dst) = &mut session.ends;
         let (connection_address, session_address, request_address) = match self {
-            Self::Source => (&mut session.ends.0, &mut session.src, &mut exchange.src_override),
-            Self::Destination => (&mut session.ends.1, &mut session.dst, &mut exchange.dst_override),
+            Self::Source => (connection_src, &mut session.src, &mut exchange.src_override),
+            Self::Destination => (connection_dst, &mut session.dst, &mut exchange.dst_override),
         };
         match kind {
             Kind::TcpConnection => {

@@ -83,6 +83,8 @@ impl Expr {
                 context.error(&expr.place, format!("converter '{name}' cannot be applied."));
                 return None;
             }
+            // An earlier converter, such as `lower`, can pass on a claim's text. The step changes no other value, so it
+            // precedes every numeric cast.
             if matches!(spec.input, Type::Bool | Type::Int)
                 && let Some(step) = Step::before_numeric_cast(expr, context)
             {

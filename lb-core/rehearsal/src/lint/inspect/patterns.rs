@@ -176,12 +176,13 @@ fn unmatchable_pattern(test: &AclTest, word: &str) -> Option<&'static str> {
 
     let is_host_name = matches!(field, Field::Host | Field::ServerName);
     let is_url_part = is_host_name || matches!(field, Field::Path | Field::Target | Field::Base);
-    let has_wildcard = word.len() > 1 && word.contains(['*', '^', '|']) || word.ends_with('$');
-    if has_wildcard && (is_host_name || is_url_part && matcher(test) != "sub") {
+    let has_wildcard = (word.len() > 1 && word.contains(['*', '^', '|'])) || word.ends_with('$');
+    if has_wildcard && (is_host_name || (is_url_part && matcher(test) != "sub")) {
         return Some("is compared literally; use '-m beg', '-m end' or '-m reg' for a wildcard");
     }
     let is_list = word.ends_with(',') || word.contains(",/") || word.contains(",.");
-    if is_url_part && is_list || (is_host_name || field == Field::Method) && word.contains(',') {
+    let never_has_commas = is_host_name || field == Field::Method;
+    if (is_url_part && is_list) || (never_has_commas && word.contains(',')) {
         return Some("includes the comma; separate patterns with spaces");
     }
     if is_url_part && word.contains(' ') {
@@ -198,6 +199,7 @@ fn unmatchable_path_regex(regex: &str) -> Option<&'static str> {
     if start.starts_with(char::is_alphanumeric) {
         return Some("never matches, because a path starts with '/'");
     }
+    // A literal question mark may be optional: inside a group, or as `\??`.
     let needs_query = regex.split('(').next()?.contains(r"\?") && !regex.contains(r"\??");
     needs_query.then_some("never matches, because a path has no query; test 'pathq'")
 }
