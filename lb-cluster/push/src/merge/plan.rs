@@ -3,18 +3,24 @@
 //! Besides a push, three things can change a list: a *store* (`lb cluster store`), an *edit in place* on the node's
 //! disk, and *commands* (runtime API edits, which no file has). The plan records which of those the version overrides.
 //!
-//! A *list* is an ACL or map file. Up to four contents of a file are involved:
+//! A *list* is an ACL or map file, and the *operator's copy* of a file is its content as last pushed. Up to four
+//! contents of a file are involved in a plan:
 //!
 //! - `pushed` is the content in the new version.
 //! - `local` is on the disk now.
 //! - `loaded` is what the running configuration has read.
 //! - The *base* is the content from before the edits in place, normally that of the running version.
 //!
-//! The new content is the three-way merge of `local` and `pushed`. A command *ends* if that changes its key. The undo
-//! record goes from `loaded` to the new content, so a rollback also undoes an edit that was first loaded by the push.
+//! The new content is the three-way merge of `local` and `pushed`. The undo record goes from `loaded` to the new
+//! content, so a rollback also undoes an edit that was first loaded by the push.
+//!
+//! A command *ends* if the new content changes the line with its key: the file then decides that key's value again. For
+//! example, `set map` makes bob an admin, and a push of `bob guest` ends that command. The rollback of the push
+//! *reinstates* the command, and a rollback of that rollback ends it again.
 
 use super::commands::{Commands, CommandsByList, Overlap};
 use super::file::{FileMerge, Mode, discards};
+use super::list::ListKind;
 use super::undo::{Change, CrashSentinel, FileRollback, Undo};
 use super::version::{EditsByList, VersionFiles};
 use super::{Content, Lists};
@@ -23,7 +29,16 @@ use lb_core::admin::deploy::Files;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How a version is installed.
+/// How a version is installed. The kind of version determines which fields are set:
+///
+/// | Version | Fields | Changes made on this node |
+/// |---|---|---|
+/// | Push | None of the fields in this table. | Are merged. |
+/// | Forced push or forced rollback | `force` | Are overwritten. |
+/// | Store | `stored`, `merges_stored`, `keeps_config` | Are overwritten in `stored`, but see `merges_stored`. |
+/// | Rollback of later versions | `reverts` | Stay, unless the undone versions have loaded them. |
+///
+/// The remaining fields describe this node, and apply to every kind.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct InstallOptions {
     /// Whether all files get the pushed content, whoever has changed them.
@@ -32,7 +47,8 @@ pub struct InstallOptions {
     pub(crate) stored: Vec<String>,
     /// Whether the lists in `stored` keep this node's edits of other keys. Otherwise they are overwritten.
     pub(crate) merges_stored: bool,
-    /// Whether the version only stores files, and the configuration stays as it is.
+    /// Whether the version only stores files, and the configuration stays as it is. False even for a store if this node
+    /// has missed the last push, whose configuration it must then install too.
     pub keeps_config: bool,
     /// For a rollback, the versions that it undoes, newest first. Otherwise empty.
     pub(crate) reverts: Vec<u64>,
@@ -100,7 +116,7 @@ pub(crate) struct Inputs<'a> {
     /// The lists that have never been pushed, as lb first loaded them.
     pub(crate) unpushed_list_bases: Files,
     /// The result of applying this node's undo records to each file. `None` if the version is not a rollback, or if
-    /// this node lacks the undo record of one of the undone pushes.
+    /// this node lacks the undo record of one of the undone pushes. Such a rollback is merged much like a push.
     pub(crate) rollback: Option<BTreeMap<String, FileRollback>>,
 }
 
@@ -116,13 +132,21 @@ pub(crate) struct File<'a> {
 impl Inputs<'_> {
     /// Returns the content from before the edits on this node, if that is known.
     fn base(&self, file: &File<'_>) -> Option<Content> {
-        // The loaded content is the last resort, and is used only if the file has been edited since the load.
+        // The loaded content is the last resort, because it may itself include edits. If it equals `local`, it would
+        // show the file as unedited. Without a base, all lines of a list count as edits, so a copy is archived if the
+        // version removes any of them.
         let loaded = file.loaded.as_ref().filter(|loaded| **loaded != file.local);
         self.unpushed_list_bases.get(file.name).or(self.running.files.get(file.name)).or(loaded).cloned()
     }
 
     fn rollback(&self, name: &str) -> Option<&FileRollback> {
         self.rollback.as_ref()?.get(name)
+    }
+
+    /// Returns whether the version is a rollback whose result follows from this node's undo records alone. That is not
+    /// so if this node has missed versions: the files that those have stored are only in `pushed`.
+    fn undo_records_suffice(&self) -> bool {
+        self.rollback.is_some() && !self.options.has_missed_trial
     }
 
     /// Returns whether writing `after` loses an edit in place, or a change that `lb cluster store` has made.
@@ -136,7 +160,13 @@ impl Inputs<'_> {
         }
 
         // A store is meant to replace the content of earlier stores, so that is not a loss.
-        if self.options.keeps_config || !self.running.has_foreign_changes(name) {
+        if self.options.keeps_config {
+            return false;
+        }
+
+        // Stored changes are part of the base, so the check above misses them. The running version records them as
+        // *foreign changes*: either the whole file was replaced, or some lines differ from the operator's copy.
+        if !self.running.has_foreign_changes(name) {
             return false;
         }
         self.running.is_replaced(name)
@@ -151,6 +181,7 @@ impl Plan {
         let after = self.merge(inputs, file);
         let is_written = after != file.local;
         if is_written {
+            // The last written file remains as the sentinel. Any would do, because `Tree` replaces all files or none.
             self.undo.sentinel = Some(CrashSentinel {
                 name: name.clone(),
                 digest_before: file.local.as_deref().map(Digest::of),
@@ -170,7 +201,8 @@ impl Plan {
         }
     }
 
-    /// Records which commands of `file` a rollback ends or puts back.
+    /// Records which commands of `file` a rollback ends or puts back. The fields of `rollback.commands` name the effect
+    /// of this rollback, and not that of the versions which it undoes.
     fn record_command_undo(&mut self, inputs: &Inputs<'_>, file: &File<'_>, rollback: &FileRollback) {
         let name = file.name;
         let live = inputs.options.commands.get(name).cloned().flatten().unwrap_or_default();
@@ -205,9 +237,7 @@ impl Plan {
             return local;
         };
 
-        // That content is the final result of a rollback, unless this node has missed versions. The files that those
-        // versions have stored are only in `pushed`, so they must be merged in.
-        if inputs.rollback.is_some() && !inputs.options.has_missed_trial {
+        if inputs.undo_records_suffice() {
             return local;
         }
 
@@ -240,31 +270,29 @@ impl Plan {
         }
 
         let mut before = loaded.clone();
-        let commands = inputs.options.commands.get(name);
-        if let Some(None) = commands {
-            self.notes.push(format!("{name} has too many runtime edits to save those that end."));
-        }
-        if let Some(Some(commands)) = commands
-            && let Some(kind) = kind
-            && let Some(old) = loaded
-            && let Some(new) = &after
-        {
-            let Overlap { confirmed: mut ended_commands, contradicted } = commands.overlap(old, new, kind);
-            // A push ends the commands that it contradicts. A rollback does not, because those commands were issued
-            // after the push that it undoes.
-            if !contradicted.by_key.is_empty() && !inputs.options.is_rollback() {
-                self.lists_with_ended_commands
-                    .insert(name.clone(), Some(contradicted.edit_for(old, kind).apply(old)));
-                ended_commands.by_key.extend(contradicted.by_key);
+        match inputs.options.commands.get(name) {
+            // The list has no commands, or the file is not a list.
+            None => {}
+            Some(None) => {
+                self.notes.push(format!("{name} has too many runtime edits to save those that end."));
             }
+            Some(Some(commands)) => {
+                if let Some(kind) = kind
+                    && let Some(old) = loaded
+                    && let Some(new) = &after
+                {
+                    let mut ended = self.end_commands(inputs, name, commands, old, new, kind);
 
-            // A tool may have made the same change both with a command and in the file. That line was in force before
-            // this version, so it counts as part of `before`. A rollback then keeps the line, and needs no command.
-            let local = file.local.as_deref().unwrap_or_default();
-            let already_on_disk = commands.overlap(old, local, kind).confirmed;
-            before = Some(already_on_disk.with_lines_from(old, local, kind));
-            ended_commands.by_key.retain(|key, _| !already_on_disk.by_key.contains_key(key));
-            self.ended_commands.insert(name.clone(), ended_commands);
+                    // A tool may have made the same change both with a command and in the file. That line was in force
+                    // before this version, so it counts as part of `before`. A rollback then keeps the line, and needs
+                    // no command.
+                    let local = file.local.as_deref().unwrap_or_default();
+                    let already_on_disk = commands.overlap(old, local, kind).confirmed;
+                    before = Some(already_on_disk.with_lines_from(old, local, kind));
+                    ended.by_key.retain(|key, _| !already_on_disk.by_key.contains_key(key));
+                    self.ended_commands.insert(name.clone(), ended);
+                }
+            }
         }
 
         if before != after {
@@ -277,5 +305,32 @@ impl Plan {
                 has_edit_in_place,
             });
         }
+    }
+
+    /// Returns those `commands` of the list `name` that end when its content changes from `old` to `new`. If that
+    /// discards the effect of one, also plans to archive the list.
+    fn end_commands(
+        &mut self,
+        inputs: &Inputs<'_>,
+        name: &str,
+        commands: &Commands,
+        old: &[u8],
+        new: &[u8],
+        kind: ListKind,
+    ) -> Commands {
+        let Overlap { confirmed, contradicted } = commands.overlap(old, new, kind);
+
+        // A confirmed command ends without a loss: commands are the difference between the live list and the loaded
+        // file, and the file now has the same values. It is recorded because a rollback takes that line back.
+        let mut ended = confirmed;
+
+        // A push also ends the commands that it contradicts. A rollback does not, because those commands were issued
+        // after the push that it undoes.
+        if !contradicted.by_key.is_empty() && !inputs.options.is_rollback() {
+            let list_with_commands = contradicted.edit_for(old, kind).apply(old);
+            self.lists_with_ended_commands.insert(name.to_owned(), Some(list_with_commands));
+            ended.by_key.extend(contradicted.by_key);
+        }
+        ended
     }
 }
