@@ -15,6 +15,9 @@ exit codes are those of 'lb cluster push'; the trial lasts one second.
 ";
 
 const DEFAULT_WATCH_SECONDS: u64 = 1;
+/// The directory that is preferred if a bare file name matches several files, or names a new certificate. The HTTP API
+/// stores certificates there.
+const PREFERRED_DIRECTORY: &str = "ssl";
 
 pub(crate) fn run(words: &[String]) -> Fallible<u8> {
     let args = PushArgs::parse(words, Operation::Store)?;
@@ -64,7 +67,7 @@ fn resolve(operand: &str, is_pem: bool, node: &Stored) -> Result<String, String>
         return Ok(name);
     }
     if !operand.contains('/')
-        && let Some(name) = locate(known, operand, is_pem, "ssl")?
+        && let Some(name) = locate(known, operand, is_pem, PREFERRED_DIRECTORY)?
     {
         return Ok(name);
     }
