@@ -21,8 +21,11 @@ const PREFERRED_DIRECTORY: &str = "ssl";
 
 pub(crate) fn run(words: &[String]) -> Fallible<u8> {
     let args = PushArgs::parse(words, Operation::Store)?;
-    if args.operand.is_empty() || args.sends_files.is_some() {
+    if args.operand.is_empty() {
         return Err(format!("expected the name of one file.\n{USAGE}").into());
+    }
+    if args.sends_files.is_some() {
+        return Err("--files, --no-files and --prune apply only to 'lb cluster push'.".into());
     }
 
     let parts = if args.parts.is_empty() { std::slice::from_ref(&args.operand) } else { &args.parts };
@@ -78,4 +81,18 @@ fn resolve(operand: &str, is_pem: bool, node: &Stored) -> Result<String, String>
         "The running configuration reads no {kind} '{operand}'{}. A node of 0.4 knows only the pushed files.",
         if node.is_restricted { &limit } else { "" }
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn an_option_for_pushes_is_named_in_its_refusal() {
+        for option in ["--files", "--no-files", "--prune"] {
+            let error = run(&[option, "banned.lst"].map(String::from)).unwrap_err().to_string();
+            assert!(error.contains(option), "{error}");
+        }
+    }
 }
