@@ -249,7 +249,7 @@ fn with_files(text: String, args: &mut PushArgs, node: Result<Inventory, String>
     let has_scripts = text.lines().any(|line| line.trim_start().starts_with("lua-load"));
     let (mut bundle, unsendable) = files::collect(text.into_bytes(), checkout.directory(), &node, world);
     if node.is_restricted && has_scripts {
-        let installed = digests(&args.target)?.bundle.files;
+        let installed = digests(&args.target)?.node.bundle.files;
         files::add_loaded_lists(&mut bundle, checkout.directory(), &installed)?;
     }
 
@@ -267,7 +267,7 @@ fn with_files(text: String, args: &mut PushArgs, node: Result<Inventory, String>
         files::prune(&mut bundle, &node);
     }
     if files::is_too_large(&bundle) {
-        files::omit_installed(&mut bundle, &digests(&args.target)?.bundle.files);
+        files::omit_installed(&mut bundle, &digests(&args.target)?.node.bundle.files);
         args.options += " abridged";
     }
     // Only nodes that report their uploads (0.5 and later) accept the marks for files that were edited in place.
@@ -302,7 +302,7 @@ fn report_unsent(path: &Path, node: &Stored) {
 }
 
 /// Requests the node's lists, maps and PEM files, each with its hash.
-fn digests(target: &Target) -> Result<Stored, String> {
+fn digests(target: &Target) -> Result<Inventory, String> {
     let json = target.query("show cluster files digests", QUERY_TIMEOUT).map_err(explain)?;
     serde_json::from_str(&json).map_err(|error| error.to_string())
 }

@@ -1,10 +1,10 @@
 //! `lb cluster store`: replaces one certificate, CRL, list or map on all nodes.
 
 use super::Fallible;
-use super::{Operation, PushArgs, author_option, digests, finish, submit};
+use super::{Inventory, Operation, PushArgs, author_option, digests, finish, submit};
 use crate::sys::reason;
 use lb_cluster::files::tree::Tree;
-use lb_core::admin::deploy::{Bundle, Stored, data_files, is_pem, locate};
+use lb_core::admin::deploy::{Bundle, data_files, is_pem, locate};
 
 pub(crate) const USAGE: &str = "\
 Usage: lb cluster store [-f FILE] [OPTIONS] NAME [PART...]
@@ -37,8 +37,8 @@ pub(crate) fn run(words: &[String]) -> Fallible<u8> {
         content.extend(std::fs::read(part).map_err(|error| format!("{part}: {}.", reason(&error)))?);
     }
 
-    let node = digests(&args.target)?;
-    let name = resolve(&args.operand, is_pem(&content), &node)?;
+    let inventory = digests(&args.target)?;
+    let name = resolve(&args.operand, is_pem(&content), &inventory)?;
     let bundle = Bundle { config: Vec::new(), files: [(name, Some(content))].into() };
     if super::files::is_too_large(&bundle) {
         return Err(
@@ -53,7 +53,8 @@ pub(crate) fn run(words: &[String]) -> Fallible<u8> {
 }
 
 /// Returns the name under which the node's configuration reads `operand`.
-fn resolve(operand: &str, is_pem: bool, node: &Stored) -> Result<String, String> {
+fn resolve(operand: &str, is_pem: bool, inventory: &Inventory) -> Result<String, String> {
+    let node = &inventory.node;
     let tree = Tree::new(&node.path);
     let known = &node.bundle.files;
     let directory = |name: &str| name.rsplit_once('/').map(|(directory, _)| directory.to_owned());
@@ -77,8 +78,10 @@ fn resolve(operand: &str, is_pem: bool, node: &Stored) -> Result<String, String>
 
     let kind = if is_pem { "certificate or CRL" } else { "list or map" };
     let limit = format!(" below {}; other files need 'shared-config on'", tree.directory().display());
+    let is_before_0_5 = inventory.uploads.is_none();
+    let remark = if is_before_0_5 { " A node of 0.4 knows only the pushed files." } else { "" };
     Err(format!(
-        "The running configuration reads no {kind} '{operand}'{}. A node of 0.4 knows only the pushed files.",
+        "The running configuration reads no {kind} '{operand}'{}.{remark}",
         if node.is_restricted { &limit } else { "" }
     ))
 }
@@ -94,5 +97,14 @@ mod tests {
             let error = run(&[option, "banned.lst"].map(String::from)).unwrap_err().to_string();
             assert!(error.contains(option), "{error}");
         }
+    }
+
+    #[test]
+    fn only_an_old_node_gets_the_remark_on_its_version() {
+        let error = |uploads: Option<Vec<String>>| {
+            resolve("unknown.lst", false, &Inventory { node: Default::default(), uploads }).unwrap_err()
+        };
+        assert!(error(None).contains("0.4"));
+        assert!(!error(Some(Vec::new())).contains("0.4"));
     }
 }
