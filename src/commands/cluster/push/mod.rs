@@ -157,6 +157,17 @@ impl PushArgs {
         }
         Ok(args)
     }
+
+    /// Returns the runtime command for `lb cluster push`, without its payload.
+    fn push_command(&self) -> String {
+        let base = self.base.map(|version| format!(" base {version}")).unwrap_or_default();
+        if self.is_dry_run {
+            // A dry run has no trial, but `force` changes the files that it compares.
+            let force = if self.is_forced { " force" } else { "" };
+            return format!("cluster config push dry-run{base}{force}");
+        }
+        format!("cluster config push{base}{}", self.options)
+    }
 }
 
 pub(super) fn run(words: &[String]) -> Fallible<u8> {
@@ -192,14 +203,12 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
     }
     let text = with_files(text, &mut args, inventory)?;
 
-    let base = args.base.map(|version| format!(" base {version}")).unwrap_or_default();
+    let command = args.push_command();
     if args.is_dry_run {
-        let command = format!("cluster config push dry-run{base}");
         let report = args.target.query_with(&command, Some(&text), QUERY_TIMEOUT).map_err(explain)?;
         crate::cli::message::show(&report);
         return Ok(0);
     }
-    let command = format!("cluster config push{base}{}", args.options);
     finish(submit(&args.target, &Request { command, payload: Some(&text), requests_json }, args.watch))
 }
 
@@ -323,6 +332,13 @@ mod tests {
 
     fn words(text: &str) -> Vec<String> {
         text.split_whitespace().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn a_dry_run_previews_a_forced_push_as_forced() {
+        let command = |line: &str| PushArgs::parse(&words(line), Operation::Push).unwrap().push_command();
+        assert_eq!(command("--dry-run --watch 5 a.cfg"), "cluster config push dry-run");
+        assert_eq!(command("--dry-run --force --base 3 a.cfg"), "cluster config push dry-run base 3 force");
     }
 
     #[test]
