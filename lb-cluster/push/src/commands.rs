@@ -9,7 +9,7 @@ use super::{MIN_UP, WATCH, interim};
 use crate::merge::Difference;
 use crate::runtime::{now, since, sleep};
 use async_trait::async_trait;
-use lb_core::admin::deploy::DeployError::{self, Conflict, Rejected, Unavailable};
+use lb_core::admin::deploy::DeployError::{self, Conflict, Interrupted, Rejected, Unavailable};
 use lb_core::admin::deploy::{
     Bundle, ConfigStore, Deployment, Files, Revision, RevisionState, Selection, is_pem,
 };
@@ -209,6 +209,7 @@ async fn store_with_retries(
             Err(Conflict(reason)) if has_added_entries => return Err(Conflict(with_remark(reason))),
             Err(Rejected(reason)) if has_added_entries => return Err(Rejected(with_remark(reason))),
             Err(Unavailable(reason)) if has_added_entries => return Err(Unavailable(with_remark(reason))),
+            Err(Interrupted(reason)) if has_added_entries => return Err(Interrupted(with_remark(reason))),
             result => return result.map(|accepted| accepted.report),
         }
 

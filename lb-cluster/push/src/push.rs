@@ -26,7 +26,7 @@ use crate::raft::{Node, Undecided};
 use crate::runtime::{Tasks, incarnation_id, now, since, sleep};
 use endpoint::{Endpoints, witness_endpoints};
 use futures_util::future::join_all;
-use lb_core::admin::deploy::DeployError::{self, Conflict, Rejected, Unavailable};
+use lb_core::admin::deploy::DeployError::{self, Conflict, Interrupted, Rejected, Unavailable};
 use lb_core::admin::deploy::{Accepted, Deployment, RollbackOn};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -281,7 +281,7 @@ async fn commit(node: &Node, files: &Files, register: &Register, trial: &Trial) 
         Ok(_) => {}
         Err(Undecided::Not(reason)) => return Err(not_committed(reason)),
         Err(Undecided::Unknown(reason)) => {
-            return Err(Unavailable(format!(
+            return Err(Interrupted(format!(
                 "Commit status unknown: {reason}. Check 'show cluster config'; it is safe to push again."
             )));
         }
@@ -321,7 +321,7 @@ async fn await_outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> R
             undone.why
         )));
     }
-    Err(Unavailable(format!(
+    Err(Interrupted(format!(
         "The outcome of version {number} is not known yet; check 'show cluster config'."
     )))
 }

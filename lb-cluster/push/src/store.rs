@@ -122,7 +122,7 @@ impl Files {
             }
             sleep(push::POLL_INTERVAL).await;
         }
-        Err(DeployError::Unavailable(format!(
+        Err(DeployError::Interrupted(format!(
             "This node still runs version {number}; check 'show cluster config'."
         )))
     }

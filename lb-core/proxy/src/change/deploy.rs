@@ -312,10 +312,10 @@ pub enum DeployError {
     /// The change is invalid, or was rolled back.
     #[error("{0}")]
     Rejected(String),
-    /// There is no quorum, or the outcome is unknown.
+    /// The change could not be attempted, for example because there is no quorum.
     #[error("{0}")]
     Unavailable(String),
-    /// This worker is stopping, and does not know whether the change was committed.
+    /// The outcome is unknown, because this worker is stopping or has lost the quorum during the change.
     #[error("{0}")]
     Interrupted(String),
     /// This worker is stopping, and the trial of `version` goes on without it.
