@@ -2,7 +2,7 @@
 //! established connections.
 //!
 //! A previous holder keeps serving (*drains*) its connections, but their packets now arrive here. It controls the relay
-//! with a sequence of [`HandoverMessage`]s:
+//! with a sequence of [`HandoverMessage`]s, of which `registration` sends all but the first:
 //!
 //! 1. `Leaves` starts the relay before the VIPs move, and is confirmed once the relay is in place. A holder that
 //!    resumes after a pause sends `Returns` instead.
@@ -23,27 +23,37 @@ use lb_core::process::Severity;
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-/// This node stops relaying packets to a previous VIP holder that has sent no message for this long, starting with its
-/// request to relay.
-const RELAY_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Replaces `RELAY_IDLE_TIMEOUT` for a holder that does not acknowledge heartbeats either. Its clients wait until
-/// the relay ends.
-const CRASH_TIMEOUT: Duration = Duration::from_millis(1200);
+/// Lower bound of [`Driver::relay_idle_timeout`].
+const MIN_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Lower bound of [`Driver::relay_crash_timeout`].
+const MIN_CRASH_TIMEOUT: Duration = Duration::from_millis(1200);
+/// Age from which a relay's last message belongs to an earlier handover or drain, and not to the present takeover.
+const STALE_MESSAGE_AGE: Duration = Duration::from_millis(1200);
 
 /// State of packet relaying to one previous VIP holder.
+///
+/// The three flags are independent, because one relay can span several handovers. For example, `awaits_list` and
+/// `has_list` are both set if the holder hands over again before the relay of its earlier drain has timed out.
+///
+/// | Flag | Set by | Cleared by |
+/// |---|---|---|
+/// | `awaits_list` | `Leaves` | `Stays` |
+/// | `has_list` | `Stays` | An `Update` that starts a new list, or [`Driver::invalidate_list`] |
+/// | `is_returning` | `Returns` | Any other message |
 #[derive(Debug)]
 pub(super) struct Relay {
     /// The previous holder's MAC address for each VIP.
     places: Vec<VipLocation>,
     last_message: Instant,
     /// Whether this node is taking over the VIPs and still awaits the previous holder's list of established
-    /// connections.
+    /// connections. Meanwhile, the kernel relays every connection that is not this node's own.
     awaits_list: bool,
-    /// Whether the previous holder has finished sending its latest list of connections.
+    /// Whether the previous holder has finished sending its latest list of connections. Its sessions can be claimed
+    /// only then.
     has_list: bool,
     /// Whether the last message was [`HandoverMessage::Returns`].
     is_returning: bool,
-    /// Number of established connections reported by the previous VIP holder.
+    /// Number of connections that the previous holder has listed, for the log message about the handover.
     listed: usize,
     /// Connections still served by a previous VIP holder that runs lb 0.2. That version sends its
     /// connection list only to its direct successor. If the VIPs move again, this node must pass the list
@@ -67,6 +77,10 @@ impl Relay {
             claimed: HashSet::new(),
         }
     }
+
+    fn is_stale(&self) -> bool {
+        since(self.last_message) >= STALE_MESSAGE_AGE
+    }
 }
 
 impl Driver {
@@ -79,7 +93,7 @@ impl Driver {
     /// Returns whether the holder has just announced a planned handover to this node. A holder does not report that it
     /// has cancelled one, so an older announcement does not explain why this node acquires the VIPs.
     pub(super) fn is_handover_recent(&self) -> bool {
-        self.relays.values().any(|relay| relay.awaits_list && since(relay.last_message) < CRASH_TIMEOUT)
+        self.relays.values().any(|relay| relay.awaits_list && !relay.is_stale())
     }
 
     /// Returns the locations of the previous holder `name` if its list of connections is complete.
@@ -93,7 +107,7 @@ impl Driver {
         relay.has_list = false;
 
         // Stop a relay that remains from an earlier drain, because it would keep this node from resuming the sessions.
-        if !relay.awaits_list && since(relay.last_message) >= CRASH_TIMEOUT {
+        if !relay.awaits_list && relay.is_stale() {
             self.node.relay_inbox().end(name);
             self.stop_relay(name);
         }
@@ -104,12 +118,15 @@ impl Driver {
         self.grace.is_running() && self.relays.get(name).is_some_and(|relay| relay.is_returning)
     }
 
+    /// Records the `connections` of a batch of sessions from `name`. They replace those of the previous batch, because
+    /// `name` sends one batch at a time.
     pub(super) fn record_claim(&mut self, name: &str, connections: Vec<Connection>) {
         if let Some(relay) = self.relays.get_mut(name) {
             relay.claimed = HashSet::from_iter(connections);
         }
     }
 
+    /// Returns whether a previous holder still lists connections whose sessions have moved to this node.
     pub(super) fn has_unconfirmed_claims(&self) -> bool {
         self.relays.values().any(|relay| !relay.claimed.is_empty())
     }
@@ -129,6 +146,7 @@ impl Driver {
         if let Some(name) = self.find_silent_relay(status) {
             self.node.relay_inbox().end(&name);
             if self.holds_vips() {
+                // The silent node's packets are about to reach this node, which must resume or reset its connections.
                 self.expect_orphans();
             }
             self.stop_relay(&name);
@@ -143,22 +161,46 @@ impl Driver {
 
     /// Returns the name of a previous holder whose relay has timed out.
     fn find_silent_relay(&self, status: &Status) -> Option<String> {
-        // Tolerate a pause of the draining node for as long as `pause-grace` tolerates that of a holder.
-        let longest_pause = self.config.election_timeout + self.grace.length;
-        let crash_limit = CRASH_TIMEOUT.max(self.config.election_timeout * 3).max(longest_pause);
-        let idle_limit = RELAY_IDLE_TIMEOUT.max(self.grace.length);
-        let held_since = self.holder.held_since().map(|since| self.origin + since);
-
+        let idle_timeout = self.relay_idle_timeout();
+        let crash_timeout = self.relay_crash_timeout();
         for (name, relay) in &self.relays {
             let silence = since(relay.last_message);
-            let seat = status.seats.iter().find(|seat| seat.member.name == *name);
-            let acked = seat.and_then(|seat| status.acked.get(&seat.node).copied().or(held_since));
-            let has_crashed = silence >= crash_limit && acked.is_some_and(|at| since(at) >= crash_limit);
-            if has_crashed || silence >= idle_limit {
+            let has_crashed = silence >= crash_timeout
+                && self.heartbeat_silence(status, name).is_some_and(|time| time >= crash_timeout);
+            if has_crashed || silence >= idle_timeout {
                 return Some(name.clone());
             }
         }
         None
+    }
+
+    /// Returns the time without a handover message after which any relay ends.
+    fn relay_idle_timeout(&self) -> Duration {
+        MIN_IDLE_TIMEOUT.max(self.grace.length)
+    }
+
+    /// Returns the time after which a relay ends early, if its node acknowledges no heartbeats either. The clients of a
+    /// crashed node hang until then. A long `pause-grace` or election timeout can raise this time above
+    /// [`Self::relay_idle_timeout`], which then ends the relay first.
+    fn relay_crash_timeout(&self) -> Duration {
+        let election_timeout = self.config.election_timeout;
+        // A holder keeps its connections through a pause of this length, so such a pause is no crash.
+        let longest_pause = election_timeout + self.grace.length;
+        // A cluster with a long election timeout expects slow responses.
+        let slowest_response = election_timeout * 3;
+        MIN_CRASH_TIMEOUT.max(longest_pause).max(slowest_response)
+    }
+
+    /// Returns for how long the member `name` has acknowledged no heartbeat. That is unknown on a node that neither
+    /// leads nor holds the VIPs.
+    fn heartbeat_silence(&self, status: &Status, name: &str) -> Option<Duration> {
+        let seat = status.seats.iter().find(|seat| seat.member.name == name)?;
+        if let Some(acked) = status.acked.get(&seat.node) {
+            return Some(since(*acked));
+        }
+        // A node that died during the handover has never responded to this leader, so count from the takeover.
+        let held_since = self.holder.held_since()?;
+        Some(since(self.origin + held_since))
     }
 
     fn handle_handover_message(&mut self, from: &str, message: HandoverMessage) {
