@@ -5,7 +5,8 @@
 //! changes, restarts or dies.
 //!
 //! A connection *drains* when this node still serves it after giving up the VIPs. Each update also has `places`: this
-//! node's MAC address for each VIP, to which the packets are relayed.
+//! node's MAC address for each VIP, to which the packets are relayed. `relay` is the receiving side, and describes the
+//! messages.
 //!
 //! Small messages are sent as repeated UDP datagrams, which packet loss hardly delays. Large messages need TCP, so they
 //! are used only for many changes, and not after a failed attempt.
@@ -51,9 +52,9 @@ pub(super) async fn register(
         let current = Arc::clone(&list.borrow_and_update());
         // The next iteration continues after the last acknowledged update.
         let result = peer.send_changes(&current, has_failed).await;
-        has_failed = result.is_err();
+        has_failed = matches!(result, Err(SendError::Transport(_)));
         match result {
-            Ok(true) => {
+            Ok(()) => {
                 if let Some(acknowledged) = &mut peer.acknowledged
                     && let Some(earlier_leftovers) = &mut earlier_leftovers
                 {
@@ -61,9 +62,11 @@ pub(super) async fn register(
                     acknowledged.extend(earlier_leftovers.try_recv().unwrap_or_default());
                 }
             }
-            // The peer has lost its copy, so the next iteration sends the whole list.
-            Ok(false) => peer.acknowledged = None,
-            Err(error) => tracing::debug!("cluster: cannot register draining connections: {error}"),
+            // The next iteration sends the whole list.
+            Err(SendError::NoList) => peer.acknowledged = None,
+            Err(SendError::Transport(error)) => {
+                tracing::debug!("cluster: cannot register draining connections: {error}")
+            }
         }
         tokio::select! {
             biased;
@@ -84,6 +87,13 @@ pub(super) async fn register(
     let _ = peer.line.send_handover(HandoverMessage::Over, MESSAGE_TIMEOUT).await;
 }
 
+enum SendError {
+    /// The peer has declined the message, normally because it has restarted or its relay has timed out.
+    NoList,
+    /// No response has arrived, or the peer has not understood the message.
+    Transport(Error),
+}
+
 /// One peer's copy of the list of draining connections.
 struct Registration {
     line: Line,
@@ -93,14 +103,17 @@ struct Registration {
 }
 
 impl Registration {
-    /// Updates the peer's copy to `current`, then sends a keepalive. Returns false if the peer has lost its copy.
-    async fn send_changes(&mut self, current: &HashSet<Connection>, has_failed: bool) -> Result<bool, Error> {
+    /// Updates the peer's copy to `current`, then sends a keepalive. `has_failed` is whether the previous attempt ended
+    /// with a transport error.
+    async fn send_changes(
+        &mut self,
+        current: &HashSet<Connection>,
+        has_failed: bool,
+    ) -> Result<(), SendError> {
         if self.acknowledged.is_none() {
             let places = self.places.clone();
             let start = ConnectionUpdate { places, first: true, added: Vec::new(), ended: Vec::new() };
-            if !send_update(&mut self.line, start).await? {
-                return Ok(false);
-            }
+            send_update(&mut self.line, start).await?;
         }
 
         let acknowledged = self.acknowledged.get_or_insert_default();
@@ -113,33 +126,34 @@ impl Registration {
         for chunk in added.chunks(chunk_size) {
             let places = required_places(&self.places, chunk);
             let update = ConnectionUpdate { places, first: false, added: chunk.to_vec(), ended: Vec::new() };
-            if !send_update(&mut self.line, update).await? {
-                return Ok(false);
-            }
+            send_update(&mut self.line, update).await?;
             acknowledged.extend(chunk);
         }
 
         for chunk in ended.chunks(chunk_size) {
             let places = required_places(&self.places, chunk);
             let update = ConnectionUpdate { places, first: false, added: Vec::new(), ended: chunk.to_vec() };
-            if !send_update(&mut self.line, update).await? {
-                return Ok(false);
-            }
+            send_update(&mut self.line, update).await?;
             for connection in chunk {
                 acknowledged.remove(connection);
             }
         }
 
-        self.line.send_handover(HandoverMessage::Stays, MESSAGE_TIMEOUT).await
+        send(&mut self.line, HandoverMessage::Stays).await
     }
 }
 
-async fn send_update(line: &mut Line, update: ConnectionUpdate) -> Result<bool, Error> {
+async fn send(line: &mut Line, message: HandoverMessage) -> Result<(), SendError> {
+    let is_accepted = line.send_handover(message, MESSAGE_TIMEOUT).await.map_err(SendError::Transport)?;
+    if is_accepted { Ok(()) } else { Err(SendError::NoList) }
+}
+
+async fn send_update(line: &mut Line, update: ConnectionUpdate) -> Result<(), SendError> {
     let added = update.added.clone();
-    match line.send_handover(HandoverMessage::Update(update), MESSAGE_TIMEOUT).await {
+    match send(line, HandoverMessage::Update(update)).await {
         // A peer running lb 0.2 cannot decode `Update`, so fall back to the older `Runs` message. The
         // peer accepts that message only if it took over the VIPs directly from this node.
-        Err(Error::Refused(_)) => line.send_handover(HandoverMessage::Runs(added), MESSAGE_TIMEOUT).await,
+        Err(SendError::Transport(Error::Refused(_))) => send(line, HandoverMessage::Runs(added)).await,
         result => result,
     }
 }
