@@ -15,7 +15,7 @@ use crate::runtime::sleep;
 use crate::transport::Error;
 use crate::vip::kernel::{Connection, VipLocation};
 use lb_consensus::raft::{ConnectionUpdate, HandoverMessage, Line};
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
@@ -31,7 +31,7 @@ const MAX_CHANGES_BY_DATAGRAM: usize = 500;
 
 pub(super) type ConnectionList = Arc<HashSet<Connection>>;
 
-/// The connections that a peer still had in its copy at the end of a drain.
+/// The connections that a peer may still have had in its copy at the end of a drain.
 ///
 /// If the next drain begins before the peer's relay has timed out, the peer keeps these stale entries. It would then
 /// wrongly relay a new connection that reuses a client's port, so the next drain must report them as ended.
@@ -46,7 +46,7 @@ pub(super) async fn register(
     mut earlier_leftovers: Option<Leftovers>,
     leftovers: oneshot::Sender<HashSet<Connection>>,
 ) {
-    let mut peer = Registration { line, places, acknowledged: None };
+    let mut peer = Registration { line, places, copy: None };
     let mut has_failed = false;
     loop {
         let current = Arc::clone(&list.borrow_and_update());
@@ -55,15 +55,15 @@ pub(super) async fn register(
         has_failed = matches!(result, Err(SendError::Transport(_)));
         match result {
             Ok(()) => {
-                if let Some(acknowledged) = &mut peer.acknowledged
+                if let Some(copy) = &mut peer.copy
                     && let Some(earlier_leftovers) = &mut earlier_leftovers
                 {
                     // The peer may still have these connections, so the next iteration must report them as ended.
-                    acknowledged.extend(earlier_leftovers.try_recv().unwrap_or_default());
+                    copy.add_leftovers(earlier_leftovers.try_recv().unwrap_or_default());
                 }
             }
             // The next iteration sends the whole list.
-            Err(SendError::NoList) => peer.acknowledged = None,
+            Err(SendError::NoList) => peer.copy = None,
             Err(SendError::Transport(error)) => {
                 tracing::debug!("cluster: cannot register draining connections: {error}")
             }
@@ -75,7 +75,7 @@ pub(super) async fn register(
         }
     }
     // Only a later drain needs the leftovers, and there may be none.
-    let _ = leftovers.send(peer.acknowledged.take().unwrap_or_default());
+    let _ = leftovers.send(peer.copy.take().unwrap_or_default().into_leftovers());
 
     // Connections remain if this node has taken the VIPs back. Their packets still reach the peer until the network has
     // learnt of the move. Let the peer's relay time out instead of ending it, so that the peer does not reset them.
@@ -94,12 +94,60 @@ enum SendError {
     Transport(Error),
 }
 
-/// One peer's copy of the list of draining connections.
+/// The connections that a peer has, or may have, in its copy of the list.
+#[derive(Default)]
+struct PeerCopy(HashMap<Connection, Presence>);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Presence {
+    /// The peer has acknowledged the connection's addition.
+    Certain,
+    /// The connection is left from an earlier drain, or its last update is unacknowledged. The peer may have applied
+    /// that update, and only its response may have been lost or late.
+    Possible,
+}
+
+impl PeerCopy {
+    /// Returns the connections in `current` that the peer may lack.
+    fn to_add(&self, current: &HashSet<Connection>) -> Vec<Connection> {
+        let may_lack = |connection: &Connection| self.0.get(connection) != Some(&Presence::Certain);
+        current.iter().copied().filter(may_lack).collect()
+    }
+
+    /// Returns the connections that the peer may have, although they are not in `current`.
+    fn to_remove(&self, current: &HashSet<Connection>) -> Vec<Connection> {
+        self.0.keys().copied().filter(|connection| !current.contains(connection)).collect()
+    }
+
+    fn set(&mut self, connections: &[Connection], presence: Presence) {
+        for connection in connections {
+            self.0.insert(*connection, presence);
+        }
+    }
+
+    fn remove(&mut self, connections: &[Connection]) {
+        for connection in connections {
+            self.0.remove(connection);
+        }
+    }
+
+    fn add_leftovers(&mut self, leftovers: HashSet<Connection>) {
+        for connection in leftovers {
+            self.0.entry(connection).or_insert(Presence::Possible);
+        }
+    }
+
+    fn into_leftovers(self) -> HashSet<Connection> {
+        self.0.into_keys().collect()
+    }
+}
+
+/// The sender of the list of draining connections to one peer.
 struct Registration {
     line: Line,
     places: Vec<VipLocation>,
-    /// The connections that the peer has acknowledged, or `None` if it has no list.
-    acknowledged: Option<HashSet<Connection>>,
+    /// `None` if the peer has no list.
+    copy: Option<PeerCopy>,
 }
 
 impl Registration {
@@ -110,15 +158,15 @@ impl Registration {
         current: &HashSet<Connection>,
         has_failed: bool,
     ) -> Result<(), SendError> {
-        if self.acknowledged.is_none() {
+        if self.copy.is_none() {
             let places = self.places.clone();
             let start = ConnectionUpdate { places, first: true, added: Vec::new(), ended: Vec::new() };
             send_update(&mut self.line, start).await?;
         }
 
-        let acknowledged = self.acknowledged.get_or_insert_default();
-        let added: Vec<_> = current.difference(acknowledged).copied().collect();
-        let ended: Vec<_> = acknowledged.difference(current).copied().collect();
+        let copy = self.copy.get_or_insert_default();
+        let added = copy.to_add(current);
+        let ended = copy.to_remove(current);
         let is_short = added.len() + ended.len() <= MAX_CHANGES_BY_DATAGRAM;
         let chunk_size =
             if has_failed || is_short { CONNECTIONS_PER_DATAGRAM } else { CONNECTIONS_PER_MESSAGE };
@@ -126,17 +174,17 @@ impl Registration {
         for chunk in added.chunks(chunk_size) {
             let places = required_places(&self.places, chunk);
             let update = ConnectionUpdate { places, first: false, added: chunk.to_vec(), ended: Vec::new() };
+            copy.set(chunk, Presence::Possible);
             send_update(&mut self.line, update).await?;
-            acknowledged.extend(chunk);
+            copy.set(chunk, Presence::Certain);
         }
 
         for chunk in ended.chunks(chunk_size) {
             let places = required_places(&self.places, chunk);
             let update = ConnectionUpdate { places, first: false, added: Vec::new(), ended: chunk.to_vec() };
+            copy.set(chunk, Presence::Possible);
             send_update(&mut self.line, update).await?;
-            for connection in chunk {
-                acknowledged.remove(connection);
-            }
+            copy.remove(chunk);
         }
 
         send(&mut self.line, HandoverMessage::Stays).await
@@ -172,4 +220,35 @@ fn required_places(places: &[VipLocation], connections: &[Connection]) -> Vec<Vi
         }
     }
     required
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::SocketAddr;
+
+    fn connection(port: u16) -> Connection {
+        Connection {
+            client: SocketAddr::from(([192, 0, 2, 1], port)),
+            address: SocketAddr::from(([192, 0, 2, 100], 80)),
+        }
+    }
+
+    #[test]
+    fn a_connection_whose_update_was_not_acknowledged_is_reported_as_ended() {
+        let acknowledged = connection(1);
+        let unacknowledged = connection(2);
+        let mut copy = PeerCopy::default();
+        copy.set(&[acknowledged], Presence::Certain);
+        copy.set(&[unacknowledged], Presence::Possible);
+
+        let while_open = HashSet::from([acknowledged, unacknowledged]);
+        assert_eq!(copy.to_add(&while_open), [unacknowledged]);
+        assert!(copy.to_remove(&while_open).is_empty());
+
+        let after_its_end = HashSet::from([acknowledged]);
+        assert!(copy.to_add(&after_its_end).is_empty());
+        assert_eq!(copy.to_remove(&after_its_end), [unacknowledged]);
+        assert_eq!(copy.into_leftovers(), while_open);
+    }
 }
