@@ -62,17 +62,59 @@ struct FullSyncState {
     cursor: FullSync,
 }
 
+/// This node's place in the cluster, as of the last poll of the [`View`].
+struct Membership {
+    last_poll: Option<Instant>,
+    /// Whether this node has joined the cluster. Until then, it cannot tell whose acknowledgements to wait for.
+    is_member: bool,
+    last_quorum: Instant,
+    /// Whether this node has had no quorum for [`QUORUM_LOSS_TIMEOUT`].
+    is_isolated: bool,
+}
+
+impl Membership {
+    fn new() -> Self {
+        Self { last_poll: None, is_member: false, last_quorum: now(), is_isolated: false }
+    }
+
+    fn poll_interval(&self) -> Duration {
+        if self.is_member { KEEPALIVE_INTERVAL } else { JOIN_POLL_INTERVAL }
+    }
+
+    /// Returns the current view if a poll is due and the node has started.
+    fn poll(&mut self, view: &watch::Receiver<Option<View>>) -> Option<View> {
+        if self.last_poll.is_some_and(|at| since(at) < self.poll_interval()) {
+            return None;
+        }
+        self.last_poll = Some(now());
+        view.borrow().clone()
+    }
+
+    /// Updates `is_isolated`, and logs a change.
+    fn update_isolation(&mut self, view: &View, inner: &Inner) {
+        // A node that holds the VIPs without a quorum carries all traffic, so it gets the whole limit.
+        if view.quorum || view.until.is_some() {
+            self.last_quorum = now();
+        }
+        let is_isolated = since(self.last_quorum) > QUORUM_LOSS_TIMEOUT;
+        if is_isolated != self.is_isolated {
+            self.is_isolated = is_isolated;
+            inner.log_isolation(is_isolated);
+        }
+    }
+}
+
 /// Replicates stick tables until the future is dropped.
+///
+/// Each iteration follows the membership, settles the earlier batches, and queues the next batch for the peers' tasks.
 pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watch::Receiver<Option<View>>) {
     let Some(inner) = &replicator.inner else { return };
     let mut peers: PeerTasks<PeerSender> = PeerTasks::default();
-    let mut last_poll: Option<Instant> = None;
-    let mut last_quorum = now();
-    let mut isolated = false;
-    let mut is_member = false;
+    let mut membership = Membership::new();
     let mut holding_since: Option<Instant> = None;
     let mut settlement = Settlement::default();
     let mut slow_batch_at = now();
+    // The last batch of each peer for which an acknowledgement has been queued.
     let mut acknowledged = BTreeMap::new();
     loop {
         let Some(tables) = inner.tables() else {
@@ -85,48 +127,37 @@ pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watc
         let access = inner.access.acquire().await;
         let ack_tracker = &tables.heard;
         let mut local_updates = tables.counted();
-        let poll_interval = if is_member { KEEPALIVE_INTERVAL } else { JOIN_POLL_INTERVAL };
-        if last_poll.is_none_or(|at| since(at) >= poll_interval) {
-            last_poll = Some(now());
-            let view = view.borrow().clone();
-            if let Some(view) = view {
-                // A node that holds the VIPs without a quorum carries all traffic, so it gets the whole limit.
-                if view.quorum || view.until.is_some() {
-                    last_quorum = now();
-                }
-                let was_isolated = isolated;
-                isolated = since(last_quorum) > QUORUM_LOSS_TIMEOUT;
-                if isolated != was_isolated {
-                    inner.log_isolation(isolated);
-                }
-
-                let me = view.status.node;
-                let others = view.status.proxy_peers();
-                if view.status.seats.iter().any(|seat| seat.node == me) {
-                    inner.expire_peers(&access, &tables, me, &others).await;
-                    // Each node gets a share of a cluster-wide limit, so the tables need the number of nodes.
-                    // Until this node is a member, they keep using the number from the configuration.
-                    is_member = true;
-                    ack_tracker.expect(others.len());
-                }
-                peers.update(&others, |id, member| {
-                    let outbox = Arc::<Outbox>::default();
-                    let line = node.line(id, member.clone());
-                    let task = sync_peer(line, me, Arc::clone(inner), Arc::clone(&outbox));
-                    (PeerSender { started: now(), outbox }, task)
-                });
+        let poll_interval = membership.poll_interval();
+        if let Some(view) = membership.poll(&view) {
+            membership.update_isolation(&view, inner);
+            let me = view.status.node;
+            let others = view.status.proxy_peers();
+            if view.status.seats.iter().any(|seat| seat.node == me) {
+                inner.expire_peers(&access, &tables, me, &others).await;
+                // Each node gets a share of a cluster-wide limit, so the tables need the number of nodes.
+                // Until this node is a member, they keep using the number from the configuration.
+                membership.is_member = true;
+                ack_tracker.expect(others.len());
             }
+            peers.update(&others, |id, member| {
+                let outbox = Arc::<Outbox>::default();
+                let line = node.line(id, member.clone());
+                let task = sync_peer(line, me, Arc::clone(inner), Arc::clone(&outbox));
+                (PeerSender { started: now(), outbox }, task)
+            });
         }
 
-        // A new holder waits, because the former one may need a whole interval to notice the move.
+        // The VIP holder also gets the remainder of dividing a limit among the nodes. Two nodes must never use that at
+        // once, so a new holder waits for one interval, within which the former holder runs this loop too.
         let is_holder = view.borrow().as_ref().is_some_and(|view| view.until.is_some());
         holding_since = if is_holder { holding_since.or(Some(now())) } else { None };
         ack_tracker.set_holder(holding_since.is_some_and(|at| since(at) >= KEEPALIVE_INTERVAL));
 
+        let skips_unresponsive = !membership.is_isolated;
         let mut settle = || {
-            if is_member {
+            if membership.is_member {
                 let last_sent = ack_tracker.last_sequence();
-                ack_tracker.settle(inner.settle(&mut settlement, &peers, !isolated, last_sent));
+                ack_tracker.settle(inner.settle(&mut settlement, &peers, skips_unresponsive, last_sent));
             }
         };
         // A table entry tracks only one unsettled batch, so settle the previous one before starting the next.
@@ -137,9 +168,10 @@ pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watc
         // arrived.
         let received = inner.received_batches();
         // With several peers, each must also learn which of the others' batches this node has received.
-        let report = received_from(&awaited_peers(&inner.nodes.lock(), &peers, !isolated));
+        let report = received_from(&awaited_peers(&inner.nodes.lock(), &peers, skips_unresponsive));
         let report = (peers.iter().count() > 1).then(|| report.encode());
-        let is_due = received != acknowledged || tables.has_urgent_updates() || now() >= slow_batch_at;
+        let must_acknowledge = received != acknowledged;
+        let is_due = must_acknowledge || tables.has_urgent_updates() || now() >= slow_batch_at;
         let updates = if is_due { next_batch(&access, &tables).await } else { Vec::new() };
         let sent = ack_tracker.last_sequence();
         for (id, sender) in peers.iter() {
