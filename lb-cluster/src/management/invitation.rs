@@ -5,6 +5,9 @@
 //!    keys.
 //! 3. Once the new node runs, it requests admission. Its public key is *pinned* (trusted from then on) through the Raft
 //!    log, and it becomes a voter.
+//!
+//! `pins` is this node's trust store. It has the node's own key (`me`), and under a lock (`trust`) the directory and
+//! the open invitations.
 
 use super::{Management, ManagementError};
 use crate::runtime::{now, sleep, wall_millis};
@@ -170,7 +173,8 @@ impl Management {
         // Redeem the token on a copy first, so that a failure of the next steps does not use it up.
         let member = pins.trust().clone().redeem(&secret, address, key, wall_millis())?;
         self.wait_until_addable(&member).await?;
-        if self.observer.files.register().trial.is_some() {
+        let is_push_on_trial = self.observer.files.register().trial.is_some();
+        if is_push_on_trial {
             return Err(ManagementError::PushOnTrial);
         }
 
