@@ -180,6 +180,12 @@ impl WorldWrapper for Recorder {
     }
 
     fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        // A name server may rotate its answers. The worker replays one answer for all lines, and must derive the same
+        // listeners from it as this process.
+        if let Some(recorded) = self.snapshot.borrow().host_addresses.get(host) {
+            return Ok(recorded.clone());
+        }
+
         let addresses = self.real.addresses(host)?;
         self.snapshot.borrow_mut().host_addresses.insert(host.to_owned(), addresses.clone());
         Ok(addresses)
@@ -287,6 +293,14 @@ mod tests {
         for world in worlds {
             assert_eq!(world.tls_library(), real().tls_library());
         }
+    }
+
+    #[test]
+    fn a_host_name_keeps_its_first_answer() {
+        let recorder = Recorder::new(HostWorld::new(&Default::default()));
+        let first = vec![IpAddr::from([127, 0, 0, 9])];
+        recorder.snapshot.borrow_mut().host_addresses.insert("localhost".into(), first.clone());
+        assert_eq!(World::addresses(&recorder, "localhost").unwrap(), first);
     }
 
     #[test]
