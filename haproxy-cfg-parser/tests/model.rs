@@ -3,7 +3,9 @@
 use haproxy_cfg_parser::model::{
     ActionArg, Address, Arg, Class, Config, FormatPart, Host, KeepAlive, LogFraming, Mode, Proxy, Scope, Test,
 };
-use haproxy_cfg_parser::{Severity, Source, SystemWorld, parse};
+use haproxy_cfg_parser::{Severity, Source, SystemWorld, World, WorldWrapper, parse};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 fn read(text: &str) -> Config {
@@ -376,4 +378,98 @@ fn auxiliary_sections_are_parsed() {
 fn no_revokes_insecure_fork_wanted() {
     assert!(read("global\n insecure-fork-wanted\n").global.insecure_fork);
     assert!(!read("global\n insecure-fork-wanted\n no insecure-fork-wanted\n").global.insecure_fork);
+}
+
+const IPV4: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+const IPV6: IpAddr = IpAddr::V6(Ipv6Addr::LOCALHOST);
+
+/// A `World` in which only the names `both` and `only4` resolve.
+struct DualStackWorld(SystemWorld);
+
+impl WorldWrapper for DualStackWorld {
+    fn inner(&self) -> &dyn World {
+        &self.0
+    }
+
+    fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        match host {
+            "both" => Ok(vec![IPV6, IPV4]),
+            "only4" => Ok(vec![IPV4]),
+            _ => Err(io::ErrorKind::NotFound.into()),
+        }
+    }
+}
+
+fn read_dual_stack(text: &str) -> Config {
+    let (config, _) = parse(&[Source::new("a.cfg", text)], &DualStackWorld(SystemWorld::default()));
+    config
+}
+
+fn port_80(host: Host) -> Address {
+    Address::Inet { host, ports: (80, 80), offset: None }
+}
+
+/// The selected families match HAProxy 3.2.
+#[test]
+fn a_prefix_selects_the_family_of_a_listener() {
+    for (text, expected) in [
+        ("ipv4@both", Host::Ip(IPV4)),
+        ("tcp4@both", Host::Ip(IPV4)),
+        ("quic4@both", Host::Ip(IPV4)),
+        ("stream+ipv4@both", Host::Ip(IPV4)),
+        ("ipv6@both", Host::Ip(IPV6)),
+        ("tcp@both", Host::Name("both".into())),
+        ("ipv4@only4", Host::Name("only4".into())),
+        ("ipv4@elsewhere", Host::Name("elsewhere".into())),
+    ] {
+        let config = read_dual_stack(&format!("frontend f\n mode http\n bind {text}:80\n"));
+        let (address, _) = &proxy(&config, "f").binds[0].addresses[0];
+        assert_eq!(*address, port_80(expected), "{text}");
+    }
+
+    let config = read_dual_stack(
+        "global
+            localpeer me
+            stats socket ipv4@both:80
+        log-forward l
+            dgram-bind udp4@both:80
+        peers p
+            peer me ipv4@both:80\n",
+    );
+    let expected = port_80(Host::Ip(IPV4));
+    assert_eq!(config.global.stats_sockets[0].bind.addresses[0].0, expected);
+    assert_eq!(config.log_forwards[0].datagrams[0].addresses[0].0, expected);
+    assert_eq!(config.peers[0].peers[0].address, Some(expected));
+}
+
+/// The selected families match HAProxy 3.2.
+#[test]
+fn a_prefix_selects_the_family_of_a_destination() {
+    let config = read_dual_stack(
+        "global
+            log udp6@both:80 local0
+            log udp4@both:80 local0
+        ring r
+            server s ipv6@both:80
+        mailers m
+            mailer m ipv6@both:80
+        resolvers dns
+            nameserver n ipv6@both:80
+        backend dispatched
+            dispatch ipv6@both:80
+        backend balanced
+            server s ipv6@both:80\n",
+    );
+
+    let resolved = port_80(Host::Ip(IPV6));
+    assert_eq!(config.global.logs[0].address.as_ref(), Some(&resolved));
+    assert_eq!(config.rings[0].servers[0].address, resolved);
+    assert_eq!(config.mailers[0].servers[0].1, resolved);
+    assert_eq!(config.resolvers[0].nameservers[0].address.ip(), IPV6);
+    assert_eq!(proxy(&config, "dispatched").dispatch.as_ref(), Some(&resolved));
+
+    // These lines keep their names, and so their hashes.
+    let named = port_80(Host::Name("both".into()));
+    assert_eq!(config.global.logs[1].address.as_ref(), Some(&named));
+    assert_eq!(proxy(&config, "balanced").servers[0].address, named);
 }

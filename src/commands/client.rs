@@ -295,7 +295,7 @@ mod tests {
     #[test]
     fn a_socket_with_a_host_name_is_reached_at_that_name() {
         let text = "global
-            stats socket ipv4@localhost:99 level admin\n";
+            stats socket localhost:99 level admin\n";
         let (config, _) = haproxy_cfg_parser::parse(
             &[haproxy_cfg_parser::Source::new("f", text)],
             &HostWorld::new(&Options::default()),

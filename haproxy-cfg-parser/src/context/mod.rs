@@ -17,6 +17,7 @@ pub(crate) use words::Args;
 use crate::diagnostic::{ADVISORY, Diagnostic, PARSING_PREFIX, Severity};
 use crate::environment::Environment;
 use crate::model::{Address, Class, Config, Host, Place, ProxyKind, Refusal, Word};
+use crate::value::Family;
 use crate::{Source, World, lex, value};
 use references::Reference;
 use std::collections::hash_map::Entry;
@@ -411,6 +412,32 @@ impl<'w> Cx<'w> {
             Host::AnyV6 => Some(Ipv6Addr::UNSPECIFIED.into()),
             Host::Name(name) => self.world.addresses(name).ok()?.into_iter().min_by_key(IpAddr::is_ipv6),
         }
+    }
+
+    /// Applies the family prefix of `text`, as in `ipv4@name:80`, to the `address` that was parsed from it.
+    ///
+    /// [`Host::Name`] cannot hold a family, so a name with addresses of both families is replaced by its first address
+    /// of the selected one. Other names stay, because they leave no choice or may resolve only on another machine.
+    pub(crate) fn select_family(&self, mut address: Address, text: &str) -> Address {
+        let family = Family::from_prefix(text);
+        if family != Family::Either
+            && let Address::Inet { host, .. } = &mut address
+            && let Host::Name(name) = &*host
+            && let Ok(found) = self.world.addresses(name)
+            && let Some(ipv4) = found.iter().copied().find(IpAddr::is_ipv4)
+            && let Some(ipv6) = found.iter().copied().find(IpAddr::is_ipv6)
+        {
+            *host = Host::Ip(if family == Family::V4 { ipv4 } else { ipv6 });
+        }
+        address
+    }
+
+    /// Like [`Self::select_family`], for an address that lb only connects or sends to.
+    ///
+    /// lb prefers IPv4 for these anyway, so a name with an IPv4 prefix stays. That keeps DNS answers out of the hashes
+    /// by which nodes compare their proxies.
+    pub(crate) fn select_destination_family(&self, address: Address, text: &str) -> Address {
+        if Family::from_prefix(text) == Family::V6 { self.select_family(address, text) } else { address }
     }
 
     /// Parses an address and resolves its host name at once.

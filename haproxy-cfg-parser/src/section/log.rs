@@ -149,7 +149,7 @@ fn target_address(cx: &Cx<'_>, text: &str) -> Result<Address, String> {
         Address::Inet { ports: (low, high), .. } if low != high => {
             Err(format!("port range not permitted here in '{text}'"))
         }
-        address => Ok(address),
+        address => Ok(cx.select_destination_family(address, text)),
     }
 }
 

@@ -124,7 +124,7 @@ fn datagram_address(cx: &Cx<'_>, text: &str) -> Result<Address, String> {
     }
     match value::address(text, &cx.env) {
         Ok(Address::Inet { ports: (0, 0), .. }) => Err(format!("missing port specification in '{text}'")),
-        Ok(address) => Ok(address),
+        Ok(address) => Ok(cx.select_family(address, text)),
         Err(error) => Err(error.to_string()),
     }
 }

@@ -63,6 +63,7 @@ fn mailer(cx: &mut Cx<'_>, args: &Args<'_>) {
             cx.error(args, 2, format!("'mailer {name}' : invalid address: '{host}' in '{text}'"));
         }
         Ok(address) => {
+            let address = cx.select_destination_family(address, text);
             let place = cx.place.clone();
             if let Some(section) = cx.config.mailers.last_mut() {
                 section.servers.push((name.into(), address, place));

@@ -229,7 +229,7 @@ fn address(cx: &mut Cx<'_>, args: &Args<'_>, is_local: bool) -> Result<Option<Ad
             let text = format!("[{place}] : 'server (null)/{name}' : invalid address: '{host}' in '{text}'");
             cx.alert_word(args, 2, text);
         }
-        Ok(address) => return Ok(Some(address)),
+        Ok(address) => return Ok(Some(cx.select_family(address, text))),
         Err(error) => cx.error(args, 2, format!("'{word} {name}' : {error}")),
     }
     Err(())

@@ -143,7 +143,7 @@ pub(crate) fn nameserver(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 }
 
 fn address(text: &str, cx: &Cx<'_>) -> Result<SocketAddr, String> {
-    match value::address(text, &cx.env) {
+    match value::address(text, &cx.env).map(|address| cx.select_destination_family(address, text)) {
         Ok(Address::Inet { ports: (0, 0), .. }) => Err(format!("missing port specification in '{text}'")),
         Ok(Address::Inet { host, ports, offset: None }) if ports.0 == ports.1 => match cx.ip(&host) {
             Some(ip) => Ok(SocketAddr::new(ip, ports.0)),

@@ -136,10 +136,21 @@ fn short_ipv4(text: &str) -> Option<IpAddr> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Family {
+pub(crate) enum Family {
     Either,
     V4,
     V6,
+}
+
+impl Family {
+    /// Returns the family that the prefix of the address `text` selects, such as `V4` for `tcp4@` or `quic4@`.
+    pub(crate) fn from_prefix(text: &str) -> Self {
+        match text.split_once('@') {
+            Some((prefix, _)) if prefix.ends_with('4') => Self::V4,
+            Some((prefix, _)) if prefix.ends_with('6') => Self::V6,
+            _ => Self::Either,
+        }
+    }
 }
 
 /// Parses `HOST[:PORTS]`. `full_text` includes the address's prefix, and is used in error messages.

@@ -6,7 +6,7 @@ mod regex;
 mod size;
 mod time;
 
-pub(crate) use address::{address, is_datagram, is_stream, network, without_quic_prefix};
+pub(crate) use address::{Family, address, is_datagram, is_stream, network, without_quic_prefix};
 pub(crate) use level::log_level;
 pub(crate) use regex::{check_regex, invalid as invalid_regex, pattern_problem, regex_problem};
 pub(crate) use size::size;

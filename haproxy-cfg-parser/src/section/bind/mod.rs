@@ -128,7 +128,7 @@ fn listen_address(cx: &Cx<'_>, text: &str) -> Result<Address, String> {
         Address::Inet { host: Host::Name(host), .. } if !cx.resolves(&host) => {
             Err(format!("invalid address: '{host}' in '{text}'"))
         }
-        address => Ok(address),
+        address => Ok(cx.select_family(address, text)),
     }
 }
 

@@ -61,7 +61,7 @@ pub(crate) fn dispatch(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         Ok(Address::Inet { ports: (0, _), .. }) => {
             cx.error(args, 1, format!("'dispatch' : missing port specification in '{text}'"));
         }
-        Ok(address) => draft.proxy.dispatch = Some(address),
+        Ok(address) => draft.proxy.dispatch = Some(cx.select_destination_family(address, text)),
         Err(_) if text.is_empty() => {
             cx.error(args, 0, "'dispatch' : '' resolves to an empty address (environment variable missing?)");
         }

@@ -206,7 +206,10 @@ pub(crate) fn non_proxy_server(
             cx.alert_word(args, 2, format!("{label} invalid address: '{host}' in '{address}'"));
             None
         }
-        _ => Some(server),
+        parsed => {
+            let address = cx.select_destination_family(parsed.clone(), address);
+            Some(ServerLine { address, ..server })
+        }
     }
 }
 
