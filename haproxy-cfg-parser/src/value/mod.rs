@@ -52,6 +52,12 @@ impl crate::model::ServerLine {
     pub fn is_datagram(&self) -> bool {
         is_datagram(&self.address_text)
     }
+
+    /// Returns whether the address has a prefix that selects IPv6, as `ipv6@` does.
+    #[doc(hidden)]
+    pub fn selects_ipv6(&self) -> bool {
+        Family::from_prefix(&self.address_text) == Family::V6
+    }
 }
 
 /// Parses a time that is stored as text. The default unit is milliseconds.

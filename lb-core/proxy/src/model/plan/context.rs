@@ -211,11 +211,16 @@ impl<'a> Context<'a> {
 
     /// Resolves a hostname to its first address, preferring IPv4 as HAProxy does.
     pub fn address(&self, host: &str) -> Option<IpAddr> {
+        self.addresses(host).into_iter().min_by_key(IpAddr::is_ipv6)
+    }
+
+    /// Returns all addresses of a hostname, or none if it does not resolve.
+    pub(crate) fn addresses(&self, host: &str) -> Vec<IpAddr> {
         let addresses = match self.read {
             Some(world) => world.addresses(host),
             None => SystemWorld::default().addresses(host),
         };
-        addresses.ok()?.into_iter().min_by_key(IpAddr::is_ipv6)
+        addresses.unwrap_or_default()
     }
 
     /// Records an error, prefixing `message` with its location in HAProxy's format.

@@ -49,7 +49,9 @@ pub(crate) fn initial_address(
             "last" => last,
             "libc" => {
                 tried = true;
-                context.address(name)
+                // IPv4 is preferred, unless the address has a prefix such as `ipv6@`.
+                let is_other_family = |ip: &IpAddr| ip.is_ipv6() != line.selects_ipv6();
+                context.addresses(name).into_iter().min_by_key(is_other_family)
             }
             "none" => return InitialAddress::Deferred { port, tried },
             literal => literal.parse().ok(),
@@ -64,4 +66,41 @@ pub(crate) fn initial_address(
 /// Returns whether a server's host name is an SRV name, such as `_http._tcp.example.com`.
 pub(crate) fn is_service(name: &str, line: &ServerLine) -> bool {
     name.starts_with('_') && line.resolve.resolvers.is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use haproxy_cfg_parser::{Source, SystemWorld, World, WorldWrapper, parse};
+    use std::io;
+    use std::net::{Ipv4Addr, Ipv6Addr};
+
+    const IPV4: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+    const IPV6: IpAddr = IpAddr::V6(Ipv6Addr::LOCALHOST);
+
+    /// A `World` in which every name has an address of each family.
+    struct DualStackWorld(SystemWorld);
+
+    impl WorldWrapper for DualStackWorld {
+        fn inner(&self) -> &dyn World {
+            &self.0
+        }
+
+        fn addresses(&self, _: &str) -> io::Result<Vec<IpAddr>> {
+            Ok(vec![IPV6, IPV4])
+        }
+    }
+
+    #[test]
+    fn a_prefix_selects_the_family_of_a_server() {
+        let world = DualStackWorld(SystemWorld::default());
+        for (prefix, ip) in [("", IPV4), ("ipv4@", IPV4), ("ipv6@", IPV6), ("tcp6@", IPV6)] {
+            let text = format!("backend b\n server s {prefix}both:80\n");
+            let (config, _) = parse(&[Source::new("test.cfg", text)], &world);
+            let context = Context { read: Some(&world), ..Context::new(&config, None) };
+
+            let expected = InitialAddress::Known(ServerAddress::Inet(SocketAddr::new(ip, 80)));
+            assert_eq!(initial_address(&config.proxies[0].servers[0], None, &context), expected, "{prefix}");
+        }
+    }
 }
