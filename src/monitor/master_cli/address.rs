@@ -120,15 +120,24 @@ fn bind_unix(name: &str) -> io::Result<Socket> {
 }
 
 /// Resolves `[ipv4@|ipv6@]HOST:PORT`. An empty host or `*` means all addresses.
-fn resolve_inet(address: &str) -> io::Result<SocketAddr> {
-    let (any, address) = match address.strip_prefix("ipv6@") {
+fn resolve_inet(text: &str) -> io::Result<SocketAddr> {
+    let (any, address) = match text.strip_prefix("ipv6@") {
         Some(address) => ("::", address),
-        None => ("0.0.0.0", address.strip_prefix("ipv4@").unwrap_or(address)),
+        None => ("0.0.0.0", text.strip_prefix("ipv4@").unwrap_or(text)),
     };
     let (host, port) = address.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
     let port: u16 = port.parse().map_err(|_| io::ErrorKind::InvalidInput)?;
     let host = if matches!(host, "" | "*") { any } else { host.trim_matches(['[', ']']) };
-    (host, port).to_socket_addrs()?.next().ok_or_else(|| io::ErrorKind::InvalidInput.into())
+    select_family((host, port).to_socket_addrs()?, text).ok_or_else(|| io::ErrorKind::InvalidInput.into())
+}
+
+/// Returns the first of a host's addresses, preferring the family that the prefix of `text` selects.
+fn select_family(addresses: impl Iterator<Item = SocketAddr>, text: &str) -> Option<SocketAddr> {
+    let is_other_family = |address: &SocketAddr| match address {
+        SocketAddr::V4(_) => text.starts_with("ipv6@"),
+        SocketAddr::V6(_) => text.starts_with("ipv4@"),
+    };
+    addresses.min_by_key(is_other_family)
 }
 
 #[cfg(test)]
@@ -146,6 +155,15 @@ mod tests {
         {
             assert_eq!(resolve_inet(text).ok(), expected.parse().ok());
         }
+    }
+
+    #[test]
+    fn a_prefix_selects_the_family_of_a_host_name() {
+        let ipv4 = SocketAddr::from((std::net::Ipv4Addr::LOCALHOST, 9));
+        let ipv6 = SocketAddr::from((std::net::Ipv6Addr::LOCALHOST, 9));
+        assert_eq!(select_family([ipv6, ipv4].into_iter(), "both:9"), Some(ipv6));
+        assert_eq!(select_family([ipv6, ipv4].into_iter(), "ipv4@both:9"), Some(ipv4));
+        assert_eq!(select_family([ipv4, ipv6].into_iter(), "ipv6@both:9"), Some(ipv6));
     }
 
     #[test]
