@@ -1,7 +1,9 @@
 //! `lb cluster store` beside trials, scripts and stale checkouts.
 
 use crate::support::machine::Machine;
+use lb_harness::host::Need;
 use lb_harness::loopback::Network;
+use lb_harness::skip;
 use std::fs;
 use std::process::{Child, Stdio};
 
@@ -42,9 +44,13 @@ end)
 "#;
 
 fn start() -> Machine {
+    start_with(CONFIG, SCRIPT)
+}
+
+fn start_with(config: &str, script: &str) -> Machine {
     let node = Machine::new("lb1", Network::reserve().unwrap().host(1), None);
-    node.configure(CONFIG);
-    fs::write(node.path("script.lua"), SCRIPT).unwrap();
+    node.configure(config);
+    fs::write(node.path("script.lua"), script).unwrap();
     node.run("echo 192.0.2.1 | tee banned.lst > read.lst; echo ann guest > roles.map");
     node.run("mkdir checkout; cp haproxy.cfg banned.lst checkout");
     node.start();
@@ -71,6 +77,25 @@ fn scripts_keep_running_unless_they_have_read_the_stored_file() {
 
     node.run("echo 192.0.2.2 > read.lst; lb cluster store read.lst");
     node.expect("lb ctl visit", 0, "visit 1 by owner after 192.0.2.2");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_store_that_makes_a_script_need_privileges_activates_no_other_edit() {
+    if !skip::unless(&[Need::Root]) {
+        return;
+    }
+
+    let config = format!("global\n user nobody\n chroot jail\n{CONFIG}");
+    // A confined worker cannot reload a script that opens a file for writing while it loads.
+    let script = format!("{SCRIPT}if line == '192.0.2.2' then io.open('written', 'w') end\n");
+    let node = start_with(&config, &script);
+    node.run("sed -i 's/absent.sock/absent.sock weight 7/' haproxy.cfg; echo 192.0.2.2 > upload");
+
+    let refusal = "Storing the file needs a new worker, because a Lua script needs privileges";
+    node.expect("lb cluster store read.lst upload", 1, refusal);
+    node.expect("lb ctl get weight app/one", 0, "1 (initial 1)");
+    assert_eq!(node.run("cat read.lst"), "192.0.2.1\n");
 }
 
 #[test]
