@@ -404,7 +404,7 @@ impl<'w> Cx<'w> {
         host.chars().all(is_allowed) && !host.contains("..") && self.world.resolves(host)
     }
 
-    /// Returns the IP address of `host`, preferring IPv4 as HAProxy does. Returns `None` if a name does not resolve.
+    /// Returns the IP address of `host`, preferring IPv4. Returns `None` if a name does not resolve.
     pub(crate) fn ip(&self, host: &Host) -> Option<IpAddr> {
         match host {
             Host::Ip(ip) => Some(*ip),

@@ -209,7 +209,7 @@ impl<'a> Context<'a> {
         self.read.map_or_else(|| std::fs::read(path), |world| world.read(path))
     }
 
-    /// Resolves a hostname to its first address, preferring IPv4 as HAProxy does.
+    /// Resolves a hostname to its first address, preferring IPv4.
     pub fn address(&self, host: &str) -> Option<IpAddr> {
         self.addresses(host).into_iter().min_by_key(IpAddr::is_ipv6)
     }
