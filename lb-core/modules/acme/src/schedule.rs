@@ -54,6 +54,29 @@ pub(super) struct Suggestion {
     pub(super) next_poll: i64,
 }
 
+/// The last order, whose repetition is delayed after a success as well as after a failure.
+#[derive(Clone, Debug)]
+struct LastOrder {
+    provenance: Provenance,
+    /// The earliest time for an identical order. It does not delay an order with other settings.
+    not_before: i64,
+}
+
+/// The minimum interval after a successful order.
+#[derive(Clone, Copy, Debug)]
+struct Interval {
+    seconds: i64,
+    end: i64,
+}
+
+/// A CA's `Retry-After`, which delays the certificate's next order from that CA even if other settings change.
+#[derive(Debug)]
+struct RetryAfter {
+    /// URL of the CA's ACME directory.
+    directory: String,
+    not_before: i64,
+}
+
 /// The order history of one certificate, which survives reloads.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
@@ -65,16 +88,12 @@ pub(super) struct Schedule {
     first_options: Option<OrderOptions>,
     /// Set by `acme renew` until an order succeeds.
     is_forced: bool,
-    /// The last order, and the earliest time at which an identical order
-    /// may be placed.
-    back_off: Option<(Provenance, i64)>,
+    last_order: Option<LastOrder>,
+    /// Number of consecutive failed orders.
     failures: u32,
-    /// The delay in seconds enforced after the last successful order, and the time at which that delay
-    /// ends.
-    interval: Option<(i64, i64)>,
-    /// URL of an ACME directory whose CA sent `Retry-After`, and the earliest time for any new order from
-    /// that CA.
-    retry_after: Option<(String, i64)>,
+    /// Kept only to detect a renewal loop. `last_order` enforces the delay.
+    interval: Option<Interval>,
+    retry_after: Option<RetryAfter>,
     pub(super) suggestion: Option<Suggestion>,
     pub(super) unfinished: Option<Unfinished>,
 }
@@ -104,15 +123,16 @@ pub(super) struct BackOff {
 impl Schedule {
     /// Returns the delays to save across a restart, if a failed order or a renewal loop has caused any.
     pub(super) fn back_off(&self) -> Option<BackOff> {
-        let (Provenance { directory, domains, options }, not_before) = self.back_off.clone()?;
+        let LastOrder { provenance, not_before } = self.last_order.clone()?;
+        let Provenance { directory, domains, options } = provenance;
         let interval =
-            self.interval.map(|(interval, _)| interval).filter(|interval| *interval > MIN_INTERVAL);
+            self.interval.map(|interval| interval.seconds).filter(|seconds| *seconds > MIN_INTERVAL);
         let failures = self.failures;
         if failures == 0 && interval.is_none() {
             return None;
         }
 
-        let retry_after = self.retry_after.as_ref().map(|(_, time)| *time);
+        let retry_after = self.retry_after.as_ref().map(|delay| delay.not_before);
         Some(BackOff {
             directory,
             domains,
@@ -127,7 +147,7 @@ impl Schedule {
 
     /// Adopts the delays of an earlier process, unless this one has its own history. Returns whether it did.
     pub(super) fn restore(&mut self, saved: BackOff, now: i64) -> bool {
-        if self.is_forced || self.back_off.is_some() {
+        if self.is_forced || self.last_order.is_some() {
             return false;
         }
 
@@ -136,11 +156,14 @@ impl Schedule {
         let not_before =
             saved.not_before.min(now + interval.unwrap_or(0).max(RETRY_DELAY.max.as_secs().cast_signed()));
         let options = saved.key_type.map(|key_type| OrderOptions { key_type, profile: saved.profile });
-        self.back_off =
-            Some((Provenance { options, ..Provenance::new(&saved.directory, &saved.domains) }, not_before));
+        let provenance = Provenance { options, ..Provenance::new(&saved.directory, &saved.domains) };
+        self.last_order = Some(LastOrder { provenance, not_before });
         self.failures = saved.failures;
-        self.interval = interval.map(|interval| (interval, not_before));
-        self.retry_after = saved.retry_after.map(|time| (saved.directory, time.min(now + MAX_RETRY_AFTER)));
+        self.interval = interval.map(|seconds| Interval { seconds, end: not_before });
+        self.retry_after = saved.retry_after.map(|time| RetryAfter {
+            directory: saved.directory,
+            not_before: time.min(now + MAX_RETRY_AFTER),
+        });
         true
     }
 
@@ -178,19 +201,17 @@ impl Schedule {
             end - (end - start) / 3
         };
 
-        let back_off = self
-            .back_off
-            .as_ref()
-            .filter(|(order, _)| order.matches(configured))
-            .map_or(0, |(_, time)| *time);
-        let limit = self.retry_after.as_ref().filter(|(directory, _)| *directory == configured.directory);
-        renewal.max(back_off).max(limit.map_or(0, |(_, time)| *time))
+        let same_order = self.last_order.as_ref().filter(|last| last.provenance.matches(configured));
+        let back_off_end = same_order.map_or(0, |last| last.not_before);
+        let retry_after = self.retry_after.as_ref().filter(|delay| delay.directory == configured.directory);
+        let retry_after_end = retry_after.map_or(0, |delay| delay.not_before);
+        renewal.max(back_off_end).max(retry_after_end)
     }
 
     /// Makes the certificate due at once, on the operator's command.
     pub(super) fn force(&mut self) {
         self.is_forced = true;
-        self.back_off = None;
+        self.last_order = None;
         self.retry_after = None;
     }
 
@@ -204,13 +225,15 @@ impl Schedule {
     /// allowed. The delay is then lengthened.
     pub(super) fn succeeded(&mut self, order: Provenance, now: i64) -> bool {
         let is_repeat =
-            !self.is_forced && self.back_off.as_ref().is_some_and(|(previous, _)| previous.matches(&order));
-        let looping_interval = self.interval.filter(|(interval, end)| is_repeat && now < end + interval);
-        let interval =
-            looping_interval.map_or(MIN_INTERVAL, |(interval, _)| (interval * 4).min(MAX_INTERVAL));
+            !self.is_forced && self.last_order.as_ref().is_some_and(|last| last.provenance.matches(&order));
+        let looping_interval =
+            self.interval.filter(|previous| is_repeat && now < previous.end + previous.seconds);
+        let seconds =
+            looping_interval.map_or(MIN_INTERVAL, |previous| (previous.seconds * 4).min(MAX_INTERVAL));
+        let end = now + seconds;
         *self = Self {
-            back_off: Some((order, now + interval)),
-            interval: Some((interval, now + interval)),
+            last_order: Some(LastOrder { provenance: order, not_before: end }),
+            interval: Some(Interval { seconds, end }),
             ..Self::default()
         };
         looping_interval.is_some()
@@ -220,8 +243,10 @@ impl Schedule {
     /// the retries have stopped, as on a node that is no longer the leader.
     pub(super) fn current_failures(&self, now: i64) -> u32 {
         const OVERDUE_SECONDS: i64 = 300;
-        let next =
-            [self.back_off.as_ref().map(|(_, time)| *time), self.retry_after.as_ref().map(|(_, time)| *time)];
+        let next = [
+            self.last_order.as_ref().map(|last| last.not_before),
+            self.retry_after.as_ref().map(|delay| delay.not_before),
+        ];
         if next.into_iter().flatten().any(|time| now < time + OVERDUE_SECONDS) { self.failures } else { 0 }
     }
 
@@ -233,7 +258,7 @@ impl Schedule {
         is_placeholder: bool,
         now: i64,
     ) -> i64 {
-        if self.back_off.as_ref().is_some_and(|(previous, _)| !previous.matches(&order)) {
+        if self.last_order.as_ref().is_some_and(|last| !last.provenance.matches(&order)) {
             self.failures = 0;
         }
         let delay = match self.failures {
@@ -246,8 +271,9 @@ impl Schedule {
         let requested =
             retry_after.map_or(0, |delay| delay.min(MAX_RETRY_AFTER.unsigned_abs()).cast_signed());
         self.failures = self.failures.saturating_add(1);
-        self.retry_after = Some((order.directory.clone(), now + requested));
-        self.back_off = Some((order, now + back_off));
+        self.retry_after =
+            Some(RetryAfter { directory: order.directory.clone(), not_before: now + requested });
+        self.last_order = Some(LastOrder { provenance: order, not_before: now + back_off });
         back_off.max(requested)
     }
 }
