@@ -67,6 +67,8 @@ impl Deployment {
             records.push(self.provider.locate(domain, value).await?);
         }
 
+        // The leader removes another node's records once their reservation has ended. A leader's own order ends with
+        // its leadership, so its successor may remove them at once. A follower's order needs them until it is complete.
         let end =
             (unix_seconds() + ORDER_TIME).saturating_add_unsigned(section.readiness.max_wait().as_secs());
         let reserved_until = if self.needs_leadership { 0 } else { end };

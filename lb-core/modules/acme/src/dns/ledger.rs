@@ -48,8 +48,14 @@ struct Entry {
     provider: Arc<Provider>,
     /// The order's [`Claim`]. It is dead once the order has ended, and for a record that another process has added.
     claim: Weak<()>,
-    /// The time of the first failed removal and of the next attempt.
-    retry: Cell<Option<(i64, i64)>>,
+    retry: Cell<Option<Retry>>,
+}
+
+/// The schedule of a removal that has failed, in seconds since 1970.
+#[derive(Clone, Copy)]
+struct Retry {
+    first_failure: i64,
+    next_attempt: i64,
 }
 
 impl Entry {
@@ -66,7 +72,7 @@ pub(crate) struct Ledger {
     /// Set once the configuration no longer uses this ledger, which then only removes its records.
     pub(crate) is_retired: Cell<bool>,
     entries: RefCell<Vec<Rc<Entry>>>,
-    /// Removed records that the replicated list still has.
+    /// Removed records that the replicated list still has. They are kept so that a sweep does not adopt them again.
     removed: RefCell<Vec<Txt>>,
     /// Serialises edits. Holds whether the file has been read.
     edit_lock: Mutex<bool>,
@@ -242,7 +248,7 @@ impl Ledger {
 
         let entries = self.entries.borrow().clone();
         for entry in entries {
-            if !entry.is_claimed() && entry.retry.get().is_none_or(|(_, next)| next <= now) {
+            if !entry.is_claimed() && entry.retry.get().is_none_or(|retry| retry.next_attempt <= now) {
                 self.remove(&entry).await;
             }
         }
@@ -288,8 +294,8 @@ impl Ledger {
     /// Schedules another attempt after a failed removal. Returns false if the record is abandoned instead.
     fn schedule_retry(&self, entry: &Entry, reason: &str) -> bool {
         let now = unix_seconds();
-        let since = entry.retry.get().map_or(now, |(since, _)| since);
-        if now - since > REMOVAL_TIMEOUT {
+        let first_failure = entry.retry.get().map_or(now, |retry| retry.first_failure);
+        if now - first_failure > REMOVAL_TIMEOUT {
             self.warn(&format!("{reason}. Remove the value \"{}\" manually", entry.record.value));
             return false;
         }
@@ -297,7 +303,8 @@ impl Ledger {
             self.warn(&format!("{reason}, retrying in the background"));
         }
         // The delay is half of the time since the first failure, so it grows exponentially.
-        entry.retry.set(Some((since, now + ((now - since) / 2).clamp(1, MAX_RETRY_DELAY))));
+        let delay = ((now - first_failure) / 2).clamp(1, MAX_RETRY_DELAY);
+        entry.retry.set(Some(Retry { first_failure, next_attempt: now + delay }));
         true
     }
 
