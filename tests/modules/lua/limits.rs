@@ -42,6 +42,33 @@ fn variable_names_are_freed_with_their_scope() {
 }
 
 #[test]
+#[ignore = "runs with ./tests/run --all"]
+fn full_scope_fails_the_request_despite_a_tolerated_rewrite_failure() {
+    let script = r#"core.register_action("fill", { "http-req" }, function(txn)
+          if txn.f:path() == "/full" then
+            for number = 1, 17 do txn:set_var("sess." .. ("n"):rep(1000000) .. number, number) end
+          end
+          txn.http:req_set_header("x-large", ("x"):rep(100000))
+        end)"#;
+
+    let mut site = Site::new();
+    start(
+        &mut site,
+        script,
+        " tune.lua.session-timeout 0
+             tune.lua.burst-timeout 0
+         frontend f
+             bind <0>
+             http-request strict-mode off
+             http-request lua.fill
+             http-request return status 200",
+    );
+
+    assert_eq!(get(site.at[0], "/", &[]).status, 200);
+    assert_eq!(get(site.at[0], "/full", &[]).status, 500);
+}
+
+#[test]
 fn variables_of_scripts_are_listed_and_survive_writes_by_rules() {
     let script = r#"core.register_action("fill", { "http-req" }, function(txn)
           for _, name in ipairs({ "txn.kept", "txn.gone", "sess.kept", "proc.kept" }) do txn:set_var(name, 1) end

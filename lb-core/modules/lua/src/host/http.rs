@@ -196,10 +196,11 @@ fn write_header(frame: &mut Frame<'_>, args: &Args, write: fn(&mut Headers, &Hea
     if !exchange.reserve_rewrite_space(kind, key.name().len() + value.len()) {
         // Treat this like a failed rewrite rule. Scripts rarely check the result, and a header of the same name from
         // the client would otherwise be forwarded.
-        frame.effects.verdict = match exchange.rewrite_failed(kind) {
-            Verdict::Continue => None,
-            verdict => Some(verdict),
-        };
+        match exchange.rewrite_failed(kind) {
+            // `strict-mode off` tolerates this failure, but not an earlier one of the same call.
+            Verdict::Continue => {}
+            verdict => frame.effects.verdict = Some(verdict),
+        }
         return Ok(false.into());
     }
 
