@@ -288,7 +288,7 @@ impl Carrier for Stream {
         }
     }
 
-    /// Takes an idle HTTP/1 connection away from Pingora, unless `share` has already pooled it.
+    /// Takes an idle HTTP/1 connection away from Pingora, unless `allow_reuse` has already pooled it.
     fn release(&self) -> Option<Io> {
         let connection = &self.attempt.connection;
         let state = self.attempt.lock();
