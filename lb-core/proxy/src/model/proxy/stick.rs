@@ -139,7 +139,7 @@ impl Backend {
         assigned
     }
 
-    /// Returns the server stored in an entry, if it is usable.
+    /// Returns the server stored in an entry, if it may serve persistent sessions. A draining server may.
     fn stored_server(&self, table: &Table, entry: &Entry, exchange: &Exchange) -> Option<Arc<Server>> {
         let servers = self.servers.load();
         let has_key = |server: &Server, key: &str| {
@@ -156,8 +156,8 @@ impl Backend {
             }
         };
 
-        let is_usable = server.usable() || server.is_in_panic() || self.uses_down_servers(exchange);
-        is_usable.then(|| Arc::clone(server))
+        let may_serve = server.is_up_or_in_panic() || self.uses_down_servers(exchange);
+        may_serve.then(|| Arc::clone(server))
     }
 
     /// Returns whether the backend has a `stick store-response` rule.
@@ -199,5 +199,43 @@ impl Backend {
                 table.bind(&entry, &server.name, server.id);
             }
         }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use crate::model::server::ServerState;
+    use crate::testing::{exchange, http_frontend};
+    use std::sync::Arc;
+
+    /// Drain mode and weight 0 were checked on HAProxy 3.2.
+    #[test]
+    fn a_draining_server_keeps_its_sticky_clients() {
+        let frontend = http_frontend(
+            "stick-table type ip size 10
+             stick on src
+             server s 127.0.0.1:81",
+        );
+        let backend = frontend.default_backend.get().unwrap();
+        let server = backend.servers.find("s").unwrap();
+        let request = || exchange(Arc::clone(&frontend), b"GET / HTTP/1.1\r\nhost: a\r\n\r\n");
+        let sticks = || backend.sticky_server(None, &mut request()).is_some();
+
+        let mut first = request();
+        assert!(backend.sticky_server(None, &mut first).is_none());
+        first.server = Some(Arc::clone(&server));
+        backend.store_sticky_server(&mut first);
+        assert!(sticks());
+
+        server.administer(ServerState::Drain);
+        assert!(sticks());
+
+        server.administer(ServerState::Ready);
+        server.set_weight(0);
+        assert!(sticks());
+
+        server.administer(ServerState::Maint);
+        assert!(!sticks());
     }
 }
