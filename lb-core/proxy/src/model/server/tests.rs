@@ -364,3 +364,22 @@ fn init_state_applies_at_start_and_after_maintenance() {
         }
     }
 }
+
+#[test]
+fn drain_does_not_repeat_a_finished_slow_start() {
+    let servers = testing::servers(&[1], |line| {
+        line.slowstart = Some(std::time::Duration::from_secs(3600));
+        line.maxconn = Some(100);
+    });
+    let server = &servers[0];
+    server.administer(ServerState::Maint);
+    server.administer(ServerState::Ready);
+    assert_eq!(server.state(), Operational::Starting);
+    server.changed.store(lb_wire::clock::ago(7_200_000), Ordering::Relaxed);
+
+    for state in [ServerState::Drain, ServerState::Ready] {
+        server.administer(state);
+        assert_eq!(server.state(), Operational::Running, "{state:?}");
+        assert_eq!(server.limit(), 100, "{state:?}");
+    }
+}

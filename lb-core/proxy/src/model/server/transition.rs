@@ -284,6 +284,10 @@ impl Server {
         let was_draining = change.from & admin::DRAIN != 0;
         let is_draining = change.to & admin::DRAIN != 0;
 
+        // The stored state is still `Starting` after a slow start has ended. `update_queues` resets the time of the
+        // last change, which would begin that slow start again.
+        self.operational.store(self.state() as u8, Relaxed);
+
         if is_draining && !was_draining {
             // If the server has just left maintenance, `leave_maintenance` has already logged the drain.
             if change.from & admin::MAINT == 0 {
