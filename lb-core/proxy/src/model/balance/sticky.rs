@@ -12,7 +12,8 @@ pub(super) fn precompute_selection(table: &mut Table, servers: &[Arc<Server>], c
     let server = |index: u32| servers.get(index as usize);
     let selected = current.load(Relaxed);
     table.members.sort_by_cached_key(|member| {
-        server(member.index).map(|server| (server.id != selected, server.changed.load(Relaxed)))
+        // The time is negative if the server's state was inherited from an earlier process.
+        server(member.index).map(|server| (server.id != selected, server.changed.load(Relaxed).cast_signed()))
     });
     table.members.truncate(1);
 

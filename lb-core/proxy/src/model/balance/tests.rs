@@ -382,3 +382,11 @@ fn hash_key_addr_is_independent_of_server_order() {
         places(&farm(model::HashKey::Id, &[3, 1, 0, 2]))
     );
 }
+
+#[test]
+fn sticky_prefers_a_server_that_was_up_before_this_process() {
+    let (balance, servers) = balancer("sticky", &[], model::HashType::default(), &[1, 1, 1]);
+    servers[2].changed.store(lb_wire::clock::ago(1 << 40), Ordering::Relaxed);
+    servers[0].set_admin(admin::FORCED_MAINT, 0);
+    assert_eq!(choose(&balance, &servers, None).unwrap().name, "s3");
+}
