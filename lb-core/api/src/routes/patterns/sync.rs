@@ -73,15 +73,26 @@ fn file_name(stored: &Stored, name: &str) -> Result<String> {
     })
 }
 
-/// Formats an entry, unless the file would be read back with another key.
+/// Formats an entry, unless the file would be read back with other keys. `set-map` can store any text that a client
+/// has sent.
 fn line(entry: &Entry) -> Result<String> {
+    let value = entry.value.as_deref().unwrap_or_default();
+    if entry.key.contains(['\n', '\r']) || value.contains(['\n', '\r']) {
+        return Err(Error::invalid("An entry contains a line break, which would start another in the file."));
+    }
+    if entry.key.is_empty() {
+        return Err(Error::invalid("A key is empty, so its value would become a key in the file."));
+    }
+    if entry.key.starts_with('\u{feff}') {
+        return Err(Error::invalid("A key starts with a byte order mark, which loading would remove."));
+    }
     if entry.key.starts_with('#') {
         return Err(Error::invalid("A key starts with '#', which would make its line a comment."));
     }
     if entry.key.contains([' ', '\t']) {
         return Err(Error::invalid("A key contains a space or tab, which would end it in the file."));
     }
-    Ok(format!("{} {}\n", entry.key, entry.value.as_deref().unwrap_or_default()))
+    Ok(format!("{} {value}\n", entry.key))
 }
 
 fn values(entries: impl Iterator<Item = Entry>) -> Values {
@@ -134,4 +145,28 @@ async fn repeat_late_changes(call: &Call, states: &States) -> Result<()> {
         changes.push(pattern_change(&list, edit));
     }
     Ok(call.execute(changes).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(key: &str, value: &str) -> Entry {
+        Entry { id: 1, key: key.into(), value: Some(value.into()) }
+    }
+
+    #[test]
+    fn an_entry_cannot_put_another_key_into_the_file() {
+        assert_eq!(line(&entry("/a", "b c")).ok().as_deref(), Some("/a b c\n"));
+        for (key, value) in [
+            ("/a", "b\n/admin open"),
+            ("/a", "b\r/admin open"),
+            ("/a\n/admin", "open"),
+            ("/a\r/admin", "open"),
+            ("", "/admin open"),
+            ("\u{feff}/admin", "open"),
+        ] {
+            assert!(line(&entry(key, value)).is_err(), "{key:?} {value:?}");
+        }
+    }
 }
