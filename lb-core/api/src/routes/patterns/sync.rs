@@ -7,6 +7,7 @@ use crate::access::Role::Admin;
 use crate::call::Call;
 use crate::message::{Error, Result};
 use crate::routes::configuration::{deploy_file, lock_files};
+use haproxy_cfg_parser::raw;
 use lb_core::acl::Entry;
 use lb_core::admin::deploy::{OUTSIDE, Selection, Stored, is_file_name};
 use lb_core::admin::{Change, PatternEdit};
@@ -49,8 +50,8 @@ pub(super) async fn edit_and_save(call: &Call, edit: PatternEdit) -> Result<()> 
     if let Some((_, edit)) = change.as_patterns() {
         edit.apply_idempotent(&mut copy, "map").map_err(Error::invalid)?;
     }
-    let content = copy.entries().map(line).collect::<Result<String>>()?;
-    deploy_file(call, &file, Some(content.into()), stored.version).await?;
+    let content = file_content(copy.entries())?;
+    deploy_file(call, &file, Some(content), stored.version).await?;
 
     let states =
         States { before, saved: values(copy.entries().cloned()), last: values(current_entries(&list)) };
@@ -71,6 +72,12 @@ fn file_name(stored: &Stored, name: &str) -> Result<String> {
     file.filter(|file| is_file_name(file)).ok_or_else(|| {
         Error::invalid("force_sync needs a file below the configuration's directory, or 'shared-config on'.")
     })
+}
+
+/// Formats a map file. Restores the bytes that are not UTF-8, which the entries hold as escapes.
+fn file_content<'a>(entries: impl Iterator<Item = &'a Entry>) -> Result<Vec<u8>> {
+    let text = entries.map(line).collect::<Result<String>>()?;
+    Ok(raw::bytes(&text).into_owned())
 }
 
 /// Formats an entry, unless the file would be read back with other keys. `set-map` can store any text that a client
@@ -153,6 +160,15 @@ mod tests {
 
     fn entry(key: &str, value: &str) -> Entry {
         Entry { id: 1, key: key.into(), value: Some(value.into()) }
+    }
+
+    #[test]
+    fn a_saved_map_keeps_bytes_that_are_not_utf8() {
+        let file = b"/caf\xe9 cr\xe8me\n";
+        let text = raw::list::decode(file);
+        let (key, value) = raw::list::key_and_value(&text);
+        let entries = [entry(key, value)];
+        assert_eq!(file_content(entries.iter()).ok(), Some(file.to_vec()));
     }
 
     #[test]
