@@ -42,9 +42,19 @@ const DEPLOY: Fields = fields! {
     rollback_on: Option<String> = ROLLBACK_ON,
 };
 
-/// Shorter than for `lb cluster push`, because HTTP clients time out.
-const WATCH_SECONDS: u64 = 3;
-const MIN_UP: u64 = 50;
+/// The values of the parameters `watch` and `min_up` for a request that omits them.
+struct TrialDefaults {
+    /// The length of the trial.
+    watch_seconds: u64,
+    /// The share of each backend's servers that must stay up.
+    min_up_percent: u64,
+}
+
+/// The trial of a configuration. It is shorter than for `lb cluster push`, because HTTP clients time out.
+const CONFIGURATION_TRIAL: TrialDefaults = TrialDefaults { watch_seconds: 3, min_up_percent: 50 };
+/// The trial of a single stored file, such as a map or a certificate.
+const FILE_TRIAL: TrialDefaults = TrialDefaults { watch_seconds: 1, min_up_percent: 0 };
+
 /// Start of the author of a push that saves a running map. Released nodes mark and recognise such a push only by it.
 const MAP_SYNC: &str = "force_sync by ";
 const MAP_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
@@ -115,20 +125,20 @@ pub(super) fn reload_id(at: jiff::Timestamp, version: u64) -> String {
     format!("{}-{version}", at.strftime("%Y-%m-%d"))
 }
 
-/// Returns the version that the client has read.
+/// Returns the version that the client has read, in lb's numbering.
 fn base(call: &Call) -> Option<u64> {
     call.query["version"].as_i64().map(|version| version.cast_unsigned().wrapping_sub(1))
 }
 
 /// Returns a change without contents, with the request's author and options.
 pub(super) fn options(call: &Call) -> Deployment {
-    options_or(call, WATCH_SECONDS, MIN_UP)
+    options_or(call, &CONFIGURATION_TRIAL)
 }
 
-fn options_or(call: &Call, watch: u64, min_up: u64) -> Deployment {
+fn options_or(call: &Call, defaults: &TrialDefaults) -> Deployment {
     Deployment {
-        watch: call.query["watch"].as_u64().unwrap_or(watch),
-        min_up: call.query["min_up"].as_u64().unwrap_or(min_up) as u8,
+        watch: call.query["watch"].as_u64().unwrap_or(defaults.watch_seconds),
+        min_up: call.query["min_up"].as_u64().unwrap_or(defaults.min_up_percent) as u8,
         rollback_on: text(&call.query, "rollback_on").parse().ok(),
         force: call.flag("force"),
         by: call.request.user.to_string(),
@@ -152,7 +162,7 @@ pub(super) async fn deploy_file(
         files: [(file.into(), content)].into(),
         base: base(call).or(Some(version)),
         by: format!("{}{}", if call.flag("force_sync") { MAP_SYNC } else { "" }, call.request.user),
-        ..options_or(call, 1, 0)
+        ..options_or(call, &FILE_TRIAL)
     };
     let version = call.store()?.deploy(change).await?.version;
     Ok(deployed(call, version))
