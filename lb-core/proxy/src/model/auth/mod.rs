@@ -17,6 +17,7 @@ use haproxy_cfg_parser::model::Userlist;
 use haproxy_cfg_parser::raw;
 use lb_wire::http::HeaderId;
 use password::Password;
+use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -139,13 +140,28 @@ impl Accounts {
 
     /// Returns the user's groups if the password is right. Hashes are computed on another thread.
     pub async fn verify(&self, user: &[u8], password: &[u8]) -> Option<&[String]> {
-        // An unknown name costs a hash too, so that the delay does not reveal which names exist.
-        let entry = self.0.users.get(user).or_else(|| self.0.users.values().next())?;
+        let Some(entry) = self.0.users.get(user) else {
+            self.hash_in_vain(user, password).await;
+            return None;
+        };
         if let Some(hash) = entry.password.hash_for(password)
             && password_cache::get(&hash.text, password).is_none()
         {
             offload::fill_cache(Arc::clone(hash), password.to_vec()).await;
         }
         self.0.find(user, password).map(|entry| &entry.groups[..])
+    }
+
+    /// Spends the time of a hash on the unknown `user`, so that the delay does not reveal which names exist.
+    async fn hash_in_vain(&self, user: &[u8], password: &[u8]) {
+        let Some(any_entry) = self.0.users.values().next() else { return };
+        let Some(hash) = any_entry.password.hash_for(password) else { return };
+
+        // Each existing name has its own entries in the cache, so each unknown name needs its own too.
+        let digest = Sha256::new().chain_update(user).chain_update(":").chain_update(password).finalize();
+        let candidate = BASE64.encode(digest).into_bytes();
+        if password_cache::get(&hash.text, &candidate).is_none() {
+            offload::fill_cache(Arc::clone(hash), candidate).await;
+        }
     }
 }
