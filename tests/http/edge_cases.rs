@@ -202,6 +202,22 @@ fn oversized_request_head_gets_414_or_431() -> TestResult {
 }
 
 #[test]
+fn oversized_request_head_that_arrives_slowly_gets_431() -> TestResult {
+    let server = Server::start(Script { exchanges: Vec::new() })?;
+    let (_proxy, front) = lb("", &server, "")?;
+    let client = Client::connect(front)?;
+
+    // After many reads, lb no longer parses an incomplete head on each of them.
+    client.send(b"GET / HTTP/1.1\r\nHost: a\r\nX: ")?;
+    client.send_bytewise(&[b'x'; 100], Duration::from_millis(3))?;
+    client.send("x".repeat(17_000).as_bytes())?;
+
+    let response = String::from_utf8_lossy(&client.wait_end(TIMEOUT).bytes).into_owned();
+    assert_eq!(response.get(9..12), Some("431"), "{response}");
+    Ok(())
+}
+
+#[test]
 fn logs_can_be_encoded_as_json_and_cbor() -> TestResult {
     let request = "GET /a?b HTTP/1.1\nHost: a\nUser-Agent: A \"b\" \\c\nConnection: close\n\n";
     let lines = |format: &str| {

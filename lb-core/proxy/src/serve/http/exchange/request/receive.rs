@@ -24,7 +24,7 @@ enum Failure {
 }
 
 /// Number of reads after which an incomplete request head is no longer reparsed on every read. Parsing then
-/// waits for the blank line that ends the head.
+/// waits for the blank line that ends the head, or for a full buffer.
 const EAGER_PARSES: u32 = 32;
 
 impl Run<'_> {
@@ -78,9 +78,12 @@ impl Run<'_> {
         let mut parses = 0;
         let mut searched = 0;
         loop {
-            if !self.work.client.is_empty()
-                && (parses < EAGER_PARSES || has_head_end(self.work.client.filled(), &mut searched))
-            {
+            let buffer = &self.work.client;
+            let must_parse = !buffer.is_empty()
+                && (parses < EAGER_PARSES
+                    || buffer.is_full()
+                    || has_head_end(buffer.filled(), &mut searched));
+            if must_parse {
                 parses += 1;
                 if self.parse_head()? {
                     return Ok(());
