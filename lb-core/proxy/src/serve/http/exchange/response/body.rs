@@ -43,6 +43,14 @@ struct Finished {
     download: bool,
 }
 
+/// The side to which an inactivity timeout applies.
+#[derive(Clone, Copy)]
+enum Party {
+    Client,
+    /// The server or local service.
+    Peer,
+}
+
 /// Reason why a body transfer ended early.
 enum Abort {
     /// The response transfer failed.
@@ -51,8 +59,8 @@ enum Abort {
     UploadFailed(PumpError),
     /// The client disconnected while the server was sending nothing.
     ClientClosed,
-    /// A timeout expired. As seen from the download, `Read` means the peer's timeout and `Write` the client's.
-    TimedOut(Waiting),
+    /// The inactivity timeout of this side expired.
+    TimedOut(Party),
     /// The exchange was killed from outside its task, for example by `shutdown session`.
     Killed,
 }
@@ -161,7 +169,7 @@ impl Run<'_> {
             is_complete: outcome.is_ok() && download.is_done(),
             needs_reset: (P::IS_LOCAL || was_aborted || is_rewritten || is_end_unmarked)
                 && !download.is_done(),
-            is_upload_stalled: matches!(outcome, Err(Abort::TimedOut(Waiting::Read)))
+            is_upload_stalled: matches!(outcome, Err(Abort::TimedOut(Party::Peer)))
                 && !P::IS_LOCAL
                 && download.is_done(),
         };
@@ -267,12 +275,12 @@ impl Run<'_> {
         }
 
         let last_progress = download.last_progress.max(upload.last_progress);
-        let (timeout, waiting) = self.body_timeout(peer, upload, download, finished);
+        let (timeout, party) = self.body_timeout(peer, upload, download, finished);
         let is_throttled = download.is_throttled() || (!finished.upload && upload.is_throttled());
         let deadline = &mut self.client.deadline;
         deadline.after(last_progress, if is_throttled { None } else { timeout });
         if deadline.poll(cx) {
-            let abort = if deadline.was_killed() { Abort::Killed } else { Abort::TimedOut(waiting) };
+            let abort = if deadline.was_killed() { Abort::Killed } else { Abort::TimedOut(party) };
             return Poll::Ready(Err(abort));
         }
 
@@ -284,7 +292,7 @@ impl Run<'_> {
         Poll::Pending
     }
 
-    /// Returns the inactivity timeout that applies, and whose it is: `Read` for the origin, `Write` for the client.
+    /// Returns the inactivity timeout that applies, and the side that is blamed if it expires.
     #[inline]
     fn body_timeout<P: Peer>(
         &self,
@@ -292,13 +300,13 @@ impl Run<'_> {
         upload: &Pump,
         download: &Pump,
         finished: &Finished,
-    ) -> (Option<Duration>, Waiting) {
+    ) -> (Option<Duration>, Party) {
         let origin_timeout = match &self.exchange.backend {
             Some(backend) => self.exchange.server_timeout(backend),
             None => peer.timeout(),
         };
-        let origin = (origin_timeout, Waiting::Read);
-        let client = (self.exchange.client_timeout(), Waiting::Write);
+        let origin = (origin_timeout, Party::Peer);
+        let client = (self.exchange.client_timeout(), Party::Client);
 
         if finished.download {
             let waits_for_server = !P::IS_LOCAL && upload.waiting == Waiting::Write;
@@ -359,7 +367,7 @@ impl Run<'_> {
     fn record_abort(&mut self, outcome: Abort, is_response_sent: bool) {
         let phase = match outcome {
             Abort::UploadFailed(_) => Phase::Last,
-            Abort::TimedOut(Waiting::Write) if is_response_sent => Phase::Last,
+            Abort::TimedOut(Party::Client) if is_response_sent => Phase::Last,
             _ => Phase::Data,
         };
         let is_server_error = matches!(
@@ -376,8 +384,8 @@ impl Run<'_> {
                 Ending::forced(&self.client.deadline, phase).record(&mut self.exchange);
                 return;
             }
-            Abort::TimedOut(Waiting::Read) => Cause::ServerTimeout,
-            Abort::TimedOut(Waiting::Write) => Cause::ClientTimeout,
+            Abort::TimedOut(Party::Peer) => Cause::ServerTimeout,
+            Abort::TimedOut(Party::Client) => Cause::ClientTimeout,
         };
 
         if cause == Cause::ServerTimeout {
