@@ -402,7 +402,8 @@ impl Defaults {
     }
 
     /// Resolves a CA or CRL path against `ca-base`.
-    pub(crate) fn ca_path(&self, path: &str) -> String {
+    #[doc(hidden)]
+    pub fn ca_path(&self, path: &str) -> String {
         join_base(self.ca_base.as_deref(), path)
     }
 }

@@ -1,6 +1,6 @@
 //! Changes in memory.
 
-use super::{Client, SERVERS, certificate, mapped, start};
+use super::{Ca, Client, SERVERS, Site, USERS, certificate, mapped, start};
 use crate::support::client::get;
 use serde_json::json;
 
@@ -80,4 +80,32 @@ fn tls_files_come_from_uploads_and_never_from_the_disk() {
     admin.upload(201, "POST runtime/ssl_crl_files", "revoked.pem", &ca.crl(9));
     let lists = admin.get("runtime/ssl_crl_files/revoked.pem");
     assert_eq!(lists[0]["revoked_certificates"][0]["serial_number"], "09");
+}
+
+#[test]
+fn a_server_cannot_reach_a_file_below_crt_base_through_an_upload_of_its_name() {
+    let mut site = Site::new();
+    let ca = Ca::new(site.directory(), "ca.pem");
+    site.write("ssl/app.pem", certificate(&ca, "app.test"));
+    site.write("ssl/secret.pem", certificate(&ca, "secret.test"));
+    site.start(&format!(
+        "{USERS}
+        global
+            crt-base ssl
+        frontend api
+            bind <0>
+            bind <1> ssl crt app.pem
+            http-request use-service api
+        backend app_pool
+            server one <2>\n"
+    ));
+    let admin = Client::new(&site, "admin");
+
+    admin.upload(201, "POST runtime/ssl_certs", "secret.pem", &certificate(&ca, "upload.test"));
+    for (status, file) in [(400, "secret.pem"), (201, "app.pem")] {
+        let server = json!({
+            "name": "two", "address": "127.0.0.1", "ssl": "enabled", "verify": "none", "ssl_certificate": file,
+        });
+        admin.expect(status, &format!("POST {SERVERS}"), &server.to_string());
+    }
 }

@@ -251,6 +251,28 @@ fn check_sni(expression: &str) -> Result<()> {
     Err(Error::invalid(format!("'sni' may only use these converters: {}.", CONVERTERS.join(", "))))
 }
 
+/// Returns the argument with which a `server` line names the loaded `file`.
+///
+/// The line's arguments are relative to `crt-base` or `ca-base`. With the file's own name, `add server` could therefore
+/// read another file from the disk.
+fn loaded_file_argument(call: &Call, kind: Kind, file: &str) -> Result<String> {
+    let name = super::tls::loaded_file(call, kind, file)?;
+    let plan = call.plan();
+    let defaults = &plan.store.defaults;
+
+    let suffixes = name.match_indices('/').map(|(at, _)| &name[at + 1..]);
+    for argument in std::iter::once(name.as_str()).chain(suffixes) {
+        let path = match kind {
+            Kind::Certificate => defaults.certificate_path(argument),
+            _ => defaults.ca_path(argument),
+        };
+        if path == name {
+            return Ok(argument.to_owned());
+        }
+    }
+    Err(Error::invalid(format!("A server cannot use '{name}', because it is outside crt-base or ca-base.")))
+}
+
 async fn add(call: &Call) -> Result {
     check_sni(text(&call.json, "sni"))?;
     let name = text(&call.json, "name");
@@ -274,7 +296,7 @@ async fn add(call: &Call) -> Result {
     ] {
         match call.json[member].as_str() {
             Some("@system-ca") if kind == Kind::Authorities => {}
-            Some(file) => settings[member] = super::tls::loaded_file(call, kind, file)?.into(),
+            Some(file) => settings[member] = loaded_file_argument(call, kind, file)?.into(),
             None => {}
         }
     }
