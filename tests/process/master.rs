@@ -1,7 +1,7 @@
 //! Master-worker mode (`-W`). lb calls its master process the monitor.
 
 use crate::process::program::{Exit, Running, Sandbox, TIMEOUT, exists, is_lb};
-use lb_harness::wait;
+use lb_harness::{loopback, wait};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::io::Write;
@@ -66,6 +66,24 @@ fn clients_that_left_a_hung_worker_do_not_block_the_master_socket() {
     let reply = lb_harness::command(&socket, "show proc", TIMEOUT);
     kill_worker(&running, Signal::SIGCONT);
     assert!(reply.unwrap().contains("worker"));
+}
+
+#[test]
+fn a_server_added_through_the_master_socket_is_checked() {
+    let sandbox = Sandbox::new();
+    let closed = loopback::free_port().unwrap();
+    // The configuration has no `stats socket` and no checks, so it needs no background tasks.
+    let config = sandbox.forwarding_config("", closed);
+    let socket = sandbox.path("master.sock");
+    let _running = sandbox.start(["-W", "-S", socket.to_str().unwrap(), "-f", config.to_str().unwrap()]);
+    let worker = |line: &str| lb_harness::command(&socket, &format!("@1 {line}"), TIMEOUT).unwrap();
+
+    wait::for_text("Process_num", || worker("show info"));
+    let added = worker(&format!("add server b/added {closed} check inter 50ms"));
+    assert_eq!(added.trim(), "New server registered.");
+    assert_eq!(worker("enable server b/added").trim(), "");
+    assert_eq!(worker("enable health b/added").trim(), "");
+    wait::for_text("L4CON", || worker("show stat"));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The control thread, which runs background work that must not delay traffic: health checks, email alerts,
 //! DNS resolution, forwarding to ring servers and the tasks of modules.
 //!
-//! The thread is a Pingora background service that sleeps until a configuration needs it. Across a reload,
+//! The thread is a Pingora background service that sleeps until it is needed. Across a reload,
 //! the tasks of unchanged servers continue, so that no server is checked twice.
 
 use super::host::EngineHost;
@@ -40,8 +40,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(1200);
 /// Handle to the control thread.
 pub(super) struct Control {
     probes: Arc<dyn ProbePolicy>,
-    /// Starts the control thread's work the first time that a configuration needs background tasks. `None`
-    /// after that.
+    /// Starts the control thread's work the first time that background tasks are needed. `None` after that.
     start_tx: Mutex<Option<oneshot::Sender<ControlThread>>>,
     /// Whether any configuration so far has needed a module's background task, such as the OpenTelemetry
     /// exporter. If not, no module has data to flush at exit.
@@ -95,7 +94,7 @@ impl Control {
     }
 
     /// Starts the background tasks if they are not running and the upcoming `plan` needs them.
-    pub(super) fn start(&self, shared: &Shared, plan: &Plan) {
+    pub(super) fn start_if_needed(&self, shared: &Shared, plan: &Plan) {
         let has_checks = plan.backends.load().iter().any(|backend| !backend.watches.load().is_empty());
         // A runtime API socket also requires the control thread, because servers with health checks may be
         // added through it later.
@@ -111,9 +110,13 @@ impl Control {
             && !has_runtime_api
             && !has_module_tasks
             && !has_probes;
-        if is_idle {
-            return;
+        if !is_idle {
+            self.start(shared);
         }
+    }
+
+    /// Starts the background tasks if they are not running.
+    pub(super) fn start(&self, shared: &Shared) {
         let start_tx = self.start_tx.lock().take();
         let Some(start_tx) = start_tx else { return };
 

@@ -190,7 +190,7 @@ impl Engine {
         }
 
         let (control, service) = Control::new(probes);
-        control.start(&shared, &shared.plan.load());
+        control.start_if_needed(&shared, &shared.plan.load());
         let server = server::start(&shared, service)?;
 
         // Record the process's start time only if it is still unset, so that neither a reload nor starting
@@ -267,7 +267,7 @@ impl Engine {
         let _yielding = Yielding::begin();
         let shared = &self.shared;
         let sets = sockets.split(shared.threads)?;
-        self.control.start(shared, &plan);
+        self.control.start_if_needed(shared, &plan);
 
         // The rest of the reload cannot fail, so it is never left half applied.
         for (slot, set) in shared.sockets.iter().zip(sets) {
@@ -322,6 +322,8 @@ impl Engine {
     /// Serves a runtime API session on `socket`, from which `received` has already been read. Closes
     /// the socket if too many sessions are queued.
     pub fn serve_session(&self, socket: OwnedFd, level: admin::Level, received: Vec<u8>) {
+        // The session may add a server with health checks, although the configuration has no `stats socket`.
+        self.control.start(&self.shared);
         // A full queue drops the socket, which closes it.
         let _ = self.shared.sessions.try_send((socket, level, received));
     }
