@@ -37,7 +37,7 @@ type Accepted = (Io, Option<SocketAddr>);
 thread_local! {
     /// This thread's active acceptors, excluding those bound to VIPs.
     static LISTENING: RefCell<Vec<Weak<Acceptor>>> = const { RefCell::new(Vec::new()) };
-/// Counts this thread's frontend accept loops through its reference count: each loop holds a clone.
+    /// Counts this thread's frontend accept loops through its reference count: each loop holds a clone.
     static LOOP_COUNTER: Arc<()> = Arc::default();
 }
 

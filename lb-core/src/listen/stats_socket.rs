@@ -23,7 +23,7 @@ use tokio::net::UnixStream;
 const INTERACTIVE_AGE: Duration = Duration::from_millis(500);
 
 thread_local! {
-/// The wakers of the suspended accept loops, or `None` while the stats sockets accept normally.
+    /// The wakers of the suspended accept loops, or `None` while the stats sockets accept normally.
     static SUSPENDED_LOOPS: RefCell<Option<Vec<Waker>>> = const { RefCell::new(None) };
     /// The start times of this thread's open sessions.
     static SESSIONS: RefCell<Vec<Weak<Instant>>> = const { RefCell::new(Vec::new()) };
