@@ -3,7 +3,7 @@
 
 use super::index::Index;
 use super::matcher::{self, Matcher};
-use super::versions::{Edit, Versions};
+use super::versions::Edit;
 use super::{Map, Reference, regex as pattern};
 use crate::base::sample::{Sample, Type};
 use arc_swap::{ArcSwap, Guard};
@@ -189,30 +189,37 @@ impl AclView {
     }
 }
 
+/// Compiles the patterns of an ACL's lists.
+///
+/// Locks one list at a time, because an ACL can name a file twice, and two ACLs can name files in opposite orders.
 fn build(references: &[Arc<Reference>], matcher: &str, options: matcher::Options) -> Result<Matcher, String> {
-    let locked: Vec<_> = references.iter().map(|reference| reference.versions()).collect();
-    if let Some(index) = index(locked.iter().map(|versions| &**versions), matcher, options) {
+    if let Some(index) = index(references, matcher, options) {
         return Ok(Matcher::Many(index));
     }
-    let patterns: Vec<&str> =
-        locked.iter().flat_map(|versions| versions.entries().map(|entry| &*entry.key)).collect();
+    let mut keys: Vec<Arc<str>> = Vec::new();
+    for reference in references {
+        let versions = reference.versions();
+        keys.extend(versions.entries().map(|entry| Arc::clone(&entry.key)));
+    }
+    let patterns: Vec<&str> = keys.iter().map(|key| &**key).collect();
     Matcher::compile(matcher, &patterns, options)
 }
 
 /// Builds an index that can be updated one pattern at a time. Returns `None` if there are few patterns, or if
 /// they are integers or host names, which the index cannot parse. An integer may depend on an operator before
 /// it, as in `gt 5`.
-fn index<'a>(
-    lists: impl Iterator<Item = &'a Versions> + Clone,
-    matcher: &str,
-    options: matcher::Options,
-) -> Option<Index<()>> {
-    if matcher == "int" || lists.clone().flat_map(Versions::entries).nth(MAX_SMALL_SET).is_none() {
+fn index(references: &[Arc<Reference>], matcher: &str, options: matcher::Options) -> Option<Index<()>> {
+    let mut count = 0;
+    for reference in references {
+        count += reference.versions().entries().take(MAX_SMALL_SET + 1).count();
+    }
+    if matcher == "int" || count <= MAX_SMALL_SET {
         return None;
     }
     let mut index = Index::new(matcher, options.ignore_case)?;
-    for (list_index, list) in lists.enumerate() {
-        for entry in list.entries() {
+    for (list_index, reference) in references.iter().enumerate() {
+        let versions = reference.versions();
+        for entry in versions.entries() {
             index.put(&entry.key, combined_id(list_index, entry.id), ()).ok()?;
         }
     }
@@ -353,6 +360,20 @@ mod tests {
 
     fn list() -> Arc<Reference> {
         Arc::new(Reference::new(Some("a.map"), "", Place { file: "a.cfg".into(), line: 1 }))
+    }
+
+    #[test]
+    fn acl_can_name_a_list_twice() {
+        for size in [1, MAX_SMALL_SET + 1] {
+            let list = list();
+            list.versions().fill((0..size).map(|number| (number.to_string(), None)));
+            let lists = vec![Arc::clone(&list), Arc::clone(&list)];
+            let view = AclView::new(lists, "str", matcher::Options::default()).unwrap();
+            assert!(view.patterns().matches(Sample::str(b"0")));
+
+            list.change(|versions| versions.delete("0")).unwrap();
+            assert!(!view.patterns().matches(Sample::str(b"0")));
+        }
     }
 
     /// Generates random edits of a pattern list. The keys are digit strings, which every match method
