@@ -315,7 +315,8 @@ impl Table {
             acks::mark_sent(unacked, batch, &self.acks);
         }
 
-        let overwritten: Vec<(u32, u32)> = self.layout.take_overwritten(&mut words);
+        // A full sync reaches only one node, so it leaves the overwrites for the next batch, which reaches all.
+        let overwritten = if batch.is_some() { self.layout.take_overwritten(&mut words) } else { Vec::new() };
         put_varint(out, overwritten.len() as u64);
         for (data_type, index) in overwritten {
             put_varint(out, data_type.into());

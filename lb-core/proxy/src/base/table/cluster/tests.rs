@@ -309,6 +309,20 @@ fn new_node_gets_a_full_sync_and_departed_node_is_dropped() {
 }
 
 #[test]
+fn overwrite_during_a_full_sync_reaches_all_nodes() {
+    let nodes = Nodes::new(3, &["gpt0"]);
+    let table = nodes.table(0);
+    let entry = table.enter(b"banned").unwrap();
+    table.set(&entry, Data::Gpt0, 0, 1);
+    table.touch(&entry);
+
+    let message = nodes.0[0].encode_full_sync(&mut FullSync::default()).unwrap();
+    nodes.0[1].apply_message(1, true, &message).unwrap();
+    nodes.exchange_updates();
+    assert_eq!(nodes.read(b"banned", Data::Gpt0), [1, 1, 1]);
+}
+
+#[test]
 fn totals_survive_a_restart_and_a_removal() {
     let names = ["gpc0", "conn_cur"];
     let mut nodes = Nodes::new(3, &names);
