@@ -154,6 +154,13 @@ fn ignores_default_server(config: &Config, backend: &Backend, words: &[String]) 
     inherited_from(words).is_none() && settings_hash("be:") != settings_hash("none")
 }
 
+/// Hashes the backend's `source` setting, which its discovered servers inherit.
+fn source_hash(plan: &Plan, backend: &Backend) -> Option<u64> {
+    let mut sections = plan.config.proxies.iter();
+    let section = sections.find(|proxy| proxy.kind.is_backend() && proxy.name == backend.name)?;
+    Some(pinned::local_hash(&section.source))
+}
+
 /// On a reload, adds the servers found by service discovery to the new configuration. A server is reused if
 /// its settings are unchanged. Otherwise it is rebuilt, and inherits the old server's runtime state.
 pub(in crate::compile) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
@@ -165,8 +172,10 @@ pub(in crate::compile) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
             checks_by_uid.entry(spec.server.uid).or_default().push(CheckSpec::clone(spec));
         }
 
+        let has_same_source = source_hash(previous, &old_backend) == source_hash(plan, backend);
         for discovery in &backend.discoveries {
-            let is_unchanged = old_backend.checks == backend.checks
+            let is_unchanged = has_same_source
+                && old_backend.checks == backend.checks
                 && old_backend.mode == backend.mode
                 // These options refer to settings outside the line, which may have changed.
                 && !discovery.line.words.iter().any(|word| matches!(word.as_str(), "healthcheck" | "from"))

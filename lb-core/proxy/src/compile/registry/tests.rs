@@ -1,8 +1,10 @@
 //! Tests of the state that survives a reload.
 #![allow(clippy::unwrap_used, clippy::panic)]
 use super::*;
+use crate::base::discover::{DiscoveredServer, ServerChange};
 use crate::model::server::Operational;
 use crate::testing;
+use haproxy_cfg_parser::{Source, SystemWorld, parse};
 use std::fs;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -268,6 +270,37 @@ fn a_refused_plan_leaves_no_trace() {
     let new = testing::plan(&set, Some(&old)).unwrap();
     succeed(&old, &new);
     assert_eq!(value(), Some(crate::base::sample::Sample::Int(2)));
+}
+
+#[test]
+fn discovered_server_is_reused_until_the_source_changes() {
+    let load = |lines: &str, previous: Option<&Plan>| {
+        let text = format!("{HEAD}backend b\n balance roundrobin\n discover file /run/servers\n{lines}");
+        let (mut config, _) = parse(&[Source::new("test.cfg", text)], &SystemWorld::default());
+        // Skip the check for supported keywords, because this crate lacks the module that implements `discover`.
+        config.uses = Default::default();
+        crate::compile::compile(&Arc::new(config), &testing::options(previous)).unwrap().0
+    };
+
+    let first = load("", None);
+    let backend = first.backends.find("b").unwrap();
+    let discovery = &backend.discoveries[0];
+    let server = DiscoveredServer {
+        name: "s".into(),
+        address: SocketAddr::from(([127, 0, 0, 1], 1)),
+        weight: None,
+        listing: Default::default(),
+    };
+    crate::compile::add_discovered(&first, &backend, discovery, &[&server]).remove(0).unwrap();
+    discovery.record(ServerChange::Add(server), true);
+
+    let second = load("", Some(&first));
+    succeed(&first, &second);
+    assert!(Arc::ptr_eq(&find(&first, "s"), &find(&second, "s")));
+
+    let third = load(" source 127.0.0.2\n", Some(&second));
+    succeed(&second, &third);
+    assert!(find(&third, "s").config.source.is_some());
 }
 
 #[test]
