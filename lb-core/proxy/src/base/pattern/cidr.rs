@@ -15,23 +15,21 @@ pub struct Networks {
 
 impl Networks {
     /// Parses patterns of the form `address`, `address/bits` or `address/mask`. Also accepts host
-    /// names if `resolve` is set.
+    /// names and octal numbers if `resolve` is set.
     pub fn parse(patterns: &[&str], resolve: bool) -> Result<Self, String> {
         let mut v4 = Vec::new();
         let mut v6 = Vec::new();
         for pattern in patterns {
-            match network(pattern) {
-                Some(Network::V4(low, high)) => v4.push((low, high)),
-                Some(Network::V6(low, high)) => v6.push((low, high)),
-                None if resolve => {
-                    for address in resolve_host(pattern)? {
-                        match address {
-                            IpAddr::V4(address) => v4.push((address.into(), address.into())),
-                            IpAddr::V6(address) => v6.push((address.into(), address.into())),
-                        }
-                    }
-                }
+            let networks = match network(pattern) {
+                Some(network) => vec![network],
+                None if resolve => resolve_pattern(pattern)?,
                 None => return Err(not_an_address(pattern)),
+            };
+            for network in networks {
+                match network {
+                    Network::V4(low, high) => v4.push((low, high)),
+                    Network::V6(low, high) => v6.push((low, high)),
+                }
             }
         }
 
@@ -81,12 +79,18 @@ pub(super) enum Network {
     V6(u128, u128),
 }
 
+/// Parses a pattern that needs no resolver, which excludes IPv4 addresses with leading zeros.
 pub(super) fn network(pattern: &str) -> Option<Network> {
+    parse_network(pattern, decimal)
+}
+
+/// Parses a network, using `number` for each part of an IPv4 address.
+fn parse_network(pattern: &str, number: fn(&str) -> Option<u32>) -> Option<Network> {
     let (address, mask) = match pattern.split_once('/') {
         Some((address, mask)) => (address, Some(mask)),
         None => (pattern, None),
     };
-    if let Some(address) = ipv4(address) {
+    if let Some(address) = ipv4(address, number) {
         let mask = match mask {
             None => u32::MAX,
             Some(text) => match text.parse::<u32>() {
@@ -116,11 +120,11 @@ fn mask128(bits: u32) -> Option<u128> {
 
 /// Parses an IPv4 address like `inet_aton(3)`: with fewer than four numbers, the last fills the
 /// remaining bytes (`10.1` is 10.0.0.1, `10` is 0.0.0.10).
-fn ipv4(text: &str) -> Option<Ipv4Addr> {
+fn ipv4(text: &str, number: fn(&str) -> Option<u32>) -> Option<Ipv4Addr> {
     if let Ok(address) = text.parse() {
         return Some(address);
     }
-    let parts: Option<Vec<u32>> = text.split('.').map(|part| part.parse().ok()).collect();
+    let parts: Option<Vec<u32>> = text.split('.').map(number).collect();
     let parts = parts?;
     let (last, leading) = parts.split_last()?;
     if leading.len() > 3 || leading.iter().any(|part| *part > 255) {
@@ -130,6 +134,34 @@ fn ipv4(text: &str) -> Option<Ipv4Addr> {
     let high = leading.iter().enumerate().fold(0, |value, (index, part)| value | part << (24 - 8 * index));
     let remaining_bits = 32 - 8 * leading.len();
     (u64::from(*last) < 1 << remaining_bits).then(|| Ipv4Addr::from(high | last))
+}
+
+/// Parses a decimal number that has neither a sign nor a leading zero.
+fn decimal(text: &str) -> Option<u32> {
+    if text != "0" && text.starts_with(['0', '+']) {
+        return None;
+    }
+    text.parse().ok()
+}
+
+/// Parses a number without a sign. A leading zero makes the number octal.
+fn octal_or_decimal(text: &str) -> Option<u32> {
+    if text.starts_with('0') { u32::from_str_radix(text, 8).ok() } else { decimal(text) }
+}
+
+/// Returns the networks of a host name, or of an IPv4 address with leading zeros.
+///
+/// HAProxy passes both to `gethostbyname(3)`, which reads `010.0.0.1` as 8.0.0.1. Such an address is therefore
+/// valid only where a host name is: not after `-n`, in a map's key or at run time.
+fn resolve_pattern(pattern: &str) -> Result<Vec<Network>, String> {
+    if let Some(network) = parse_network(pattern, octal_or_decimal) {
+        return Ok(vec![network]);
+    }
+    let networks = resolve_host(pattern)?.into_iter().map(|address| match address {
+        IpAddr::V4(address) => Network::V4(address.into(), address.into()),
+        IpAddr::V6(address) => Network::V6(address.into(), address.into()),
+    });
+    Ok(networks.collect())
 }
 
 /// Replaces DNS for the host names in patterns, in a process that only simulates requests offline (`lb rehearse`).
@@ -151,6 +183,30 @@ fn not_an_address(pattern: &str) -> String {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    /// The expected results were recorded from HAProxy 3.2.
+    #[test]
+    fn leading_zeros_are_octal_and_valid_only_where_host_names_are() {
+        for (pattern, inside, outside) in [
+            ("010.0.0.1", "8.0.0.1", "10.0.0.1"),
+            ("010.000.000.001", "8.0.0.1", "10.0.0.1"),
+            ("10.0.0.010", "10.0.0.8", "10.0.0.10"),
+            ("010.0.0.0/8", "8.9.9.9", "10.9.9.9"),
+            ("010.1", "8.0.0.1", "10.0.0.1"),
+        ] {
+            let networks = Networks::parse(&[pattern], true).unwrap();
+            assert!(networks.contains(inside.parse().unwrap()), "{pattern}");
+            assert!(!networks.contains(outside.parse().unwrap()), "{pattern}");
+            assert!(Networks::parse(&[pattern], false).is_err(), "{pattern}");
+        }
+        for pattern in ["08.0.0.1", "10.0.0.08", "0400.0.0.1", "+10.0.0.1", "10.0.0.0/255.000.0.0"] {
+            assert!(network(pattern).is_none(), "{pattern}");
+            assert!(parse_network(pattern, octal_or_decimal).is_none(), "{pattern}");
+        }
+
+        // A prefix length is always decimal.
+        assert!(matches!(network("10.0.0.0/010"), Some(Network::V4(0x0a00_0000, 0x0a3f_ffff))));
+    }
 
     /// The expected results were recorded from HAProxy 2.6.12.
     #[test]
