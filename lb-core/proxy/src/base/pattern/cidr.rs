@@ -1,6 +1,7 @@
 //! Sets of addresses and networks.
 
 use super::ranges::Ranges;
+use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs};
 use std::sync::OnceLock;
 
@@ -17,16 +18,18 @@ impl Networks {
     /// Parses patterns of the form `address`, `address/bits` or `address/mask`. Also accepts host
     /// names and octal numbers if `resolve` is set.
     pub fn parse(patterns: &[&str], resolve: bool) -> Result<Self, String> {
+        let hosts = Hosts::resolve(patterns, resolve)?;
+        Ok(Self::new(patterns, &hosts))
+    }
+
+    /// Compiles patterns without DNS. Omits a pattern that is neither a network nor in `hosts`.
+    pub(super) fn new(patterns: &[&str], hosts: &Hosts) -> Self {
         let mut v4 = Vec::new();
         let mut v6 = Vec::new();
         for pattern in patterns {
-            let networks = match network(pattern) {
-                Some(network) => vec![network],
-                None if resolve => resolve_pattern(pattern)?,
-                None => return Err(not_an_address(pattern)),
-            };
-            for network in networks {
-                match network {
+            let literal = network(pattern);
+            for network in literal.iter().chain(hosts.networks(pattern)) {
+                match *network {
                     Network::V4(low, high) => v4.push((low, high)),
                     Network::V6(low, high) => v6.push((low, high)),
                 }
@@ -37,7 +40,7 @@ impl Networks {
         let has_holes =
             |(low, high): &mut (u32, u32)| (*low ^ *high).count_ones() != (*low ^ *high).trailing_ones();
         let non_contiguous = v4.extract_if(.., has_holes).map(|(low, high)| (low, !(low ^ high))).collect();
-        Ok(Self { v4: Ranges::new(v4), v6: Ranges::new(v6), non_contiguous })
+        Self { v4: Ranges::new(v4), v6: Ranges::new(v6), non_contiguous }
     }
 
     #[inline]
@@ -62,6 +65,31 @@ impl Networks {
                     || embedded_ipv4(address).is_some_and(|v4| self.contains_v4(v4.into()))
             }
         }
+    }
+}
+
+/// The networks of the patterns that need the resolver, by pattern.
+#[derive(Default)]
+pub(super) struct Hosts(HashMap<String, Vec<Network>>);
+
+impl Hosts {
+    /// Resolves each pattern that is not a network. Such a pattern is an error unless `may_resolve` is set.
+    pub(super) fn resolve(patterns: &[&str], may_resolve: bool) -> Result<Self, String> {
+        let mut hosts = HashMap::new();
+        for &pattern in patterns {
+            if network(pattern).is_some() {
+                continue;
+            }
+            if !may_resolve {
+                return Err(not_an_address(pattern));
+            }
+            hosts.insert(pattern.to_owned(), resolve_pattern(pattern)?);
+        }
+        Ok(Self(hosts))
+    }
+
+    fn networks(&self, pattern: &str) -> &[Network] {
+        self.0.get(pattern).map(Vec::as_slice).unwrap_or_default()
     }
 }
 

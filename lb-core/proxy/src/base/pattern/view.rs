@@ -1,6 +1,7 @@
 //! Lookup structures ("views") compiled from the entries of an ACL or map, each for one match method. A
 //! change to the entries atomically swaps in a new structure, so requests read without locking.
 
+use super::cidr::{Hosts, Networks};
 use super::index::Index;
 use super::matcher::{self, Matcher};
 use super::versions::Edit;
@@ -140,6 +141,8 @@ pub struct AclView {
     matcher: &'static str,
     options: matcher::Options,
     references: Vec<Arc<Reference>>,
+    /// The addresses of the host names at load time, so that runtime edits do not depend on DNS.
+    hosts: Hosts,
     current: ArcSwap<Matcher>,
     /// Serialises updates, because several lists may change concurrently.
     write_lock: Mutex<()>,
@@ -170,8 +173,10 @@ impl AclView {
         matcher: &'static str,
         options: matcher::Options,
     ) -> Result<Arc<Self>, String> {
-        let current = ArcSwap::from_pointee(build(&references, matcher, options)?);
-        let view = Arc::new(Self { matcher, options, references, current, write_lock: Mutex::new(()) });
+        let hosts = resolve_hosts(&references, matcher, options)?;
+        let current = ArcSwap::from_pointee(build(&references, matcher, options, &hosts)?);
+        let view =
+            Arc::new(Self { matcher, options, references, hosts, current, write_lock: Mutex::new(()) });
         for reference in &view.references {
             reference.attach(&view, false);
         }
@@ -189,20 +194,58 @@ impl AclView {
     }
 }
 
-/// Compiles the patterns of an ACL's lists.
+/// Returns the patterns of an ACL's lists.
 ///
 /// Locks one list at a time, because an ACL can name a file twice, and two ACLs can name files in opposite orders.
-fn build(references: &[Arc<Reference>], matcher: &str, options: matcher::Options) -> Result<Matcher, String> {
-    if let Some(index) = index(references, matcher, options) {
-        return Ok(Matcher::Many(index));
-    }
-    let mut keys: Vec<Arc<str>> = Vec::new();
+fn all_keys(references: &[Arc<Reference>]) -> Vec<Arc<str>> {
+    let mut keys = Vec::new();
     for reference in references {
         let versions = reference.versions();
         keys.extend(versions.entries().map(|entry| Arc::clone(&entry.key)));
     }
+    keys
+}
+
+/// Validates an ACL's address patterns, and resolves the host names among them.
+fn resolve_hosts(
+    references: &[Arc<Reference>],
+    matcher: &str,
+    options: matcher::Options,
+) -> Result<Hosts, String> {
+    if matcher != "ip" {
+        return Ok(Hosts::default());
+    }
+    let keys = all_keys(references);
     let patterns: Vec<&str> = keys.iter().map(|key| &**key).collect();
-    Matcher::compile(matcher, &patterns, options)
+    Hosts::resolve(&patterns, options.resolve)
+}
+
+/// Compiles the patterns of an ACL's lists.
+fn build(
+    references: &[Arc<Reference>],
+    matcher: &str,
+    options: matcher::Options,
+    hosts: &Hosts,
+) -> Result<Matcher, String> {
+    if let Some(index) = index(references, matcher, options) {
+        return Ok(Matcher::Many(index));
+    }
+    let keys = all_keys(references);
+    let patterns: Vec<&str> = keys.iter().map(|key| &**key).collect();
+    compile(matcher, &patterns, options, hosts)
+}
+
+/// Compiles patterns like [`Matcher::compile`], but takes the addresses of host names from `hosts`.
+fn compile(
+    matcher: &str,
+    patterns: &[&str],
+    options: matcher::Options,
+    hosts: &Hosts,
+) -> Result<Matcher, String> {
+    if matcher == "ip" {
+        return Ok(Matcher::Ip(Networks::new(patterns, hosts)));
+    }
+    Matcher::compile(matcher, patterns, options)
 }
 
 /// Builds an index that can be updated one pattern at a time. Returns `None` if there are few patterns, or if
@@ -262,7 +305,7 @@ impl View for AclView {
     fn rebuild(&self) {
         let _writing = self.write_lock.lock();
         // `build` is not expected to fail, because every entry was validated when it was added.
-        if let Ok(matcher) = build(&self.references, self.matcher, self.options) {
+        if let Ok(matcher) = build(&self.references, self.matcher, self.options, &self.hosts) {
             let old = self.current.swap(Arc::new(matcher));
             if matches!(*old, Matcher::Many(_)) {
                 drop_when_unused(old);
@@ -297,6 +340,7 @@ impl View for AclView {
                     versions.entries().map(|entry| (&*entry.key, &*entry.key)),
                     self.matcher,
                     ignore_case,
+                    &self.hosts,
                     &sample,
                 ),
             };
@@ -314,12 +358,13 @@ fn best_match<'a, T>(
     entries: impl Iterator<Item = (&'a str, T)>,
     matcher: &str,
     ignore_case: bool,
+    hosts: &Hosts,
     sample: &Sample<'_>,
 ) -> Option<T> {
     let options = matcher::Options { ignore_case, resolve: false };
     let mut best: Option<(usize, T)> = None;
     for (key, entry) in entries {
-        let Ok(compiled) = Matcher::compile(matcher, &[key], options) else { continue };
+        let Ok(compiled) = compile(matcher, &[key], options, hosts) else { continue };
         if !compiled.matches(sample.clone()) {
             continue;
         }
@@ -374,6 +419,28 @@ mod tests {
             list.change(|versions| versions.delete("0")).unwrap();
             assert!(!view.patterns().matches(Sample::str(b"0")));
         }
+    }
+
+    #[test]
+    fn edits_keep_the_loaded_addresses_and_resolve_nothing() {
+        let list = list();
+        list.versions().fill(["localhost", "010.0.0.1", "192.0.2.1"].map(|key| (key.to_owned(), None)));
+        let options = matcher::Options { ignore_case: false, resolve: true };
+        let view = AclView::new(vec![Arc::clone(&list)], "ip", options).unwrap();
+        let holds = |address: &str| view.patterns().matches(Sample::str(address.as_bytes()));
+
+        // Simulate a DNS failure: a name with a NUL byte fails to resolve, without sending a query.
+        list.change(|versions| versions.add(None, "host\0", None, "acl")).unwrap();
+        list.change(|versions| versions.add(None, "192.0.2.2", None, "acl")).unwrap();
+        list.change(|versions| versions.delete("192.0.2.1")).unwrap();
+        assert!(holds("192.0.2.2"));
+        assert!(!holds("192.0.2.1"));
+        assert!(holds("127.0.0.1"));
+        assert!(holds("8.0.0.1"));
+        assert!(view.find("127.0.0.1").unwrap().ends_with("pattern=\"localhost\""));
+
+        list.change(|versions| versions.delete("localhost")).unwrap();
+        assert!(!holds("127.0.0.1"));
     }
 
     /// Generates random edits of a pattern list. The keys are digit strings, which every match method
