@@ -251,6 +251,7 @@ pub(crate) fn plan() -> Arc<Plan> {
         pinned: Default::default(),
         referenced_backends: Default::default(),
         directory: Default::default(),
+        header_cases: None,
         revised: tokio::sync::watch::Sender::new(()),
         frontend_changes: tokio::sync::watch::Sender::new(()),
         permit: Default::default(),

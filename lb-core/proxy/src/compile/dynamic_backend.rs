@@ -88,6 +88,7 @@ fn insert(plan: &Plan, proxy: &Proxy, defaults: &str, previous: Option<&Plan>) -
     context.store = Arc::clone(&plan.store);
     context.resolvers.clone_from(&plan.resolvers);
     context.rings.clone_from(&plan.rings);
+    context.cases.clone_from(&plan.header_cases);
     context.modules.clone_from(&plan.modules);
     super::engine::share_instance(plan, proxy, &mut context);
     context.filters = super::modules::filters(proxy, &mut context);

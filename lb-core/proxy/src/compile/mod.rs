@@ -225,6 +225,7 @@ pub fn compile(
         pinned: referenced_servers,
         referenced_backends,
         directory: compiler.directory,
+        header_cases: compiler.header_cases,
         revised: tokio::sync::watch::Sender::new(()),
         frontend_changes: tokio::sync::watch::Sender::new(()),
         // A permit is the lease that lets this node listen on the VIPs of one group.

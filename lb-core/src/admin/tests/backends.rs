@@ -96,3 +96,30 @@ async fn backends_are_added_and_deleted() {
     let stat = run_as(&context, Level::Admin, "show stat m 2 -1\n").await;
     assert!(stat.lines().any(|line| line.starts_with("m,BACKEND,")), "{stat}");
 }
+
+#[tokio::test]
+async fn added_backend_adjusts_the_case_of_header_names() {
+    let context = compiled(
+        "global
+            h1-case-adjust x-id X-ID
+        defaults plain
+            mode http
+            timeout client 5s
+            timeout server 5s
+            timeout connect 5s
+        defaults legacy from plain
+            option h1-case-adjust-bogus-server
+        frontend f from plain
+            bind 127.0.0.1:80\n",
+    );
+    for line in ["add backend p from plain\n", "add backend l from legacy\n"] {
+        let answer = run_as(&context, Level::Admin, line).await;
+        assert_eq!(answer.trim_end(), "New backend registered.", "{line}");
+    }
+
+    let plan = context.stage.plan();
+    assert!(plan.backends.find("p").unwrap().cases.is_none());
+    let mut head = b"GET / HTTP/1.1\r\nx-id: 1\r\n\r\n".to_vec();
+    plan.backends.find("l").unwrap().cases.as_ref().unwrap().apply(&mut head);
+    assert_eq!(head, b"GET / HTTP/1.1\r\nX-ID: 1\r\n\r\n");
+}

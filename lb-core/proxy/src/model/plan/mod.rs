@@ -38,6 +38,7 @@ pub use saved::{Saved, States};
 pub use variables::{Variables, named_environment};
 
 use crate::base::handle::Cache;
+use crate::base::http::case::Cases;
 use crate::base::lease::{ListenLease, ListenLeases};
 use crate::base::log::ring::Ring;
 use crate::base::pattern::Reference;
@@ -162,6 +163,9 @@ thread_safe!(
         /// Lookup of proxies by name, for sample expressions that refer to another proxy.
         #[doc(hidden)]
         pub directory: Arc<Directory>,
+        /// The header spellings from `h1-case-adjust`, for backends that are added at runtime.
+        #[doc(hidden)]
+        pub header_cases: Option<Arc<Cases>>,
         /// Signalled when servers, backends or check targets change at runtime.
         #[doc(hidden)]
         pub revised: watch::Sender<()>,
