@@ -7,11 +7,11 @@ use super::line::{inherited_from, parse_server_line};
 use super::{NamesInUse, PendingServer, insert_servers};
 use crate::base::discover::{DiscoveredServer, Discovery, ServerChange};
 use crate::base::tiers::is_tiered;
-use crate::compile::registry;
+use crate::compile::{registry, socket};
 use crate::model::check::CheckSpec;
 use crate::model::plan::Plan;
 use crate::model::proxy::Backend;
-use crate::model::server::ServerSetting;
+use crate::model::server::{Server, ServerSetting};
 use haproxy_cfg_parser::diagnostic::ADVISORY;
 use haproxy_cfg_parser::model::Config;
 use haproxy_cfg_parser::pinned;
@@ -161,6 +161,15 @@ fn source_hash(plan: &Plan, backend: &Backend) -> Option<u64> {
     Some(pinned::local_hash(&section.source))
 }
 
+/// Returns whether `config` gives the line of `server` the socket options that the server has now. They also depend on
+/// the `global` section, for example on `tune.rcvbuf.server`.
+fn has_same_socket_options(server: &Server, config: &Config) -> bool {
+    let line = &server.config;
+    let running = server.way.socket.as_deref().cloned().unwrap_or_default();
+    socket::options(&line.address_text, |key| line.get(key), socket::Side::Server, &config.global)
+        .is_ok_and(|options| options == running)
+}
+
 /// On a reload, adds the servers found by service discovery to the new configuration. A server is reused if
 /// its settings are unchanged. Otherwise it is rebuilt, and inherits the old server's runtime state.
 pub(in crate::compile) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
@@ -197,6 +206,7 @@ pub(in crate::compile) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
                             && existing.way.tls.is_none()
                             && !existing.way.speech.may_share
                             && registry::is_self_contained(&existing.config)
+                            && has_same_socket_options(existing, &plan.config)
                             && !in_use.names.contains(&entry.name)
                             && !in_use.used_ids.contains(&existing.id) =>
                     {

@@ -272,17 +272,19 @@ fn a_refused_plan_leaves_no_trace() {
     assert_eq!(value(), Some(crate::base::sample::Sample::Int(2)));
 }
 
-#[test]
-fn discovered_server_is_reused_until_the_source_changes() {
-    let load = |lines: &str, previous: Option<&Plan>| {
-        let text = format!("{HEAD}backend b\n balance roundrobin\n discover file /run/servers\n{lines}");
-        let (mut config, _) = parse(&[Source::new("test.cfg", text)], &SystemWorld::default());
-        // Skip the check for supported keywords, because this crate lacks the module that implements `discover`.
-        config.uses = Default::default();
-        crate::compile::compile(&Arc::new(config), &testing::options(previous)).unwrap().0
-    };
+/// Compiles a backend with a `discover` line, followed by `lines`.
+fn compile_with_discovery(lines: &str, previous: Option<&Plan>) -> Plan {
+    let text = format!("{HEAD}backend b\n balance roundrobin\n discover file /run/servers\n{lines}");
+    let (mut config, _) = parse(&[Source::new("test.cfg", text)], &SystemWorld::default());
+    // Skip the check for supported keywords, because this crate lacks the module that implements `discover`.
+    config.uses = Default::default();
+    crate::compile::compile(&Arc::new(config), &testing::options(previous)).unwrap().0
+}
 
-    let first = load("", None);
+/// Discovers a server `s`, and checks that a reload without changes reuses it. Returns the server after a further
+/// reload, which replaces the configuration lines `before` with `after`.
+fn reload_discovered_server(before: &str, after: &str) -> Arc<Server> {
+    let first = compile_with_discovery(before, None);
     let backend = first.backends.find("b").unwrap();
     let discovery = &backend.discoveries[0];
     let server = DiscoveredServer {
@@ -294,13 +296,29 @@ fn discovered_server_is_reused_until_the_source_changes() {
     crate::compile::add_discovered(&first, &backend, discovery, &[&server]).remove(0).unwrap();
     discovery.record(ServerChange::Add(server), true);
 
-    let second = load("", Some(&first));
+    let second = compile_with_discovery(before, Some(&first));
     succeed(&first, &second);
     assert!(Arc::ptr_eq(&find(&first, "s"), &find(&second, "s")));
 
-    let third = load(" source 127.0.0.2\n", Some(&second));
+    let third = compile_with_discovery(after, Some(&second));
     succeed(&second, &third);
-    assert!(find(&third, "s").config.source.is_some());
+    find(&third, "s")
+}
+
+#[test]
+fn discovered_server_is_reused_until_the_source_changes() {
+    let server = reload_discovered_server("", " source 127.0.0.2\n");
+    assert!(server.config.source.is_some());
+}
+
+#[test]
+fn discovered_server_is_reused_until_its_socket_options_change() {
+    let tuned = "global\n tune.rcvbuf.server 65536\n";
+    let server = reload_discovered_server("", tuned);
+    assert_eq!(server.way.socket.as_ref().unwrap().receive_buffer, Some(65_536));
+
+    let server = reload_discovered_server(tuned, "");
+    assert!(server.way.socket.is_none());
 }
 
 #[test]
