@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Reduces the table to one server: the one whose ID is in `current`, or else the one that has been usable longest.
+/// Reduces the table to one server: the one whose ID is in `current`, or else the one that has been up longest.
 /// Stores that server's ID in `current`.
 pub(super) fn precompute_selection(table: &mut Table, servers: &[Arc<Server>], current: &AtomicU32) {
     let server = |index: u32| servers.get(index as usize);

@@ -187,7 +187,7 @@ impl Server {
             _ if is_active => Operational::Running,
             _ => self.with_slow_start(Operational::Running),
         };
-        self.operational.store(new_state as u8, Relaxed);
+        self.store_state(new_state);
         let requests = self.update_queues();
 
         // Logs and events present an ejected server as down.

@@ -383,3 +383,30 @@ fn drain_does_not_repeat_a_finished_slow_start() {
         assert_eq!(server.limit(), 100, "{state:?}");
     }
 }
+
+/// Recorded from HAProxy 3.2.26.
+#[test]
+fn drain_and_weight_zero_keep_the_time_of_the_last_change() {
+    for state in [Operational::Starting, Operational::Stopping, Operational::Stopped] {
+        let servers =
+            testing::servers(&[1], |line| line.slowstart = Some(std::time::Duration::from_secs(3600)));
+        let server = &servers[0];
+        server.set_operational(Operational::Stopped);
+        server.set_operational(state);
+        let changed = lb_wire::clock::ago(1_800_000);
+        server.changed.store(changed, Ordering::Relaxed);
+        let assert_unchanged = |step: &str| {
+            assert_eq!(server.state(), state, "{step}");
+            assert_eq!(server.changed.load(Ordering::Relaxed), changed, "{state:?}, {step}");
+        };
+
+        server.administer(ServerState::Drain);
+        assert_unchanged("drain");
+        server.administer(ServerState::Ready);
+        assert_unchanged("ready");
+        server.set_weight(0);
+        assert_unchanged("weight 0");
+        server.set_weight(1);
+        assert_unchanged("weight 1");
+    }
+}

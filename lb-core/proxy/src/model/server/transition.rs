@@ -279,14 +279,12 @@ impl Server {
     }
 
     /// Applies and logs any change of the drain bits, for a server that is not in maintenance.
+    ///
+    /// As in HAProxy, the time of the last change stays as it is, so `lastchg` and any slow start continue.
     fn change_drain(self: &Arc<Self>, change: &AdminChange<'_>) {
         let via = &change.via;
         let was_draining = change.from & admin::DRAIN != 0;
         let is_draining = change.to & admin::DRAIN != 0;
-
-        // The stored state is still `Starting` after a slow start has ended. `update_queues` resets the time of the
-        // last change, which would begin that slow start again.
-        self.operational.store(self.state() as u8, Relaxed);
 
         if is_draining && !was_draining {
             // If the server has just left maintenance, `leave_maintenance` has already logged the drain.
@@ -346,7 +344,7 @@ impl Server {
         if from == Operational::Stopped && to != Operational::Stopped {
             self.downtime.fetch_add(clock::since(&self.changed), Relaxed);
         }
-        self.operational.store(to as u8, Relaxed);
+        self.store_state(to);
         let requests = self.update_queues();
 
         match (from, to) {
@@ -361,6 +359,12 @@ impl Server {
         requests
     }
 
+    /// Stores the operational state and the time of the change, from which `lastchg` and slow start are measured.
+    pub(super) fn store_state(&self, state: Operational) {
+        self.operational.store(state as u8, Relaxed);
+        self.changed.store(clock::millis(), Relaxed);
+    }
+
     /// Updates the request queues after the server's state has changed. Returns the number of requests
     /// dequeued.
     ///
@@ -368,7 +372,6 @@ impl Server {
     /// servers, if `redistribute` allows it. A draining server keeps its queue, because persistence binds
     /// those requests to it.
     pub(super) fn update_queues(self: &Arc<Self>) -> u32 {
-        self.changed.store(clock::millis(), Relaxed);
         self.farm.changed();
         let requests =
             if self.is_up_or_in_panic() { self.farm.dispatch(self) } else { self.farm.redistribute(self) };
