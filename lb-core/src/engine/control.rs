@@ -95,22 +95,9 @@ impl Control {
 
     /// Starts the background tasks if they are not running and the upcoming `plan` needs them.
     pub(super) fn start_if_needed(&self, shared: &Shared, plan: &Plan) {
-        let has_checks = plan.backends.load().iter().any(|backend| !backend.watches.load().is_empty());
-        // A runtime API socket also requires the control thread, because servers with health checks may be
-        // added through it later.
-        let has_runtime_api = plan.binds.iter().any(|bind| bind.listener.level.is_some());
-        let has_probes = !listen::probe_targets(plan).is_empty();
         let has_module_tasks = module_tasks().any(|spec| (spec.is_needed)(plan));
         self.has_module_tasks.fetch_or(has_module_tasks, Ordering::Relaxed);
-        let is_idle = plan.resolvers.is_empty()
-            && plan.peers.is_empty()
-            && !Outlets::are_needed(plan)
-            && !plan.store.updates.is_any_enabled()
-            && !has_checks
-            && !has_runtime_api
-            && !has_module_tasks
-            && !has_probes;
-        if !is_idle {
+        if has_module_tasks || needs_core_tasks(plan) {
             self.start(shared);
         }
     }
@@ -284,6 +271,23 @@ impl ControlThread {
     }
 }
 
+/// Returns whether `plan` needs a background task other than those of modules, now or after a runtime API command.
+fn needs_core_tasks(plan: &Plan) -> bool {
+    let has_checks = plan.backends.load().iter().any(|backend| !backend.watches.load().is_empty());
+    // A command may add a server with health checks later. A cluster node also applies the commands that other nodes
+    // receive, so it needs no socket for that.
+    let receives_commands =
+        plan.config.cluster.is_some() || plan.binds.iter().any(|bind| bind.listener.level.is_some());
+    let has_probes = !listen::probe_targets(plan).is_empty();
+    has_checks
+        || receives_commands
+        || has_probes
+        || !plan.resolvers.is_empty()
+        || !plan.peers.is_empty()
+        || Outlets::are_needed(plan)
+        || plan.store.updates.is_any_enabled()
+}
+
 fn module_tasks() -> impl Iterator<Item = TaskSpec> {
     module::all().iter().filter_map(|module| module.task)
 }
@@ -317,5 +321,31 @@ impl ResolverTasks {
                 crate::task::spawn_local(task);
             }
         }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::needs_core_tasks;
+    use crate::testing;
+
+    #[test]
+    fn cluster_node_without_a_socket_needs_the_control_thread() {
+        let proxy = "listen l
+            mode tcp
+            timeout client 5s
+            timeout server 5s
+            timeout connect 5s
+            bind 127.0.0.1:80
+            server s 127.0.0.1:1\n";
+        let cluster = "cluster edge
+            node lb1 127.0.0.1:7001
+            node lb2 127.0.0.2:7002
+            node lb3 127.0.0.3:7003
+            data-dir /var/lib/lb\n";
+
+        assert!(!needs_core_tasks(&testing::plan(proxy, None).unwrap()));
+        assert!(needs_core_tasks(&testing::plan(&format!("{proxy}{cluster}"), None).unwrap()));
     }
 }
