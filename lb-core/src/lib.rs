@@ -72,7 +72,7 @@ pub use lb_proxy::{
 #[doc(hidden)]
 pub use lb_proxy::{
     outcomes, plan::DependencyIndex, plan::Routes, plan::keeps_changes, privileged, problems,
-    task::run_blocking, timeline,
+    task::run_blocking, task::runtime_builder, timeline,
 };
 pub use lb_tls as tls;
 #[doc(hidden)]

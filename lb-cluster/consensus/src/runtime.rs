@@ -12,7 +12,7 @@ use std::pin::{Pin, pin};
 use std::sync::OnceLock;
 use std::task::Poll;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use crate::simulation;
@@ -175,7 +175,7 @@ static ORIGIN: OnceLock<Instant> = OnceLock::new();
 /// Builds the single-threaded runtime of the cluster thread.
 pub fn build() -> io::Result<Runtime> {
     ORIGIN.get_or_init(Instant::now);
-    Builder::new_current_thread().enable_all().on_thread_unpark(coarse_timer::fire_due).build()
+    lb_core::runtime_builder().on_thread_unpark(coarse_timer::fire_due).build()
 }
 
 /// Converts `instant` to an offset from an origin shared by all threads of the process.

@@ -196,7 +196,7 @@ impl Prepared {
         };
 
         std::thread::Builder::new().name("lb-sessions".into()).spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let runtime = lb_core::runtime_builder().build();
             if let Err(error) = runtime.and_then(|runtime| runtime.block_on(work)) {
                 report_failure(&log, &error);
             }

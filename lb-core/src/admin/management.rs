@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use std::io;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 const STACK_SIZE: usize = 8 << 20;
@@ -46,7 +46,7 @@ fn start_thread() -> io::Result<Handle> {
     // The thread builds its own runtime, because dropping one inside another panics.
     // Sending cannot fail, because this function waits for the message.
     let (sender, receiver) = std::sync::mpsc::channel();
-    let run = move || match Builder::new_current_thread().enable_all().build() {
+    let run = move || match crate::runtime_builder().build() {
         Ok(runtime) => {
             _ = sender.send(Ok(runtime.handle().clone()));
             runtime.block_on(std::future::pending::<()>());

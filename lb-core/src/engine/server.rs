@@ -7,6 +7,7 @@
 use super::control::ControlService;
 use super::threads::TrafficThread;
 use super::{Phase, Shared};
+use crate::task::BLOCKING_THREAD_IDLE_TIME;
 use async_trait::async_trait;
 use parking_lot::RwLock;
 use pingora_core::server::configuration::ServerConf;
@@ -91,6 +92,7 @@ fn run(shared: &Arc<Shared>, control: ControlService) {
         threads: 1,
         work_stealing: false,
         grace_period_seconds: Some(0),
+        blocking_threads_ttl_seconds: Some(BLOCKING_THREAD_IDLE_TIME.as_secs()),
         ..ServerConf::default()
     };
     let mut server = Server::new_with_opt_and_conf(None, conf);

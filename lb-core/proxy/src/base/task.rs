@@ -13,11 +13,27 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use std::{io, thread};
+use tokio::runtime::Builder;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 /// Time between attempts to start a thread for the blocking pool.
 const THREAD_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Time after which an idle thread of a blocking pool exits.
+///
+/// tokio gives work to its idle threads in turn. With its default of ten seconds, a job that runs every second would keep
+/// all threads of an earlier burst alive, and each thread has its own heap.
+#[doc(hidden)]
+pub const BLOCKING_THREAD_IDLE_TIME: Duration = Duration::from_secs(1);
+
+/// Returns a builder for the single-threaded runtime of a long-lived thread.
+#[doc(hidden)]
+pub fn runtime_builder() -> Builder {
+    let mut builder = Builder::new_current_thread();
+    builder.enable_all().thread_keep_alive(BLOCKING_THREAD_IDLE_TIME);
+    builder
+}
 
 /// Boxes a future for [`tokio::spawn`] or a `JoinSet`.
 #[doc(hidden)]
