@@ -3,6 +3,7 @@
 use crate::load::trim_memory;
 use crate::sys;
 use lb_core::engine::{Engine, Yielding};
+use lb_core::process::trimming;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
@@ -39,6 +40,8 @@ impl PlanReclaimer {
                 let is_in_use = engine.sweep();
                 if !is_in_use {
                     trim_memory(&engine.plan().config);
+                    // The traffic threads have allocated parts of the old plan, such as its idle connections.
+                    trimming::request();
                 }
                 is_in_use
             };

@@ -29,6 +29,12 @@ pub fn record_freed(bytes: usize) {
     FREED.fetch_add(bytes, Relaxed);
 }
 
+/// Makes each traffic thread trim its heap at its next upkeep.
+#[doc(hidden)]
+pub fn request() {
+    record_freed(MIN_FREED);
+}
+
 /// Trims the calling thread's heap if enough was freed since the last time, unless `no-memory-trimming` is set.
 pub fn trim_if_due() {
     let freed = FREED.load(Relaxed);
