@@ -345,7 +345,13 @@ mod tests {
             node lb3 127.0.0.3:7003
             data-dir /var/lib/lb\n";
 
-        assert!(!needs_core_tasks(&testing::plan(proxy, None).unwrap()));
-        assert!(needs_core_tasks(&testing::plan(&format!("{proxy}{cluster}"), None).unwrap()));
+        let needs_thread = |text: &str| {
+            let mut plan = testing::plan(text, None).unwrap();
+            // The machine's resolv.conf may add a default section.
+            plan.resolvers.clear();
+            needs_core_tasks(&plan)
+        };
+        assert!(!needs_thread(proxy));
+        assert!(needs_thread(&format!("{proxy}{cluster}")));
     }
 }
