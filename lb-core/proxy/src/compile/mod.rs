@@ -172,22 +172,15 @@ pub fn compile(
     let limits = &config.global.limits;
     let MessageLimits { bufsize, maxrewrite, max_headers } = MessageLimits::new(&config.global.tune);
 
-    // Bodies are exposed to sample fetches only if something reads them. The plan's flags are `shows_bodies` for
-    // requests and `shows_answers` for responses.
-    let context = compiler.context(config, None, options.world);
-    let uses = |names: &[&str]| names.iter().any(|name| context.uses_fetch_prefix(name));
-    let mut algorithms = config.proxies.iter().filter_map(|proxy| proxy.balance.as_ref());
-    let hashes_forms = algorithms.any(|balance| balance.algorithm == "url_param");
-    let reads_request_bodies = hashes_forms || uses(&["req.body", "req.len", "req_len"]);
-    let reads_response_bodies = uses(&["res.body", "res.len"]);
-    drop(context);
+    // Bodies are exposed to sample fetches only if something reads them.
+    let read_bodies = ReadBodies::find(config, &compiler.context(config, None, options.world));
 
     let plan = Plan {
         threads: options.threads.max(1),
         bufsize,
         maxrewrite,
-        shows_bodies: reads_request_bodies,
-        shows_answers: reads_response_bodies,
+        shows_bodies: read_bodies.requests,
+        shows_answers: read_bodies.responses,
         pipes: pipes(&config.global, options),
         max_headers,
         http2: http2(&config.global, "fe"),
@@ -248,6 +241,24 @@ pub fn compile(
         registry::initialise(&plan);
     }
     Ok((plan, without_duplicates(compiler.diagnostics)))
+}
+
+/// The message bodies that a configuration reads.
+struct ReadBodies {
+    requests: bool,
+    responses: bool,
+}
+
+impl ReadBodies {
+    fn find(config: &Config, context: &Context<'_>) -> Self {
+        let uses = |names: &[&str]| names.iter().any(|name| context.uses_fetch_prefix(name));
+        let mut algorithms = config.proxies.iter().filter_map(|proxy| proxy.balance.as_ref());
+        let hashes_forms = algorithms.any(|balance| balance.algorithm == "url_param");
+        Self {
+            requests: hashes_forms || uses(&["req.body", "req.len", "req_len"]),
+            responses: uses(&["res.body", "res.len"]),
+        }
+    }
 }
 
 /// Removes repeated diagnostics. A line in `global` or `defaults` is compiled once per proxy that inherits it.
