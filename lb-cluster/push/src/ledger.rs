@@ -11,6 +11,9 @@
 //! If lb2 has *missed* the change, because it was down or cut off, it is outdated and ranks below the other nodes. If
 //! it was notified at once, the operator may still be copying the file to the nodes, or may mean it for lb1 alone. Then
 //! the lag only keeps the VIPs from leaving a node that has the change, and only for [`ROLLOUT_TIME`].
+//!
+//! After that time, the lag becomes a variant if at most one peer has made the change, or if lb2 does not have the section
+//! at all. Otherwise the change was meant for all nodes, and counts as missed.
 
 use crate::state::NodeId;
 use serde::{Deserialize, Serialize};
@@ -280,6 +283,7 @@ impl Section {
         // generation.
         if peer_state.generation > own.generation {
             let lag = self.lag.get_or_insert_default();
+            // A late report of a generation that was already known in time does not make the change missed.
             lag.is_missed |= !is_timely && peer_state.generation > lag.generation;
             lag.generation = lag.generation.max(peer_state.generation);
             lag.ahead.insert(peer, peer_state.hash);

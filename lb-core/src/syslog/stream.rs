@@ -19,8 +19,11 @@ pub(crate) fn spawn(arrival: Arrival) {
 }
 
 async fn run(arrival: Box<Arrival>) {
+    // While this guard exists, the task is woken when its thread pauses or stops.
     let _phase_watch = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
     let Some(arrival) = admit_boxed(arrival).await else { return };
+    // `_counted` keeps the connection in the listener's counts until it closes. `tenure` is the term of the VIP lease in
+    // which it was accepted, if its listener is on a VIP.
     let Arrival { io, deadline, session, plan, frontend, counted: _counted, tenure } = *arrival;
     let Some(session) = session else { return };
     let mut connection = Connection {
@@ -33,6 +36,7 @@ async fn run(arrival: Box<Arrival>) {
     };
     // The connection follows reloads, so it must not keep the configuration that accepted it.
     drop((plan, frontend, session));
+    // No reload has a later generation than this, so only the end of the lease cancels the connection.
     on_plan(u64::MAX, tenure.as_ref(), pin!(connection.serve())).await;
 }
 
@@ -80,6 +84,7 @@ impl Connection {
                     // Make the sender reconnect to the new worker, but still read the messages in transit.
                     self.is_half_closed = self.io.poll_shutdown(cx).is_ready();
                 }
+                // A stopping connection closes between messages, once the grace period is over.
                 let closes =
                     (is_stopping && !is_lingering && self.buffer.is_empty()) || self.deadline.poll(cx);
                 if closes { Poll::Ready(false) } else { Poll::Pending }

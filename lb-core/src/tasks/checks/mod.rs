@@ -167,6 +167,9 @@ impl Drop for InProgressGuard<'_> {
 
 impl CheckLoop<'_> {
     /// Runs checks until the task is aborted.
+    ///
+    /// `policy` decides whether this node runs a check (`wants`), and receives its result (`found`). It is also notified
+    /// when the checks stop (`rests`), and when the server's state must be derived again from earlier results (`look`).
     async fn run(&self, delay: Duration, policy: &dyn ProbePolicy) {
         let Self { server, probe, .. } = *self;
         let mut due = probe.due().unwrap_or_else(|| Instant::now() + delay);

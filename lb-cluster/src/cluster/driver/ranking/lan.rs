@@ -13,6 +13,8 @@ const PROBLEM: &str = "lan-cut-off";
 impl Driver {
     /// Returns whether this node is cut off from a VIP's LAN, and reports that as a problem.
     pub(super) fn is_cut_off(&mut self, status: &Status) -> bool {
+        // Whether another node could take over the VIPs. Only the leader polls its peers' ranks, so a follower relies
+        // on its leader being such a node.
         let has_peer = if status.role == Role::Leader {
             self.reachable_peers(status).any(|(_, peer)| peer.report.rank > Rank::Unable)
         } else {
@@ -27,6 +29,7 @@ impl Driver {
 
         let events = &self.config.events;
         let addresses = &self.config.vip_label;
+        // `check_lan` returns the interface that is cut off, if there is one.
         let Some(interface) = prober.check_lan(role) else {
             if events.resolve(PROBLEM, addresses) {
                 events

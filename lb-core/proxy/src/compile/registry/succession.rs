@@ -50,6 +50,10 @@ pub fn succeed(previous: &Plan, plan: &Plan) {
 
 /// Gives `plan` the state of the running plan `previous`, and activates it. Just before the activation,
 /// `apply_stored_changes` can apply the commands that a cluster has stored. Traffic sees only their final result.
+///
+/// The steps go from the oldest state to the newest, so that the later ones override the earlier: the running servers and
+/// listeners, the state files, the lists and process variables, and the stored commands. A refresh first adds the backends
+/// that commands have created, so that they receive their state too.
 pub fn prepare(previous: &Plan, plan: &Plan, apply_stored_changes: &dyn Fn(&Plan)) {
     if plan.config.is_refresh {
         crate::compile::dynamic_backend::repeat_backend_changes(previous, plan);
