@@ -174,12 +174,14 @@ fn checks_borrow_pooled_connections_and_return_them() {
 
 #[test]
 fn threads_share_idle_server_connections() {
+    // A request may arrive before the previous one has returned its connection. Without `pool-max-conn 1`, each thread
+    // would then keep a connection of its own, and never need the other's.
     let site = Site::threaded(
         "listen l
              bind <0>
              http-reuse always
              http-response set-header thread %[thread]
-             server s <1> pool-purge-delay 1h
+             server s <1> pool-purge-delay 1h pool-max-conn 1
          frontend o
              bind <1>
              http-request return hdr port %[src_port]",
