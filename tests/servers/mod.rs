@@ -10,6 +10,7 @@ mod marked_down;
 mod outliers;
 mod overload;
 mod settings;
+mod slow_start;
 pub(crate) mod sockets;
 mod third_party;
 mod tiers;

@@ -17,6 +17,7 @@ use crate::ocsp_update;
 use crate::resolve::Resolvers;
 use crate::tasks::checks::CheckTasks;
 use crate::tasks::rings::Outlets;
+use crate::tasks::slow_start::SlowStarts;
 use crate::tasks::{dns, mail, peers};
 use crate::tls::Edit;
 use async_trait::async_trait;
@@ -157,6 +158,7 @@ impl ControlThread {
     async fn run(mut self) {
         self.watched.register(Role::Control);
         let mut health_checks = CheckTasks::new(Arc::clone(&self.probes));
+        let mut slow_starts = SlowStarts::new();
         let mut resolvers = ResolverTasks::default();
         let mut ring_forwarders = Outlets::default();
         let mut modules: Vec<Box<dyn Task>> =
@@ -191,6 +193,7 @@ impl ControlThread {
                 task.update(&plan);
             }
             health_checks.serve(&plan);
+            slow_starts.serve(&plan);
             for backend in plan.backends.load().iter() {
                 if let Some(mailbox) = &backend.announcer.mailbox {
                     mail::drive(mailbox);
@@ -215,7 +218,7 @@ impl ControlThread {
             }
         }
 
-        drop((health_checks, ocsp_updater));
+        drop((health_checks, slow_starts, ocsp_updater));
         // Keep only the module tasks that have work to finish before the process exits.
         modules.retain(|task| task.has_output());
         self.finish(peers.stop(), modules).await;

@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use values::{
     address, age, average, backend_downtime, backend_status, current_sessions, downtime, frontend_status,
     if_http_mode, listener_protocol, mode, optional_limit, server_connections, server_status, since, text,
-    usable_servers,
+    throttle, usable_servers,
 };
 
 /// A column of `show stat`, with one reader for each row type to which it applies.
@@ -236,8 +236,8 @@ pub static COLUMNS: &[Column] = &[
         .server(|_, server| text(&server_status(server)))
         .listener(|frontend, _| Value::Str(frontend_status(frontend).into())),
     column("weight", b"MaP", "Effective weight")
-        .backend(|backend| Value::U32(usable_servers(backend).weight))
-        .server(|_, server| Value::U32(server.weight.load(Relaxed))),
+        .backend(|backend| Value::U32(backend.balance.total_effective_weight(&backend.servers.load())))
+        .server(|backend, server| Value::U32(backend.balance.effective_weight(server))),
     column("act", b"SGP", "Usable active servers; 1 for an active server")
         .backend(|backend| Value::U32(usable_servers(backend).active))
         .server(|_, server| Value::U32(u32::from(!server.config.backup))),
@@ -275,8 +275,7 @@ pub static COLUMNS: &[Column] = &[
         .backend(|_| Value::U32(0))
         .server(|_, server| Value::U32(server.id))
         .listener(|_, listener| Value::U32(listener.id)),
-    column("throttle", b"CaP", "Percentage of the weight in effect during slow start")
-        .server(|_, server| server.throttle().map_or(Value::None, Value::U32)),
+    column("throttle", b"CaP", "Percentage of the weight in effect during slow start").server(throttle),
     counter!("lbtot", "Selections by the load balancing algorithm", c => c.lbtot.get(), backend server),
     column("tracked", b"CNS", "Name of the tracked server").server(|_, server| {
         server.tracked().map_or(Value::None, |tracked| text(&format!("{}/{}", tracked.backend, tracked.name)))

@@ -6,3 +6,4 @@ pub(crate) mod dns;
 pub(crate) mod mail;
 pub(crate) mod peers;
 pub(crate) mod rings;
+pub(crate) mod slow_start;

@@ -90,6 +90,15 @@ pub(super) fn usable_servers(backend: &Backend) -> UsableServers {
     UsableServers { active, backup, weight }
 }
 
+pub(super) fn throttle(backend: &Backend, server: &Server) -> Value {
+    match server.throttle() {
+        None => Value::None,
+        Some(percent) if backend.balance.is_dynamic() => Value::U32(percent),
+        // A static algorithm gives the server its full weight at once.
+        Some(_) => Value::U32(100),
+    }
+}
+
 pub(super) fn backend_downtime(backend: &Backend) -> Value {
     let servers = backend.servers.load();
     if servers.is_empty() {

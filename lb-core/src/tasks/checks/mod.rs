@@ -219,11 +219,6 @@ impl CheckLoop<'_> {
             if probe.is_active() {
                 policy.found(context, &report);
             }
-            if server.state() == Operational::Starting {
-                // During slow start the server's connection limit rises over time, so dispatch queued
-                // requests now instead of waiting for a request to finish.
-                server.farm.dispatch(server);
-            }
 
             if early {
                 continue;

@@ -10,7 +10,6 @@ use crate::model::plan::{Context, Directory};
 use crate::model::proxy::{Backend, Frontend};
 use crate::model::sample::fetch::{Args, Built, FetchSpec, fetch, with};
 use crate::model::server::Server;
-use crate::model::server::slowstart::STEPS;
 use lb_wire::clock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -71,9 +70,12 @@ pub(super) const ROWS: &[FetchSpec] = &[
         server(args, context, |server| Sample::int(server.weight.load(Relaxed)))
     }),
     fetch("srv_weight", Type::Int, Nothing, |args, context| {
-        server(args, context, |server| {
-            // The effective weight is reduced during `slowstart`.
-            Sample::int((server.weight.load(Relaxed) * server.slowstart_step()).div_ceil(STEPS))
+        let (backend, server) = server_names(args, context)?;
+        with((backend, server, Arc::clone(&context.directory)), |(backend, server, directory), _| {
+            directory.read_backend(backend, |backend| {
+                let server = backend.servers.find(server)?;
+                Some(Sample::int(backend.balance.effective_weight(&server)))
+            })?
         })
     }),
     fetch("srv_sess_rate", Type::Int, Nothing, |args, context| {
@@ -202,6 +204,15 @@ fn frontend(args: &Args<'_>, context: &mut Context<'_>, read: fn(&Frontend) -> i
 
 /// Compiles a fetch whose argument is `[backend/]server`.
 fn server(args: &Args<'_>, context: &mut Context<'_>, read: fn(&Server) -> Sample<'static>) -> Built {
+    let (backend, server) = server_names(args, context)?;
+    let data = (backend, server, Arc::clone(&context.directory), read);
+    with(data, |(backend, server, directory, read), _| {
+        find(directory, backend, server).map(|server| read(&server))
+    })
+}
+
+/// Returns the names of the backend and the server in the argument `[backend/]server`, and records the reference.
+fn server_names(args: &Args<'_>, context: &mut Context<'_>) -> Result<(String, String), String> {
     let text = args.required(0)?;
     let section_name = || context.proxy.map(|proxy| proxy.name.as_str()).unwrap_or_default();
     let (backend, server) = text.split_once('/').unwrap_or((section_name(), text));
@@ -215,10 +226,7 @@ fn server(args: &Args<'_>, context: &mut Context<'_>, read: fn(&Server) -> Sampl
     }
 
     context.referred.push((backend.to_owned(), server.to_owned()));
-    let data = (backend.to_owned(), server.to_owned(), Arc::clone(&context.directory), read);
-    with(data, |(backend, server, directory, read), _| {
-        find(directory, backend, server).map(|server| read(&server))
-    })
+    Ok((backend.to_owned(), server.to_owned()))
 }
 
 pub(crate) fn find(directory: &Directory, backend: &str, server: &str) -> Option<Arc<Server>> {

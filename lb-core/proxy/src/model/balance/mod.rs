@@ -25,6 +25,7 @@ pub use key::{KeyFn, key_of};
 use crate::base::tiers::Policy;
 use crate::model::exchange::Exchange;
 use crate::model::server::Server;
+use crate::model::server::slowstart::STEPS;
 use crate::model::server::tiers::Layout;
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::model;
@@ -296,12 +297,21 @@ impl Balance {
     /// weight of the servers that receive traffic. Backup servers receive traffic only if no active server
     /// is usable.
     pub fn in_use(&self, servers: &[Arc<Server>]) -> (u32, u32, u32) {
+        self.weigh_servers_in_use(servers, |server| server.weight.load(Ordering::Relaxed))
+    }
+
+    /// Like [`Self::in_use`], with each server's weight taken from `weight_of`.
+    fn weigh_servers_in_use(
+        &self,
+        servers: &[Arc<Server>],
+        weight_of: impl Fn(&Server) -> u32,
+    ) -> (u32, u32, u32) {
         let mut active = 0;
         let mut active_weight = 0;
         let mut backup = 0;
         let mut backup_weight = 0;
         for server in servers.iter().filter(|server| server.usable()) {
-            let weight = server.weight.load(Ordering::Relaxed);
+            let weight = weight_of(server);
             if server.config.backup {
                 // Without `option allbackups`, only the first backup receives traffic.
                 if backup == 0 || self.policy.all_backups {
@@ -316,6 +326,25 @@ impl Balance {
 
         let weight = if active > 0 { active_weight } else { backup_weight };
         (active, backup, weight)
+    }
+
+    /// Returns the weight of `server`, reduced by any slow start.
+    #[doc(hidden)]
+    pub fn effective_weight(&self, server: &Server) -> u32 {
+        self.weight_in_steps(server).div_ceil(STEPS)
+    }
+
+    /// Returns the total weight of the servers that receive traffic, reduced by any slow starts.
+    #[doc(hidden)]
+    pub fn total_effective_weight(&self, servers: &[Arc<Server>]) -> u32 {
+        let (_, _, total) = self.weigh_servers_in_use(servers, |server| self.weight_in_steps(server));
+        total.div_ceil(STEPS)
+    }
+
+    /// Returns the effective weight of `server` times [`STEPS`]. A static algorithm ignores slow start.
+    fn weight_in_steps(&self, server: &Server) -> u32 {
+        let step = if self.is_dynamic() { server.slowstart_step() } else { STEPS };
+        server.weight.load(Ordering::Relaxed) * step
     }
 
     /// Returns whether a request for a full server waits in that server's queue instead of the

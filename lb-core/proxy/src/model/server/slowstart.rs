@@ -43,6 +43,12 @@ impl Server {
         u32::try_from(step).unwrap_or(STEPS).clamp(1, STEPS)
     }
 
+    /// Returns whether a slow start has run its time, but has not been ended by [`Server::advance_slow_start`] yet.
+    pub(super) fn is_slow_start_overdue(&self) -> bool {
+        Operational::of(self.operational.load(Ordering::Relaxed)) == Operational::Starting
+            && !self.is_warming()
+    }
+
     /// Returns the milliseconds until the next weight update, or `None` outside slow start.
     pub(crate) fn next_weight_update_in(&self) -> Option<u64> {
         if !self.is_warming() {

@@ -72,8 +72,7 @@ impl Server {
     /// Returns the operational state.
     pub fn state(&self) -> Operational {
         match Operational::of(self.operational.load(Ordering::Relaxed)) {
-            // Nothing updates the stored state when slow start ends, so check here whether the slow start
-            // period has elapsed.
+            // The stored state changes up to a second after the end of a slow start.
             Operational::Starting if !self.is_warming() => Operational::Running,
             state => state,
         }

@@ -338,6 +338,30 @@ impl Server {
         }
     }
 
+    /// Lets a server in slow start take queued requests, as its connection limit rises. Ends a slow start that has run
+    /// its time, and logs that the server is up.
+    #[doc(hidden)]
+    pub fn advance_slow_start(self: &Arc<Self>) {
+        if self.is_warming() {
+            self.farm.dispatch(self);
+            return;
+        }
+
+        let _state_lock = self.lock_state();
+        if !self.is_slow_start_overdue() {
+            return;
+        }
+        let (from, to) = (Operational::Starting, Operational::Running);
+        let announcer = self.announcer();
+        let before = announcer.as_deref().map_or((0, 0), Announcer::in_use);
+        let requests = self.enter_state(from, to);
+
+        publish(self, Event::State { from, to, cause: Some(Cause::Unsaid), requeued: requests });
+        if let Some(announcer) = announcer {
+            announcer.log_operational_change(self, false, to, &Cause::Unsaid, Moved { requests, before });
+        }
+    }
+
     /// Stores the new state and updates queues and sessions. Returns the number of requests
     /// dequeued.
     fn enter_state(self: &Arc<Self>, from: Operational, to: Operational) -> u32 {

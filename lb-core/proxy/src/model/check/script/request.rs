@@ -135,16 +135,20 @@ fn state(server: &Server, exchange: Option<&Exchange>) -> String {
     };
 
     let backend = exchange.and_then(|exchange| exchange.backend.as_ref());
-    let (_, _, backend_weight) =
-        backend.map(|backend| backend.balance.in_use(&backend.servers.load())).unwrap_or_default();
+    let (weight, backend_weight) = match backend {
+        Some(backend) => (
+            backend.balance.effective_weight(server),
+            backend.balance.total_effective_weight(&backend.servers.load()),
+        ),
+        None => (server.weight.load(Relaxed), 0),
+    };
     let backend_sessions = server.farm.sessions();
     format!(
-        "{}; address={address}; port={port}; name={}/{}; node={}; weight={}/{backend_weight}; scur={}/{backend_sessions}; qcur={}",
+        "{}; address={address}; port={port}; name={}/{}; node={}; weight={weight}/{backend_weight}; scur={}/{backend_sessions}; qcur={}",
         health(server),
         server.backend,
         server.name,
         lb_wire::process::facts().node,
-        server.weight.load(Relaxed),
         server.served.load(Relaxed),
         server.queued.load(Relaxed),
     )
