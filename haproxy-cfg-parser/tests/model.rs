@@ -473,3 +473,20 @@ fn a_prefix_selects_the_family_of_a_destination() {
     assert_eq!(config.global.logs[1].address.as_ref(), Some(&named));
     assert_eq!(proxy(&config, "balanced").servers[0].address, named);
 }
+
+#[test]
+fn a_prefix_selects_the_family_of_server_options() {
+    let config = read_dual_stack(
+        "backend b
+            source ipv6@both:80
+            server s 127.0.0.1:80 addr ipv6@both:80 source ipv6@both:80 socks4 ipv6@both:80\n",
+    );
+
+    let resolved = port_80(Host::Ip(IPV6));
+    let backend = proxy(&config, "b");
+    let server = &backend.servers[0];
+    assert_eq!(backend.source.as_ref().unwrap().address, resolved);
+    assert_eq!(server.source.as_ref().unwrap().address, resolved);
+    assert_eq!(server.check.addr.as_ref(), Some(&resolved));
+    assert_eq!(server.socks4.as_ref(), Some(&resolved));
+}

@@ -442,7 +442,8 @@ impl<'w> Cx<'w> {
 
     /// Parses an address and resolves its host name at once.
     pub(crate) fn resolved_address(&self, text: &str) -> Result<Address, String> {
-        let mut address = value::address(text, &self.env).map_err(|error| error.to_string())?;
+        let address = value::address(text, &self.env).map_err(|error| error.to_string())?;
+        let mut address = self.select_family(address, text);
         if let Address::Inet { host: host @ (Host::Name(_) | Host::AnyV6), .. } = &mut address {
             let name = text.rsplit_once(':').map_or(text, |(name, _)| name);
             *host = Host::Ip(self.ip(host).ok_or_else(|| format!("invalid address: '{name}' in '{text}'"))?);

@@ -146,7 +146,7 @@ pub(crate) fn socks4(
         }
         _ => {}
     }
-    server.socks4 = Some(address);
+    server.socks4 = Some(cx.select_destination_family(address, value));
     Ok(())
 }
 

@@ -69,7 +69,8 @@ pub(super) fn connect(cx: &mut Cx<'_>, args: &Args<'_>, before: &[CheckStep]) ->
 
 /// Parses the destination address of a health check.
 pub(crate) fn address(cx: &Cx<'_>, text: &str) -> Result<Address, String> {
-    value::address(text, &cx.env).map_err(|error| error.to_string())
+    let address = value::address(text, &cx.env).map_err(|error| error.to_string())?;
+    Ok(cx.select_destination_family(address, text))
 }
 
 fn port(cx: &mut Cx<'_>, text: &str, connect: &mut CheckConnect) -> Result<(), String> {
