@@ -351,7 +351,8 @@ impl Server {
         if !self.is_slow_start_overdue() {
             return;
         }
-        let (from, to) = (Operational::Starting, Operational::Running);
+        let from = Operational::Starting;
+        let to = Operational::Running;
         let announcer = self.announcer();
         let before = announcer.as_deref().map_or((0, 0), Announcer::in_use);
         let requests = self.enter_state(from, to);
