@@ -30,13 +30,13 @@ must() {
 }
 
 # no_request_fails COMMAND...: checks that COMMAND succeeds and that no request fails while it runs. Four
-# clients send requests to $site continuously, two of them (or $persistent_clients) with keep-alive.
+# clients send requests to $site continuously, two of them with keep-alive.
 no_request_fails() {
     local clients=() more status=0 client
     rm -f "$scratch"/client.*
     for client in 1 2 3 4; do
         more=()
-        [ "$client" -le "${persistent_clients:-2}" ] || more=(--header 'Connection: close')
+        [ "$client" -le 2 ] || more=(--header 'Connection: close')
         stdbuf -oL curl --noproxy '*' --silent --max-time 30 --rate "$rate/s" "${more[@]}" \
             --output /dev/null --write-out '%{http_code} %{errormsg}\n' \
             "$site/[1-100000000]" >"$scratch/client.$client" &

@@ -46,8 +46,7 @@ check_pause() {
 }
 
 must "lb restarts with timers that a busy host can meet" set_timers "election-timeout 700ms 1200ms"
-# Stopped clocks can reset a connection that is opened during the pause (see README.md).
-persistent_clients=4 check_pause 2
+check_pause 2
 
 # An emulated guest cannot keep the default lease (see README.md), so a container takes its place.
 if is_guest lb1; then
