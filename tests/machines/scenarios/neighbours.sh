@@ -25,5 +25,6 @@ must "NetworkManager takes over the interface" shell lb1 "
     nmcli connection up lan"
 return_vip
 try "NetworkManager restarts" goes_unnoticed shell lb1 "systemctl restart NetworkManager; nm-online --wait-for-startup"
-# The machine can lose its route when systemd-networkd takes the interface back, so the next scenario starts afresh.
+must "systemd-networkd takes it back" shell lb1 "systemctl stop NetworkManager; systemctl start systemd-networkd"
+# That can leave the machine without a route, so the next scenario starts afresh.
 forget_cluster
