@@ -62,7 +62,6 @@
 #[doc(hidden)]
 pub mod cluster;
 pub mod command_replication;
-mod compat;
 #[doc(hidden)]
 pub mod control;
 pub mod health;
@@ -75,8 +74,6 @@ pub mod table_replication;
 
 use lb_consensus::{events, messages, peer_tasks, runtime, simulation};
 
-#[doc(hidden)]
-pub use crate::compat::root::*;
 pub use cluster::Cluster;
 pub use control::View;
 pub use events::{Event, Events};

@@ -1,28 +1,86 @@
-//! Turns a configuration into a running proxy. Programs that embed or extend lb need only this crate.
+//! The interface for modules: Rust code in your own build of lb.
 //!
-//! - To run a configuration, [`compile`] it, bind its sockets with [`listen`] and start an [`engine::Engine`].
-//!   [`admin`], [`stats`] and [`extension`] observe and control it.
-//! - To add a feature, write a [`module::Module`] with [`filter`]s, [`rule`] actions, [`sample`] fetches or
-//!   [`service`]s, and [`register!`] it. [`pingora`] adapts code that was written for Pingora.
-//!   docs/pingora-and-modules.md has examples.
+//! Write a [`module::Module`] with [`filter`]s, [`rule`] actions, [`sample`] fetches or [`service`]s, and
+//! [`register!`] it. [`pingora`] adapts code that was written for Pingora. docs/pingora-and-modules.md has examples.
 //!
-//! The other modules hold internal types that appear in those APIs. `#[doc(hidden)]` items are only for lb's
-//! own crates and may change in any release.
+//! This file lists the names that later versions keep: those that the manual and `examples/module` show, and the types
+//! in their signatures. Everything else in lb's crates may change in any release.
 //!
-//! This crate has no logic. It names the released paths and links the built-in modules. `ARCHITECTURE.md` describes the
-//! crates behind it.
+//! This crate has no logic. It also links the built-in modules.
 
-mod compat;
 mod modules;
-mod released;
 
-pub use lb_pingora as pingora;
-pub use lb_proxy::{
-    acl, balance, check, connect, exchange, filter, forwarded, http, log, module, peers, register, resolve,
-    rule, sample, server, service, table, tcp,
-};
-pub use lb_tls as tls;
-#[doc(hidden)]
-pub use lb_wire::sessions as roll;
-pub use lb_wire::{clock, net, process, proxy_protocol, rdp, sessions, thread, tls_hello};
-pub use released::{admin, cache, compile, engine, extension, listen, otel, proxy, stats};
+pub use lb_proxy::register;
+
+/// The runtime API.
+pub mod admin {
+    pub use haproxy_cfg_parser::model::Level;
+}
+
+/// The configuration that a module's `build` and `compile` functions work on.
+pub mod compile {
+    pub use lb_proxy::model::plan::{Context, Plan};
+}
+
+/// The state of one HTTP request with its response, or of one TCP session.
+pub mod exchange {
+    pub use lb_proxy::model::exchange::Exchange;
+}
+
+/// Filters, which observe and modify a proxy's exchanges.
+pub mod filter {
+    pub use lb_proxy::model::filter::{
+        Access, Boundary, Checkpoint, Chunk, Event, Filter, FilterState, Flow, LocalResponse, Routing,
+        ServerOutcome, Side,
+    };
+}
+
+/// The heads of HTTP messages.
+pub mod http {
+    pub use lb_wire::http::{HeaderId, HeaderKey, Headers, Method, Request, Response, Version};
+}
+
+/// The tables through which a module adds its features.
+pub mod module {
+    pub use lb_proxy::model::module::{
+        ActionBuilder, ActionError, ActionSpec, ApplicationSpec, BuildResult, CommandOutput, CommandSpec,
+        FilterLine, FilterSpec, Host, LocalFuture, Metric, Module, Reading, ServiceSpec, Setup, State, States,
+        Task, TaskSpec, act, action,
+    };
+}
+
+/// Adapters for code that was written for Pingora.
+pub mod pingora {
+    pub use lb_pingora::{application, filter, peer, service};
+}
+
+/// Rules: actions with optional conditions.
+pub mod rule {
+    pub use lb_proxy::base::http::message::Message;
+    pub use lb_proxy::model::rule::{Kind, Verdict};
+
+    /// The interface of actions.
+    pub mod action {
+        pub use lb_proxy::model::rule::action::Action;
+    }
+}
+
+/// Samples: typed values that are fetched from an exchange and converted.
+pub mod sample {
+    pub use lb_proxy::base::sample::{Needs, Sample, Type};
+
+    /// The interface of converters.
+    pub mod converter {
+        pub use lb_proxy::model::sample::converter::{Built, Converter, ConverterSpec, Output, convert, plain};
+    }
+
+    /// The interface of sample fetches.
+    pub mod fetch {
+        pub use lb_proxy::model::sample::fetch::{Args, Built, Fetch, FetchSpec, fetch, plain};
+    }
+}
+
+/// Services, which respond to requests without a server.
+pub mod service {
+    pub use lb_proxy::model::service::{Answer, Pieces, Service};
+}

@@ -1,5 +1,8 @@
 //! Registers the feature modules that are built into lb. No other file lists them.
 
+// lb-engine registers its own modules, but only if it is linked.
+use lb_engine as _;
+
 lb_proxy::register!(
     lb_acme::MODULE,
     lb_bandwidth::MODULE,

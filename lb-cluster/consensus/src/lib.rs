@@ -39,7 +39,6 @@
 //! - **A real-time thread whose work grows with traffic calls `urgency::pace`**, so that it cannot starve its machine.
 //! - **A lasting fault is raised with `Events::raise`**, which logs it once and shows it in every node's status.
 
-mod compat;
 pub mod counts;
 pub mod events;
 #[doc(hidden)]

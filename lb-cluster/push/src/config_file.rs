@@ -23,8 +23,6 @@ use super::MAX_TEXT;
 use super::archive::Archive;
 use super::step::{FileStatus, InstallRecord};
 use super::tree::{FileError, Tree, path_error, read, write_private};
-#[doc(hidden)]
-pub use crate::compat::files_config_file::*;
 use crate::merge::TlsFiles;
 use crate::merge::plan::Plan;
 use crate::merge::undo::Record;

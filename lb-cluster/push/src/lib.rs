@@ -59,7 +59,6 @@ mod archive;
 mod availability;
 #[doc(hidden)]
 pub mod commands;
-mod compat;
 mod compose;
 pub mod config_file;
 mod follow;
@@ -90,8 +89,6 @@ mod trial;
 mod witness;
 pub mod writer;
 
-#[doc(hidden)]
-pub use crate::compat::files::*;
 pub use crate::messages::config::Digest;
 #[doc(hidden)]
 pub use lists::{ChangedKeys, LoadNotice, VersionLoad, assign, keys_of};

@@ -12,8 +12,6 @@
 
 use super::MAX_TEXT;
 use super::step::FileStatus;
-#[doc(hidden)]
-pub use crate::compat::files_writer::*;
 use lb_proxy::change::deploy::{DeployError, Selection, Stored};
 use lb_wire::channel::{Channel, Message};
 use parking_lot::Mutex;

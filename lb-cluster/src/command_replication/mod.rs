@@ -31,8 +31,6 @@ mod pending;
 mod rewritten;
 mod stored_form;
 
-#[doc(hidden)]
-pub use crate::compat::command_replication::*;
 pub use applier::Applier;
 pub(crate) use dispatcher::{SessionRequest, serve};
 

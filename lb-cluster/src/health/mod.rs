@@ -31,8 +31,6 @@ mod target;
 mod trust;
 mod votes;
 
-#[doc(hidden)]
-pub use crate::compat::health::*;
 pub use crate::messages::health::{Frame, Note, Standing, View};
 pub use exchange::run;
 pub use policy::{Health, HealthSnapshot, Membership, ServerHealth};

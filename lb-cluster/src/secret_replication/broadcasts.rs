@@ -119,7 +119,7 @@ impl Broadcasts {
     }
 
     fn has_caches(&self) -> bool {
-        self.plan().is_some_and(|plan| !plan.caches.is_empty())
+        self.plan().is_some_and(|plan| !plan.config.caches.is_empty())
     }
 
     pub(super) fn set_members(&self, status: &Status) {

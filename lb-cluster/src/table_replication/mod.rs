@@ -17,8 +17,6 @@ mod peers;
 mod receiver;
 mod sender;
 
-#[doc(hidden)]
-pub use crate::compat::table_replication::*;
 use crate::events::Events;
 use crate::files::Files;
 pub use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};

@@ -30,7 +30,6 @@
 //!   `vip::kernel::guard::rules` lists the forms to avoid.
 //! - On a kernel without the egress hook, only a check of the lease fences announcements.
 
-mod compat;
 pub mod notify;
 mod sys;
 pub mod track;

@@ -33,7 +33,6 @@
 
 mod activity;
 pub mod admin;
-mod compat;
 pub mod compile;
 pub mod engine;
 pub mod extension;

@@ -138,7 +138,6 @@ pub mod change;
 pub mod compile;
 #[doc(hidden)]
 pub mod model;
-mod released;
 #[doc(hidden)]
 pub mod serve;
 #[doc(hidden)]
@@ -147,8 +146,3 @@ pub mod testing;
 pub mod transfer;
 #[doc(hidden)]
 pub mod upstream;
-
-pub use released::api::{
-    acl, balance, check, connect, exchange, filter, forwarded, http, log, module, peers, proxy, resolve,
-    rule, sample, server, service, table, tcp,
-};

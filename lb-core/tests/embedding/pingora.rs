@@ -102,7 +102,7 @@ impl HttpServerApp for Echo {
     }
 }
 
-fn start() -> (lb_core::engine::Engine, SocketAddr) {
+fn start() -> (lb_engine::engine::Engine, SocketAddr) {
     let address = super::free_address();
     let proxy = format!(
         "frontend p

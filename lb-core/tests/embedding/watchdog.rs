@@ -1,6 +1,6 @@
 //! The watchdog on an embedded engine. Its items are not part of the stable API.
 
-use lb_core::engine::Watchdog;
+use lb_engine::engine::Watchdog;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 

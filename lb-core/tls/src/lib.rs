@@ -39,7 +39,6 @@ mod capture;
 pub mod certificate;
 mod cipher_aliases;
 mod companion;
-mod compat;
 mod connector;
 mod context;
 mod crl;
@@ -79,8 +78,6 @@ mod updates;
 mod verify;
 mod versions;
 
-#[doc(hidden)]
-pub use crate::compat::*;
 #[doc(hidden)]
 pub use account::{Account, JwsHeader, KeyType, create_csr, encode};
 #[doc(hidden)]

@@ -38,7 +38,6 @@ pub mod backoff;
 #[doc(hidden)]
 pub mod channel;
 pub mod clock;
-mod compat;
 pub mod connect;
 #[doc(hidden)]
 pub mod file;
@@ -53,8 +52,6 @@ pub mod sys;
 pub mod text;
 pub mod thread;
 pub mod tls_hello;
-#[doc(hidden)]
-pub use crate::compat::root::*;
 #[doc(hidden)]
 pub mod protocol_counters;
 #[doc(hidden)]

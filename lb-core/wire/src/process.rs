@@ -10,8 +10,6 @@ pub mod shortage;
 #[doc(hidden)]
 pub mod trimming;
 
-#[doc(hidden)]
-pub use crate::compat::process::*;
 use crate::sys;
 pub use haproxy_cfg_parser::Severity;
 use nix::sys::resource::{Resource, getrlimit};

@@ -16,8 +16,6 @@ mod flag;
 pub use flag::KillFlag;
 
 use crate::clock::whole_millis;
-#[doc(hidden)]
-pub use crate::compat::sessions::*;
 use crate::process::shortage;
 use crate::thread::{self, PhaseWatch};
 use slab::Slab;

@@ -13,8 +13,6 @@ mod progress;
 mod rate;
 mod rate_limit;
 
-#[doc(hidden)]
-pub use crate::compat::thread::*;
 pub use limit::Limit;
 pub use mailbox::{Mailboxes, ThreadJob};
 pub use per_thread::PerThread;

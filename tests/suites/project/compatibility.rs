@@ -6,7 +6,7 @@
 use super::tables::check_or_update;
 use haproxy_cfg_parser::model::{Class, Refusal};
 use haproxy_cfg_parser::tables::{self, Row};
-use lb_core::compile::{Support, supports};
+use lb_proxy::compile::{Support, supports};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs;

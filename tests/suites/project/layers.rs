@@ -111,7 +111,6 @@ const CRATES: &[(&str, &[&str])] = &[
     (
         "lb-core/proxy",
         &[
-            "released",
             "transfer",
             "testing change",
             "compile",
@@ -187,36 +186,5 @@ fn only_the_program_depends_on_the_facade_and_no_module_on_another() {
             let is_allowed = ["lb-wire", "lb-tls", "lb-proxy"].contains(&name) || allowed.contains(&name);
             assert!(is_allowed, "{} depends on {name}", directory.display());
         }
-    }
-}
-
-#[test]
-fn own_crates_import_by_source_path() {
-    let released = std::fs::read_to_string("lb-core/proxy/src/released/api.rs").unwrap();
-    let modules = released.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(" {"));
-    let mut paths: Vec<_> = modules.map(|module| format!("lb_proxy::{module}")).collect();
-    assert!(paths.len() > 10, "{paths:?}");
-    paths.push("use lb_core::".to_owned());
-
-    let directories = inner_crates().into_iter().map(|(directory, _)| directory).chain([".".into()]);
-    for file in directories.flat_map(|directory| rust_files(&directory.join("src"))) {
-        let source = std::fs::read_to_string(&file).unwrap();
-        for path in &paths {
-            assert!(!source.contains(path), "{} uses the released path {path}", file.display());
-        }
-    }
-}
-
-#[test]
-fn released_paths_name_each_item() {
-    for file in
-        ["lb-core/src", "lb-core/proxy/src/released"].into_iter().flat_map(|path| rust_files(path.as_ref()))
-    {
-        let source = std::fs::read_to_string(&file).unwrap();
-        assert!(
-            !source.contains("::*"),
-            "{} has a glob, which would promise every later item",
-            file.display()
-        );
     }
 }

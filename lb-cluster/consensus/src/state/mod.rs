@@ -13,8 +13,6 @@ mod records;
 mod requests;
 
 #[doc(hidden)]
-pub use crate::compat::state::*;
-#[doc(hidden)]
 pub use feature_level::FeatureLevel;
 pub use files::{Difference, Files, How, Sections};
 pub use health::{Finding, Found, MAX_VERDICTS, Ruling, TargetId, Verdict, Verdicts};

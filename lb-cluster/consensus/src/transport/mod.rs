@@ -22,8 +22,6 @@ mod terms;
 #[doc(hidden)]
 pub mod trust;
 
-#[doc(hidden)]
-pub use crate::compat::transport::*;
 pub use counters::{Counted, Counters};
 #[doc(hidden)]
 pub use datagram::Farewell;

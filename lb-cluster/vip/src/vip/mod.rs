@@ -24,8 +24,6 @@ pub mod route;
 #[doc(hidden)]
 pub mod tie_breaker;
 
-#[doc(hidden)]
-pub use crate::compat::vip::*;
 pub use announce::Announcer;
 pub use backend::DefaultVipBackend;
 #[doc(hidden)]

@@ -198,7 +198,6 @@ pub(crate) fn plan() -> Arc<Plan> {
         compression_rate: 0.into(),
         http_client: Arc::default(),
         modules: Default::default(),
-        caches: Vec::new(),
         peers: Vec::new(),
         tables: Default::default(),
         http2: lb_wire::http::h2::Limits {

@@ -5,7 +5,6 @@ use crate::chain::Chains;
 use crate::key::Key;
 use crate::lookup::{self, Lookup};
 use crate::policy;
-use lb_proxy::base::handle::Caching;
 use lb_proxy::base::sample::{Needs, Sample, Type};
 use lb_proxy::model::exchange::Exchange;
 use lb_proxy::model::filter::FilterId;
@@ -87,7 +86,6 @@ fn look_up(rule: &Rule, exchange: &mut Exchange) -> Verdict {
     {
         exchange.defer_filter(rule.filter, lookup.is_hit());
         exchange.set_filter_state(rule.filter, lookup);
-        exchange.caching = Some(Box::new(Caching));
     }
     Verdict::Continue
 }

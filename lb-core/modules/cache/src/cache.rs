@@ -14,7 +14,6 @@ use crate::object::Object;
 use crate::purge::PurgeLog;
 use crate::store::{Entry, Store};
 use haproxy_cfg_parser::model::{self, CacheOptions};
-use lb_proxy::base::handle;
 use lb_proxy::compile::Context;
 use lb_proxy::model::filter::FilterId;
 use lb_proxy::model::module::{Setup, State};
@@ -56,10 +55,6 @@ impl Caches {
                 Some(known) if known.settings == settings => known,
                 replaced => Cache::new(settings, setup.threads, replaced.as_deref()),
             };
-
-            let listed = Arc::clone(&cache);
-            let list = Box::new(move || (listed.descriptions(), listed.free_blocks()));
-            context.caches.push(Arc::new(handle::Cache::new(section.clone(), list)));
             all.push(cache);
         }
 
@@ -322,11 +317,6 @@ impl Cache {
 
     pub(crate) fn free_blocks(&self) -> usize {
         self.objects.capacity().saturating_sub(self.objects.used()) / BLOCK_SIZE
-    }
-
-    fn descriptions(&self) -> Vec<Arc<handle::Object>> {
-        let objects = Store::<Object>::shards().flat_map(|shard| self.objects.list(shard));
-        objects.map(|object| Arc::new(object.describe())).collect()
     }
 }
 

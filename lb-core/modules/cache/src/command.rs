@@ -77,10 +77,9 @@ fn lines(cache: Arc<Cache>) -> impl Iterator<Item = String> + Send {
     let objects = Store::<Object>::shards().flat_map(move |shard| cache.objects.list(shard));
     let objects = objects.map(move |object| {
         let address = Arc::as_ptr(&object).addr();
-        let description = object.describe();
-        let size = description.length();
-        let blocks = description.size() / BLOCK_SIZE;
-        let ttl = description.left();
+        let size = object.body_length();
+        let blocks = object.size() / BLOCK_SIZE;
+        let ttl = object.seconds_left(std::time::Instant::now());
         // Count only the requests that use the object: subtract the cache's own `Arc` references and the one
         // held here.
         let readers = Arc::strong_count(&object).saturating_sub(Store::<Object>::REFERENCES + 1);

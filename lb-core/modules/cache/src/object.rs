@@ -11,7 +11,6 @@ use crate::range::{self, Selected};
 use crate::store::{ENTRY_OVERHEAD, Entry, allocated};
 use crate::vary::Vary;
 use bytes::Bytes;
-use lb_proxy::base::handle;
 use lb_proxy::model::exchange::Exchange;
 use lb_proxy::model::proxy::RouteId;
 use lb_wire::http::{Headers, Method, Request, Response, Version};
@@ -147,13 +146,14 @@ impl Object {
         self.may_serve_within(self.lifetime.stale_if_error.min(accepted_staleness), now)
     }
 
-    pub(crate) fn describe(&self) -> handle::Object {
-        handle::Object {
-            size: self.size(),
-            length: self.body.len(),
-            generated_at: self.received_at.checked_sub(self.lifetime.age).unwrap_or(self.received_at),
-            expires: self.expires_at,
-        }
+    pub(crate) fn body_length(&self) -> usize {
+        self.body.len()
+    }
+
+    /// Returns the number of seconds until the object expires, which is negative if it has expired.
+    pub(crate) fn seconds_left(&self, now: Instant) -> i64 {
+        let ahead = self.expires_at.saturating_duration_since(now).as_secs().cast_signed();
+        ahead - now.saturating_duration_since(self.expires_at).as_secs().cast_signed()
     }
 
     /// Writes the head of the response to `request` and returns its body. `ranges` enables partial responses.

@@ -5,7 +5,6 @@ use super::span::now;
 use super::trace::{EventPoint, Trace};
 use super::{Event, Filter, Scope};
 use haproxy_cfg_parser::model::OtelSide;
-use lb_proxy::base::handle::Traces;
 use lb_proxy::base::sample::Sample;
 use lb_proxy::builtin::fetch::random::uuid4;
 use lb_proxy::model::exchange::{Cause, Exchange};
@@ -35,8 +34,6 @@ impl filter::Filter for Tracer {
         if let Some(uuid) = filter.uuid {
             exchange.set_var(uuid, Some(Sample::owned(uuid4().into_bytes())));
         }
-        // Mark the exchange as traced.
-        exchange.traces = Some(Box::new(Traces));
         let mut state = Tracing {
             trace: Some(Trace::new(filter)),
             fired: 0,
@@ -156,6 +153,5 @@ impl FilterState for Tracing {
         self.on_event(Event::StreamStop, exchange);
 
         self.trace = None;
-        exchange.traces = None;
     }
 }

@@ -266,8 +266,10 @@ fn unsampled_traces_propagate_the_unsampled_flag() {
         traced.exchange.request.headers.iter().find(|(name, _)| *name == b"traceparent").unwrap().1.to_vec();
     assert!(sent.ends_with(b"-00"), "{}", String::from_utf8_lossy(&sent));
     for (line, count) in [("rate-limit 0.0", 0), ("option disabled", 0), ("rate-limit 100.0", 1)] {
-        let traced = Traced::with(scopes, ("", line), "always_on");
-        assert_eq!(usize::from(traced.exchange.traces.is_some()), count, "{line}");
+        let mut traced = Traced::with(scopes, ("", line), "always_on");
+        traced.exchange.fire_http_request();
+        traced.exchange.end_filters();
+        assert_eq!(traced.ended().len(), count, "{line}");
     }
 }
 

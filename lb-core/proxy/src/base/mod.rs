@@ -5,7 +5,6 @@ pub mod check;
 #[doc(hidden)]
 pub mod discover;
 #[doc(hidden)]
-pub mod handle;
 pub(crate) mod hash;
 pub mod http;
 #[doc(hidden)]

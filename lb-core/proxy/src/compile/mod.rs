@@ -72,7 +72,6 @@ pub use haproxy_cfg_parser::fingerprint::fingerprint;
 #[doc(hidden)]
 pub use haproxy_cfg_parser::pinned;
 
-use crate::base::handle::Cache;
 use crate::base::http::case::Cases;
 use crate::base::lease::ListenLeases;
 use crate::base::log::ring::Ring;
@@ -100,10 +99,6 @@ use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use validation::DiscardedBackends;
-
-#[doc(hidden)]
-#[deprecated(since = "0.3.0", note = "renamed to `Vip`")]
-pub type Held = Vip;
 
 pub use grants::grants;
 
@@ -246,7 +241,6 @@ pub fn compile_with_findings(
         http_client,
         resolvers: compiler.resolvers,
         rings: compiler.rings,
-        caches: compiler.caches,
         tables: compiler.tables,
         peers,
         outlets: ring_servers,
@@ -390,7 +384,6 @@ struct Compiler {
     directory: Arc<Directory>,
     resolvers: Vec<Arc<Resolvers>>,
     rings: Vec<Arc<Ring>>,
-    caches: Vec<Arc<Cache>>,
     /// The state of each extension module.
     modules: module::States,
     /// The instances of the applications of `engine pingora`, by name.
@@ -490,7 +483,6 @@ impl Compiler {
         self.modules = modules::states(options, &mut context);
         self.diagnostics.extend(context.take_findings());
         self.scripts = context.scripts;
-        self.caches = context.caches;
     }
 
     /// Compiles the settings of lb's internal HTTP client.
@@ -613,7 +605,6 @@ impl Compiler {
         context.resolvers.clone_from(&self.resolvers);
         context.rings.clone_from(&self.rings);
         context.cases.clone_from(&self.header_cases);
-        context.caches.clone_from(&self.caches);
         context.modules.clone_from(&self.modules);
         context.engines = std::mem::take(&mut self.engines);
 

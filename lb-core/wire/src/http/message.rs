@@ -437,24 +437,21 @@ pub struct Response {
     pub defect: Option<Defect>,
     /// Framing of the body.
     pub framing: Framing,
-    #[doc(hidden)]
-    #[deprecated(since = "0.4.0", note = "use `head_size` and `set_head_size`")]
-    pub weight: u64,
+    head_size: u64,
 }
 
-#[allow(deprecated, reason = "a public field cannot be renamed")]
 impl Response {
     /// Returns the size of the received head as HAProxy counts it for logs (`%B`): header names, values and the
     /// start line.
     #[inline]
     pub fn head_size(&self) -> u64 {
-        self.weight
+        self.head_size
     }
 
     /// Sets the value of [`Self::head_size`].
     #[inline]
     pub fn set_head_size(&mut self, size: u64) {
-        self.weight = size;
+        self.head_size = size;
     }
 
     /// Returns the version as rules and logs show it. A response over HTTP/3 has [`Version::Http2`], whose semantics

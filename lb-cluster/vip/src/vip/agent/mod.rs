@@ -17,8 +17,6 @@ mod serve;
 mod updates;
 mod wire;
 
-#[doc(hidden)]
-pub use crate::compat::vip_agent::*;
 pub use remote::Remote;
 pub use serve::{Service, pair};
 #[doc(hidden)]

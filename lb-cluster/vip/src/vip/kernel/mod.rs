@@ -20,8 +20,6 @@ mod stranded;
 mod sysctl;
 mod virtual_route;
 
-#[doc(hidden)]
-pub use crate::compat::vip_kernel::*;
 pub use address::InterfaceAddress;
 #[doc(hidden)]
 pub use address::static_addresses;

@@ -15,7 +15,6 @@ pub(crate) use meter::Meter;
 pub(crate) use times::StageTimes;
 pub use times::Times;
 
-use crate::base::handle::{Caching, Traces};
 use crate::base::http::error_reason::ErrorReason;
 use crate::base::peeked::Peeked;
 use crate::base::sample::Sample;
@@ -337,10 +336,6 @@ pub struct Exchange {
     /// Filter states and any suspended operation. `None` for most exchanges.
     #[doc(hidden)]
     pub filters: Option<Box<Chain>>,
-    /// Set once a `cache-use` rule has run.
-    pub caching: Option<Box<Caching>>,
-    /// Set while a `filter opentelemetry` traces the exchange.
-    pub traces: Option<Box<Traces>>,
     /// Stick-table keys under which the chosen server will be stored.
     pub sticky: Vec<(Arc<Table>, Key)>,
     /// Captured request headers, indexed by the frontend's capture slot (`capture request header`,
@@ -473,8 +468,6 @@ impl Exchange {
             vars,
             tracked: Tracked::default(),
             filters: None,
-            caching: None,
-            traces: None,
             sticky: Vec::new(),
             request_captures: Vec::new(),
             response_captures: Vec::new(),

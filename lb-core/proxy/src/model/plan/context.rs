@@ -1,7 +1,6 @@
 //! The compilation context of a configuration section.
 
 use super::{Directory, Memo, Saved, States};
-use crate::base::handle::Cache;
 use crate::base::http::case::Cases;
 use crate::base::log::ring::Ring;
 use crate::base::pattern::References;
@@ -52,8 +51,6 @@ pub struct Context<'a> {
     pub rings: Vec<Arc<Ring>>,
     /// Header name spellings from `h1-case-adjust`.
     pub cases: Option<Arc<Cases>>,
-    /// The compiled `cache` sections.
-    pub caches: Vec<Arc<Cache>>,
     /// The section's filters, which are compiled before its rules.
     pub filters: Box<[Arc<FilterEntry>]>,
     /// The data that each module built for this configuration, such as its caches.
@@ -150,7 +147,6 @@ impl<'a> Context<'a> {
             resolvers: Vec::new(),
             rings: Vec::new(),
             cases: None,
-            caches: Vec::new(),
             filters: Box::default(),
             modules: module::States::default(),
             scripts: None,

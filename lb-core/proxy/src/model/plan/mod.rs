@@ -45,7 +45,6 @@ pub(crate) use saved::{Overrides, mark};
 pub use saved::{Saved, States};
 pub use variables::{Variables, named_environment};
 
-use crate::base::handle::Cache;
 use crate::base::http::case::Cases;
 use crate::base::lease::{ListenLease, ListenLeases};
 use crate::base::log::ring::Ring;
@@ -132,8 +131,6 @@ thread_safe!(
         pub modules: module::States,
         /// The `acme` sections.
         pub acmes: Vec<Arc<Acme>>,
-        /// The compiled `cache` sections.
-        pub caches: Vec<Arc<Cache>>,
         /// The `peers` sections that include this process.
         pub peers: Vec<Arc<Section>>,
         /// Stick tables in configuration order.

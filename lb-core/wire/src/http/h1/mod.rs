@@ -17,8 +17,6 @@ mod write;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use crate::compat::http_h1::*;
 pub use body::{Body, BodyError, Progress};
 pub use frame::FramingHeader;
 pub(super) use frame::digits;

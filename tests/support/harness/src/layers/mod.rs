@@ -13,8 +13,7 @@ use std::path::Path;
 /// to lowest, and modules in one layer may refer to each other. A submodule such as `log::outlet` may be in a
 /// different layer from its parent, even if the parent re-exports its items.
 ///
-/// Every module in `layers` must exist. Every top-level module must have a layer, except for `compat`, which
-/// only holds aliases.
+/// Every module in `layers` must exist. Every top-level module must have a layer.
 ///
 /// # Errors
 /// Fails if a source file cannot be read or tokenised.
@@ -23,8 +22,7 @@ pub fn violations(library: &Path, layers: &[&str]) -> io::Result<Vec<String>> {
     let mut messages = Vec::new();
 
     for module in &source.modules {
-        let needs_layer = !module.contains("::") && module != "compat";
-        if needs_layer && layer_of(layers, module).is_none() {
+        if !module.contains("::") && layer_of(layers, module).is_none() {
             messages.push(format!("`{module}` is not assigned to a layer"));
         }
     }
