@@ -95,14 +95,14 @@ impl Cluster {
         let (replicator, mut requests) =
             CommandReplicator::new(prepared.node(), prepared.replica(), Arc::clone(&counts), events.clone());
         requests.shared.is_witness.store(settings.me.witness, Ordering::Relaxed);
-        let replicator = replicator.with_replication(settings.shares.clone());
-        let files = settings.shares.files().cloned().unwrap_or_default();
+        let replicator = replicator.with_replication(settings.table_replicator.clone());
+        let files = settings.table_replicator.files().cloned().unwrap_or_default();
         requests.files = files.clone();
         files.attach_replica(prepared.replica(), settings.me.name.clone());
         let replica = prepared.replica();
         let health = settings.health.clone();
-        let shares = settings.shares.clone();
-        health.locate(settings.me.address.ip(), move || shares.plan());
+        let table_replicator = settings.table_replicator.clone();
+        health.locate(settings.me.address.ip(), move || table_replicator.plan());
         let contacts = prepared.contacts();
         let runtime = runtime::build()?;
 
@@ -121,7 +121,7 @@ impl Cluster {
             replica: Arc::clone(&replica),
             commands: driver_config.commands(),
             flags: driver_config.flags(),
-            replication: settings.shares.clone(),
+            replication: settings.table_replicator.clone(),
         };
 
         // Configure one driver for each additional VIP group.

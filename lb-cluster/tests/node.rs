@@ -66,7 +66,7 @@ impl Cluster {
                 events: Default::default(),
                 counts: Default::default(),
                 health: crate::health::Health::new(true, Default::default(), Default::default()),
-                shares: Default::default(),
+                table_replicator: Default::default(),
             };
             let started = match Prepared::new(settings) {
                 Ok(prepared) => Node::start(prepared).await,
@@ -333,7 +333,7 @@ async fn invalid_settings_are_rejected() {
         events: Default::default(),
         counts: Default::default(),
         health: crate::health::Health::new(true, Default::default(), Default::default()),
-        shares: Default::default(),
+        table_replicator: Default::default(),
         me,
     };
     let short = (Duration::from_millis(20), Duration::from_millis(50));

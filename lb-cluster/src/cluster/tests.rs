@@ -23,7 +23,7 @@ fn start(home: &Path, listed: &[Member], me: &Member) -> Cluster {
         events: Default::default(),
         counts: Default::default(),
         health: Health::new(true, Default::default(), Default::default()),
-        shares: Default::default(),
+        table_replicator: Default::default(),
         heartbeat: Duration::from_millis(100),
         election: (Duration::from_millis(500), Duration::from_millis(1000)),
         succession: Duration::ZERO,

@@ -80,7 +80,7 @@ impl PreparedGroup {
             events: Events::quiet(),
             counts: Arc::clone(&cluster.counts),
             health: Health::new(false, Events::quiet(), Arc::clone(&cluster.counts)),
-            shares: TableReplicator::default(),
+            table_replicator: TableReplicator::default(),
         };
 
         let directory = Directory::open(&settings.data_dir)?;

@@ -54,7 +54,7 @@ pub struct Settings {
     /// Shared health check state.
     pub health: Health,
     /// Stick table replication state.
-    pub shares: TableReplicator,
+    pub table_replicator: TableReplicator,
 }
 
 impl Settings {
@@ -72,7 +72,7 @@ impl Settings {
             preferred: self.preferred.clone(),
             events: self.events.clone(),
             counts: Arc::clone(&self.counts),
-            services: Arc::new(Handlers { health: self.health.clone(), tables: self.shares.clone() }),
+            services: Arc::new(Handlers { health: self.health.clone(), tables: self.table_replicator.clone() }),
         }
     }
 }

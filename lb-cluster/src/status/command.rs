@@ -224,8 +224,8 @@ fn text(report: &Report, observer: &Observer) -> String {
     for node in &report.nodes {
         let id = node.id.as_deref().unwrap_or("-");
         let votes = if node.votes { "yes" } else { "no" };
-        let heard = number(node.heard);
-        let _ = writeln!(out, "{} {id} {} {} {votes} {heard}", node.name, node.address, node.role);
+        let last_contact_ms = number(node.last_contact_ms);
+        let _ = writeln!(out, "{} {id} {} {} {votes} {last_contact_ms}", node.name, node.address, node.role);
     }
     out
 }

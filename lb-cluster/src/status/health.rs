@@ -198,7 +198,7 @@ pub(super) fn metrics(observer: &Observer) -> Vec<Metric> {
         gauge(
             "lb_cluster_health_shared",
             "Whether health verdicts are shared with other nodes",
-            unlabelled(bool_value(summary.shares)),
+            unlabelled(bool_value(summary.is_sharing)),
         ),
         gauge(
             "lb_cluster_health_trusted",

@@ -87,11 +87,11 @@ fn route_metric(observer: &Observer) -> Option<Metric> {
 fn member_metrics(report: &Report, leader: Option<&str>) -> Vec<Metric> {
     let witnesses = report.nodes.iter().filter(|node| node.role == role_name::WITNESS).count();
     let proxies = report.nodes.len() - witnesses;
-    let heard = report
+    let last_contact_ms = report
         .nodes
         .iter()
         .filter(|node| report.role == role_name::LEADER || Some(node.name.as_str()) == leader)
-        .filter_map(|node| Some((vec![("node", node.name.clone())], Reading::Number(seconds(node.heard?)))));
+        .filter_map(|node| Some((vec![("node", node.name.clone())], Reading::Number(seconds(node.last_contact_ms?)))));
     let maintenance = report
         .nodes
         .iter()
@@ -109,7 +109,7 @@ fn member_metrics(report: &Report, leader: Option<&str>) -> Vec<Metric> {
         gauge(
             "lb_cluster_node_heard_seconds",
             "Time since the last contact between the leader and the given node",
-            heard.collect(),
+            last_contact_ms.collect(),
         ),
         gauge("lb_cluster_node_maintenance", "Whether the node is in maintenance", maintenance.collect()),
         gauge(

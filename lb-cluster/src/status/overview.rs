@@ -299,7 +299,7 @@ impl Overview {
         let mut problems = Vec::new();
         for node in &self.nodes {
             let member = report.nodes.iter().find(|member| member.name == node.name);
-            problems.extend(node.warnings(&self.node, member.and_then(|member| member.heard)));
+            problems.extend(node.warnings(&self.node, member.and_then(|member| member.last_contact_ms)));
         }
 
         let proxy_count = self.nodes.iter().filter(|node| node.role != role_name::WITNESS).count();
@@ -358,7 +358,7 @@ impl Node {
         }
         sections.extend_from_slice(&findings.other_files);
 
-        let is_recent = member.heard.is_some_and(|millis| millis < 2 * report.heartbeat);
+        let is_recent = member.last_contact_ms.is_some_and(|millis| millis < 2 * report.heartbeat);
         let role = if member.name == report.node && observer.about.me.witness {
             role_name::WITNESS
         } else {

@@ -31,7 +31,7 @@ pub(super) fn panel(report: &Report, observer: &Observer) -> Panel {
             Some(false) => RowStatus::Bad,
             None => RowStatus::Unknown,
         };
-        let heard = node.heard.map_or_else(|| "-".to_owned(), |heard| format!("{heard} ms ago"));
+        let last_contact_ms = node.last_contact_ms.map_or_else(|| "-".to_owned(), |last_contact_ms| format!("{last_contact_ms} ms ago"));
         let held = report.addresses.iter().filter(|address| address.holder.as_ref() == Some(&node.name));
         let held: Vec<_> = held.map(|address| address.ip.to_string()).collect();
         let holds = if report.is_spread {
@@ -50,7 +50,7 @@ pub(super) fn panel(report: &Report, observer: &Observer) -> Panel {
             None => "-".to_owned(),
         };
         let role = format!("{}{}", node.role, if node.maintenance { ", in maintenance" } else { "" });
-        let cells: [&str; 7] = [&node.name, &node.address, &role, votes, &holds, &heard, &config];
+        let cells: [&str; 7] = [&node.name, &node.address, &role, votes, &holds, &last_contact_ms, &config];
         (row_status, cells.map(str::to_owned).to_vec())
     });
 

@@ -17,7 +17,7 @@ pub(super) fn add_observations(report: &mut Report, observer: &Observer) {
         let is_down = contact.reach == Reach::Unreachable;
         node.tcp_only = contact.reach == Reach::TcpOnly;
         if node.reachable.is_none() {
-            node.heard = contact.last_message.map(|at| millis(at.elapsed()));
+            node.last_contact_ms = contact.last_message.map(|at| millis(at.elapsed()));
             if is_down {
                 node.reachable = Some(false);
             } else if contact.last_message.is_some() {

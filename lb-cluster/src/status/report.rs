@@ -124,7 +124,8 @@ pub struct Node {
     /// Whether the node is a Raft voter.
     pub votes: bool,
     /// Time since the last contact with the node.
-    pub heard: Option<u64>,
+    #[serde(rename = "heard")]
+    pub last_contact_ms: Option<u64>,
     /// Whether the node has been in contact recently, or `None` if unknown. Always true for the
     /// local node.
     pub reachable: Option<bool>,
@@ -252,7 +253,7 @@ fn nodes(about: &About, view: Option<&View>, leader: Option<NodeId>) -> Vec<Node
         address: member.address.to_string(),
         role: "expected",
         votes: true,
-        heard: None,
+        last_contact_ms: None,
         reachable: None,
         maintenance: false,
         tcp_only: false,
@@ -287,7 +288,7 @@ fn nodes(about: &About, view: Option<&View>, leader: Option<NodeId>) -> Vec<Node
             id: Some(seat.node.to_string()),
             role: if is_me { role(status.role) } else { peer_role(seat, leader) },
             votes: seat.voter,
-            heard: last_contact.map(|at| millis(at.elapsed())),
+            last_contact_ms: last_contact.map(|at| millis(at.elapsed())),
             reachable,
             ..listed(&seat.member)
         }

@@ -87,8 +87,8 @@ fn show_cluster_reports_leader_and_vip_holder() {
     let text = call(&observer, "show cluster").unwrap();
     // Strip the time since the last contact, which varies by a few milliseconds.
     let mut lines: Vec<_> = text.lines().map(str::to_owned).collect();
-    let heard = lines.iter_mut().find(|line| line.starts_with("lb2 ")).unwrap();
-    heard.truncate(heard.trim_end_matches(|digit: char| digit.is_ascii_digit()).len());
+    let last_contact_ms = lines.iter_mut().find(|line| line.starts_with("lb2 ")).unwrap();
+    last_contact_ms.truncate(last_contact_ms.trim_end_matches(|digit: char| digit.is_ascii_digit()).len());
     let text = lines.join("\n") + "\n";
     for line in [
         "cluster: edge\n",

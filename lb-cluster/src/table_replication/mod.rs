@@ -5,11 +5,11 @@
 //!
 //! | Field | Meaning |
 //! |---|---|
-//! | `parcel` | The updates. Its last message has the sender's time, unless the sender runs lb 0.6 or older. |
-//! | `life` | The sender's incarnation, an ID that changes at each start. |
-//! | `lesson` | In a full sync, whether this request is the first, and whether it is the last. |
-//! | `told` | The sender's latest *probe*, a number that it raises to find out when it has caught up. |
-//! | `heard` | The receiver's incarnation and probe. The sender has sent all changes that it made before that probe arrived. |
+//! | `updates` | The updates. Its last message has the sender's time, unless the sender runs lb 0.6 or older. |
+//! | `run_id` | The sender's incarnation, an ID that changes at each start. |
+//! | `full_sync_flags` | In a full sync, whether this request is the first, and whether it is the last. |
+//! | `sequence` | The sender's latest *probe*, a number that it raises to find out when it has caught up. |
+//! | `acknowledged` | The receiver's incarnation and probe. The sender has sent all changes that it made before that probe arrived. |
 
 mod access;
 mod outbox;
@@ -238,9 +238,9 @@ mod tests {
         inner.peers.lock().set_me(NodeId(1));
 
         // The second incarnation is a restart of the peer.
-        for life in [1, 2] {
+        for run_id in [1, 2] {
             let messages = tables_with_count(5).0.encode_batch(false).messages;
-            let updates = TableUpdates { from: NodeId(2), life, lesson: None, messages };
+            let updates = TableUpdates { from: NodeId(2), run_id, full_sync_flags: None, messages };
             assert_yields(&entry, replicator.receive(&updates)).await;
         }
 

@@ -108,16 +108,16 @@ impl Peers {
         true
     }
 
-    /// Records that a request was applied to the tables of `generation`. `lesson` marks the first and the last request of a
+    /// Records that a request was applied to the tables of `generation`. `full_sync_flags` marks the first and the last request of a
     /// full sync. Returns whether this node needs a full sync from the peer.
     pub(super) fn finish_request(
         &mut self,
         peer: NodeId,
-        lesson: Option<(bool, bool)>,
+        full_sync_flags: Option<(bool, bool)>,
         generation: u64,
     ) -> bool {
         let Some(state) = self.states.get_mut(&peer) else { return true };
-        let (starts_full_sync, ends_full_sync) = lesson.unwrap_or_default();
+        let (starts_full_sync, ends_full_sync) = full_sync_flags.unwrap_or_default();
         if starts_full_sync {
             state.sync_generation = generation;
         }

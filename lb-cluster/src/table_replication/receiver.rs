@@ -8,16 +8,16 @@ use lb_proxy::base::table::Tables;
 impl TableReplicator {
     /// Applies a peer's updates, probe and answer. Returns true to request a full sync from it.
     pub(crate) async fn receive_with_ack(&self, with_ack: &TableUpdatesWithAck) -> bool {
-        let needs_full_sync = self.receive(&with_ack.parcel).await;
+        let needs_full_sync = self.receive(&with_ack.updates).await;
         let Some(inner) = &self.inner else { return false };
-        let peer = with_ack.parcel.from;
+        let peer = with_ack.updates.from;
         let mut peers = inner.peers.lock();
-        if peers.receive_probe(peer, with_ack.told) {
+        if peers.receive_probe(peer, with_ack.sequence) {
             inner.wakeup.notify_one();
         }
 
         // An answer does not count if it is for an earlier run of this node, or if this node has lost updates since.
-        let (incarnation, probe) = with_ack.heard;
+        let (incarnation, probe) = with_ack.acknowledged;
         if incarnation == inner.incarnation && !needs_full_sync && peers.receive_answer(peer, probe) {
             inner.answers.send_replace(());
         }
@@ -35,7 +35,7 @@ impl TableReplicator {
         let peer = updates.from;
         let mut messages = updates.messages.as_slice();
         let sent_at = messages.last().and_then(|last| Tables::time_of_message(last));
-        if !inner.peers.lock().start_request(peer, updates.life, sent_at, now()) {
+        if !inner.peers.lock().start_request(peer, updates.run_id, sent_at, now()) {
             return true;
         }
         if let Some(time) = sent_at {
@@ -46,7 +46,7 @@ impl TableReplicator {
 
         discount_connections(inner, &access, &tables).await;
         if !messages.is_empty() {
-            let is_full_sync = updates.lesson.is_some();
+            let is_full_sync = updates.full_sync_flags.is_some();
             let messages = messages.to_vec();
             let have_clocks_settled = inner.peers.lock().have_clocks_settled(now());
             let merge = if have_clocks_settled { Tables::merge_message } else { Tables::merge_early_message };
@@ -60,7 +60,7 @@ impl TableReplicator {
         if peers.has_changed() {
             inner.wakeup.notify_one();
         }
-        peers.finish_request(peer, updates.lesson, tables.newest_shared())
+        peers.finish_request(peer, updates.full_sync_flags, tables.newest_shared())
     }
 }
 

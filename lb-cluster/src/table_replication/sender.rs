@@ -167,13 +167,13 @@ impl FullSyncs {
         }
     }
 
-    /// Adds the next message for `peer` to `parcel`, if a full sync is due.
+    /// Adds the next message for `peer` to `updates`, if a full sync is due.
     async fn advance(
         &mut self,
         access: &AccessGuard,
         tables: &Arc<Tables>,
         peer: NodeId,
-        parcel: &mut TableUpdates,
+        updates: &mut TableUpdates,
     ) {
         let is_first = self.passes.is_empty();
         if is_first && std::mem::take(&mut self.is_requested) {
@@ -186,13 +186,13 @@ impl FullSyncs {
 
         let Some(&format) = self.passes.front() else { return };
         if let Some(message) = next_sync_message(access, tables, &mut self.cursor, format).await {
-            parcel.messages.push(message);
+            updates.messages.push(message);
         } else {
             self.cursor = FullSync::default();
             self.passes.pop_front();
         }
         self.has_completed |= self.passes.is_empty();
-        parcel.lesson = Some((is_first, self.passes.is_empty()));
+        updates.full_sync_flags = Some((is_first, self.passes.is_empty()));
     }
 }
 
@@ -211,27 +211,27 @@ async fn next_requests(
     syncs.set_run(taken.progress.run);
     syncs.is_requested |= taken.needs_full_sync;
 
-    let new_parcel = |messages| TableUpdates { from: me, life: inner.incarnation, lesson: None, messages };
+    let new_updates = |messages| TableUpdates { from: me, run_id: inner.incarnation, full_sync_flags: None, messages };
     let mut requests = Vec::new();
-    let mut parcel = new_parcel(taken.messages);
+    let mut updates = new_updates(taken.messages);
     // The sync must not wait for a round without updates, which a busy table never has.
     if taken.is_complete && syncs.is_due() {
-        if !parcel.messages.is_empty() {
-            let updates = std::mem::replace(&mut parcel, new_parcel(Vec::new()));
-            requests.push(TableUpdatesWithAck { parcel: updates, told: 0, heard: (0, 0) });
+        if !updates.messages.is_empty() {
+            let updates = std::mem::replace(&mut updates, new_updates(Vec::new()));
+            requests.push(TableUpdatesWithAck { updates, sequence: 0, acknowledged: (0, 0) });
         }
-        syncs.advance(&access, tables, peer, &mut parcel).await;
+        syncs.advance(&access, tables, peer, &mut updates).await;
     }
     drop(access);
 
     let progress = taken.progress;
     let has_sent_all = taken.is_complete && !syncs.is_due();
-    let heard = if has_sent_all { (progress.run.incarnation, progress.answered_probe) } else { (0, 0) };
+    let acknowledged = if has_sent_all { (progress.run.incarnation, progress.answered_probe) } else { (0, 0) };
     // A probe follows the updates before it, so that its answer confirms those too.
-    let told = if taken.is_complete { progress.probe } else { 0 };
-    requests.push(TableUpdatesWithAck { parcel, told, heard });
+    let sequence = if taken.is_complete { progress.probe } else { 0 };
+    requests.push(TableUpdatesWithAck { updates, sequence, acknowledged });
     for request in &mut requests {
-        request.parcel.messages.push(Tables::clock_message(tables.clock_time()));
+        request.updates.messages.push(Tables::clock_message(tables.clock_time()));
     }
     requests
 }
@@ -295,12 +295,12 @@ mod tests {
         let outbox = Outbox::default();
         let mut syncs = FullSyncs { is_requested: true, ..FullSyncs::default() };
 
-        let mut lessons = Vec::new();
+        let mut all_flags = Vec::new();
         for _ in 0..3 {
             outbox.put(&[Arc::new(vec![1])], Progress::default());
             let requests = next_requests(inner, &tables, &outbox, &mut syncs, NodeId(1), NodeId(2)).await;
-            lessons.extend(requests.iter().map(|request| request.parcel.lesson));
+            all_flags.extend(requests.iter().map(|request| request.updates.full_sync_flags));
         }
-        assert_eq!(lessons, [None, Some((true, false)), None, Some((false, true)), None]);
+        assert_eq!(all_flags, [None, Some((true, false)), None, Some((false, true)), None]);
     }
 }

@@ -216,7 +216,7 @@ pub(super) fn start(machine: usize) {
             events: Default::default(),
             counts: Default::default(),
             health: Health::new(false, Default::default(), Default::default()),
-            shares: Default::default(),
+            table_replicator: Default::default(),
         };
         let contents = this.disk.contents.clone();
         let id = this.id();
@@ -225,7 +225,7 @@ pub(super) fn start(machine: usize) {
         Some((process, settings, contents))
     });
     let Some((process, mut settings, contents)) = begun else { return };
-    settings.shares = tables::start(machine, process);
+    settings.table_replicator = tables::start(machine, process);
 
     let Ok((remote, agent_socket)) = agent::pair() else { return };
     kernel::start_agent(machine, agent_socket, Lease::new(settings.election.1));

@@ -99,7 +99,7 @@ pub(crate) async fn authenticate(
         if !is_repeated {
             let name = String::from_utf8_lossy(&name).chars().take(MAX_LOGGED_NAME).collect();
             let user = User { name, role: Role::Viewer, address };
-            lb_engine::admin::audit::log(&context.stage.plan(), &format!("API: {user}: failed login"));
+            lb_engine::admin::audit::log(&context.active_plan.plan(), &format!("API: {user}: failed login"));
         }
         // Omit `WWW-Authenticate` for the web console. The browser would otherwise suspend the request for its login
         // dialog, and the console would report a timeout instead of a wrong password.

@@ -98,7 +98,7 @@ impl Call {
     }
 
     pub(crate) fn plan(&self) -> Arc<Plan> {
-        self.context.stage.plan()
+        self.context.active_plan.plan()
     }
 
     pub(crate) fn is_for_all_nodes(&self) -> bool {

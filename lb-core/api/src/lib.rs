@@ -67,7 +67,7 @@ impl Service for Api {
         let context = lb_engine::engine::admin()?;
         let server = server::Server {
             accounts: Arc::clone(&self.0),
-            generation: context.stage.plan().generation,
+            generation: context.active_plan.plan().generation,
             context,
             client: exchange.src().map(|address| address.ip()),
         };

@@ -176,7 +176,7 @@ impl Server {
             let path = crate::dispatch::logged_path(path);
             let path = path.trim_start_matches(route::SERVICES).escape_debug();
             lb_engine::admin::audit::log(
-                &self.context.stage.plan(),
+                &self.context.active_plan.plan(),
                 &format!("API: {user}: {method} {path}: 403"),
             );
         }
@@ -205,7 +205,7 @@ impl Server {
 
         let Some(mut stream) = response.stream else { return Some(()) };
         // A reload may have removed the user, so the client has to log in again.
-        while self.context.stage.plan().generation == self.generation
+        while self.context.active_plan.plan().generation == self.generation
             && !lb_wire::process::live().stopping.load(Relaxed)
         {
             let text = match timeout(KEEP_ALIVE, stream.recv()).await {

@@ -17,7 +17,7 @@ pub(crate) struct ApiState {
 
 impl ApiState {
     pub(crate) fn of(context: &Context) -> Arc<Self> {
-        context.stage.engine_state()
+        context.active_plan.engine_state()
     }
 }
 

@@ -70,8 +70,8 @@ impl Line {
     ) -> Result<bool, Error> {
         // While the peer's format is unknown, keep a copy of the updates to resend in the legacy format.
         let fallback = match self.table_format {
-            TableFormat::Legacy => return self.send_legacy_table_updates(with_ack.parcel, limit).await,
-            TableFormat::Unknown => Some(with_ack.parcel.clone()),
+            TableFormat::Legacy => return self.send_legacy_table_updates(with_ack.updates, limit).await,
+            TableFormat::Unknown => Some(with_ack.updates.clone()),
             TableFormat::WithAck => None,
         };
         let response = self.request(Request::TableUpdatesWithAck(with_ack), limit).await;

@@ -9,9 +9,9 @@ use crate::vip::{Inputs, Lease};
 impl Driver {
     /// Withholds a new lease from `inputs` until this node has the other nodes' commands or has emptied its caches.
     pub(super) fn await_broadcasts(&self, inputs: &mut Inputs) {
-        let shares =
+        let table_replicator =
             self.config.parent.as_ref().map_or(&self.config.replication, |parent| &parent.replication);
-        let Some(broadcasts) = shares.secrets().map(|secrets| secrets.broadcasts()) else { return };
+        let Some(broadcasts) = table_replicator.secrets().map(|secrets| secrets.broadcasts()) else { return };
         if self.holder.held_until().is_some_and(|until| inputs.now < until) {
             broadcasts.record_holding();
             return;

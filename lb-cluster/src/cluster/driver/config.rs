@@ -100,7 +100,7 @@ impl DriverConfig {
             counts: Arc::clone(&settings.counts),
             requests: None,
             health: settings.health.clone(),
-            replication: settings.shares.clone(),
+            replication: settings.table_replicator.clone(),
             flags: Arc::new(DriverFlags { catching_up: true.into(), is_pair, ..DriverFlags::default() }),
             vip_label: "the VIPs".to_owned(),
             parent: None,

@@ -60,7 +60,7 @@ impl Locality {
         let server = &check.server;
         let addresses =
             [server.address()].into_iter().chain(check.address.clone()).chain(other_addresses(check));
-        let has_namespace = server.way.socket.as_ref().is_some_and(|socket| socket.namespace.is_some());
+        let has_namespace = server.transport.socket.as_ref().is_some_and(|socket| socket.namespace.is_some());
         let is_local = has_namespace || matches!(check.method, Method::External(_));
         self.locate_addresses(addresses, is_local, now)
     }
@@ -156,7 +156,7 @@ pub(super) fn other_addresses(check: &CheckSpec) -> impl Iterator<Item = ServerA
         Action::Connect(connect) => connect.address.clone(),
         _ => None,
     });
-    check.server.way.socks.clone().into_iter().chain(connects)
+    check.server.transport.socks.clone().into_iter().chain(connects)
 }
 
 fn is_link_local_or_wildcard(ip: IpAddr) -> bool {

@@ -50,7 +50,7 @@ pub struct HealthSnapshot {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthSummary {
     /// Whether this node currently uses the server health states agreed by the cluster.
-    pub shares: bool,
+    pub is_sharing: bool,
     /// Whether this node trusts its own health checks. A node distrusts them when most of its servers fail at
     /// once, because its own network is then the likely cause.
     pub fit: bool,
@@ -104,7 +104,7 @@ impl Health {
             *rulings.entry(target.ruling()).or_default() += 1;
         }
         HealthSummary {
-            shares: self.is_enabled() && core.has_quorum(),
+            is_sharing: self.is_enabled() && core.has_quorum(),
             fit: core.trusts_own_checks(),
             rulings,
         }

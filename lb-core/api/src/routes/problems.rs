@@ -187,7 +187,7 @@ async fn loads(call: &Call) -> Result {
 
     let mut rows = Vec::new();
     let mut total = 0;
-    status::with_history(&call.context.stage, |history| {
+    status::with_history(&call.context.active_plan, |history| {
         each_row(&call.plan(), history, text(&call.query, "kind"), |row| {
             if search.is_empty() || row.name.to_lowercase().contains(&search) {
                 total += 1;

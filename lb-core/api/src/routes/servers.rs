@@ -109,7 +109,7 @@ fn describe(backend: &Backend, server: &Server, record: &ServerRecord) -> Value 
     value["backend_id"] = json!(backend.id);
     value["weight"] = value["uweight"].clone();
     value["srvrecord"] = json!(server.service());
-    value["use_ssl"] = json!(server.way.encryption().is_some());
+    value["use_ssl"] = json!(server.transport.encryption().is_some());
 
     value["admin_state"] = if server.in_maintenance() {
         "maint"

@@ -103,7 +103,7 @@ pub(super) const ROUTES: &[Route] = &[
 ];
 
 async fn traffic(call: &Call) -> Result {
-    let samples = history::after(&call.context.stage, call.query["after"].as_u64().unwrap_or(0));
+    let samples = history::after(&call.context.active_plan, call.query["after"].as_u64().unwrap_or(0));
     reply(Traffic { interval: history::INTERVAL_SECONDS, latency_bounds_us: latency::BOUNDS, samples })
 }
 
@@ -198,7 +198,7 @@ async fn servers(call: &Call) -> Result {
             backend.servers.load().iter().any(|other| other.usable() && other.name != server.name)
         };
         let is_last = server.usable() && !call.plan().backends.find(&server.backend).is_some_and(has_other);
-        ServerView { is_last: Some(is_last), ..describe_server(server, &call.context.stage) }
+        ServerView { is_last: Some(is_last), ..describe_server(server, &call.context.active_plan) }
     }));
     reply(ServerPage { total: found.len(), servers: page })
 }
@@ -293,12 +293,12 @@ async fn topology(call: &Call) -> Result {
         frontends: frontends
             .iter()
             .take(MAX_SECTIONS)
-            .map(|frontend| describe_frontend(frontend, &shown, &call.context.stage))
+            .map(|frontend| describe_frontend(frontend, &shown, &call.context.active_plan))
             .collect(),
         backends: backends
             .iter()
             .take(MAX_SECTIONS)
-            .map(|health| health.describe(&call.context.stage))
+            .map(|health| health.describe(&call.context.active_plan))
             .collect(),
         omitted: frontends.len().saturating_sub(MAX_SECTIONS) + backends.len() - shown.len(),
         servers,

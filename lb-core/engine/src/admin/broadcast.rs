@@ -123,7 +123,7 @@ fn edit_cookie(plan: &Plan, args: &[String], edit: impl FnOnce(&mut DynamicCooki
     let Some(backend) = plan.backends.find(name) else {
         return CommandOutput::Error("No such backend.".into());
     };
-    DynamicCookie::edit(&backend.farm, edit);
+    DynamicCookie::edit(&backend.pool, edit);
     CommandOutput::Dump(String::new())
 }
 

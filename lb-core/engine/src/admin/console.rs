@@ -14,7 +14,7 @@ pub(crate) struct ProcessConsole(pub(crate) Weak<Context>);
 impl Console for ProcessConsole {
     fn apply(&self, generation: u64, change: &dyn std::any::Any) -> Applied {
         let change: &Change = change.downcast_ref().ok_or("not a change")?;
-        self.0.upgrade().ok_or("The process is stopping.")?.stage.with(|plan| {
+        self.0.upgrade().ok_or("The process is stopping.")?.active_plan.with(|plan| {
             if plan.generation != generation {
                 return Err("A reload has replaced this script's configuration.".into());
             }
@@ -24,12 +24,12 @@ impl Console for ProcessConsole {
 
     fn info(&self) -> Fields {
         let Some(context) = self.0.upgrade() else { return Fields::new() };
-        let source = Source { plan: &context.stage.plan(), process: &context.process };
+        let source = Source { plan: &context.active_plan.plan(), process: &context.process };
         FIELDS.iter().filter_map(|field| to_field(field.name, (field.read)(&source))).collect()
     }
 
     fn plan(&self) -> Option<Arc<Plan>> {
-        Some(self.0.upgrade()?.stage.plan())
+        Some(self.0.upgrade()?.active_plan.plan())
     }
 
     fn end_sessions(&self, servers: &[Arc<Server>]) {

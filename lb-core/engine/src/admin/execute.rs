@@ -88,7 +88,7 @@ impl From<CommitError> for AdminError {
 /// # Errors
 /// See [`AdminError`].
 pub async fn execute(context: &Context, actor: &Actor<'_>, changes: Vec<Change>) -> Result<(), AdminError> {
-    execute_on(&context.stage, &*context.authority, actor, changes).await
+    execute_on(&context.active_plan, &*context.authority, actor, changes).await
 }
 
 /// Like [`execute`], for the commands of extensions, which have no [`Context`].

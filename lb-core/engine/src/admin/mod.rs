@@ -50,12 +50,12 @@ use std::time::Duration;
 /// The state that runtime API sessions read and modify.
 pub struct Context {
     /// Access to the active plan, which is the compiled configuration that new requests use.
-    pub stage: Arc<ActivePlan>,
+    pub active_plan: Arc<ActivePlan>,
     /// Returns the active compiled configuration, followed by the older ones that sessions may still be using
     /// after a reload.
     pub plans: Box<dyn Fn() -> Vec<Arc<Plan>> + Send + Sync>,
     /// Mailboxes for running closures on the traffic threads.
-    pub errands: Mailboxes,
+    pub mailboxes: Mailboxes,
     /// Process-wide information and statistics.
     pub process: Arc<Process>,
     /// Commits and applies changes, either locally or through the cluster.
@@ -75,7 +75,7 @@ pub const HTTP_API: &str = "the HTTP API";
 impl Context {
     /// Returns the maximum length of a command line under the active configuration.
     fn max_line(&self) -> usize {
-        let plan = self.stage.plan();
+        let plan = self.active_plan.plan();
         if plan.generation == 0 { self.bufsize } else { plan.bufsize }
     }
 
@@ -83,7 +83,7 @@ impl Context {
     /// returned future completes once they have handled it.
     pub fn end_sessions(&self, servers: &[Arc<Server>]) -> impl Future<Output = ()> + Send + 'static {
         let servers: Vec<_> = servers.iter().map(Identity::of).collect();
-        let replies = self.errands.query_all(move || sessions::kill(|row| servers.contains(&row.server)));
+        let replies = self.mailboxes.query_all(move || sessions::kill(|row| servers.contains(&row.server)));
         async move {
             replies.await;
         }

@@ -92,7 +92,7 @@ async fn answer(context: Arc<Context>, query: Query) -> Result<Vec<u8>, String> 
             encode(&command.run(&context).await)
         }
         Query::CatchUp => encode(&context.authority.catch_up(Instant::now() + COMMIT_TIMEOUT).await?),
-        Query::Tap(read) => encode(&read.run(&context.stage.plan())?),
+        Query::Tap(read) => encode(&read.run(&context.active_plan.plan())?),
         Query::Read(mut command) => {
             let mut warning = String::new();
             if super::command::is_shared(&command.words) {
@@ -109,7 +109,7 @@ async fn answer(context: Arc<Context>, query: Query) -> Result<Vec<u8>, String> 
         Query::Problems => encode_problems(&context, Freshness::Current).await,
         Query::RecentProblems => encode_problems(&context, Freshness::Recent).await,
         Query::ClearEntry { table, key } => encode(&clear_entry(&context, &table, &key)),
-        Query::Statistics => encode(&Counts::read(&context.stage.plan())),
+        Query::Statistics => encode(&Counts::read(&context.active_plan.plan())),
         Query::Api(request) => {
             let ApiResponder(respond) =
                 inventory::iter::<ApiResponder>().next().ok_or("it has no HTTP API")?;
@@ -119,7 +119,7 @@ async fn answer(context: Arc<Context>, query: Query) -> Result<Vec<u8>, String> 
 }
 
 fn clear_entry(context: &Context, table: &str, key: &[u8]) -> Result<String, String> {
-    let plan = context.stage.plan();
+    let plan = context.active_plan.plan();
     let table = plan.tables.get(table).ok_or("No such table")?;
     if table.find(key).is_some_and(|entry| !table.clear(&entry)) {
         return Err(ENTRY_IN_USE.to_owned());

@@ -48,7 +48,7 @@ pub struct ClientInfo {
     /// The privilege level, which determines the permitted commands.
     pub level: Level,
     /// Whether the client may change replicated cluster state (`cluster-write`).
-    pub shares: bool,
+    pub may_write_cluster: bool,
     /// The socket and peer that identify the client.
     pub by: Requester,
 }
@@ -124,7 +124,7 @@ pub async fn serve<S>(stream: S, level: Level, context: &Context) -> io::Result<
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let client = ClientInfo { level, shares: true, by: Requester::default() };
+    let client = ClientInfo { level, may_write_cluster: true, by: Requester::default() };
     resume(stream, client, context, Vec::new()).await
 }
 
@@ -157,10 +157,10 @@ impl<'a> Session<'a> {
         Self {
             context,
             level: client.level,
-            cluster_write: client.shares,
+            cluster_write: client.may_write_cluster,
             by: client.by,
-            generation_at_connect: context.stage.plan().generation,
-            socket_line_hashes: socket_line_hashes(&context.stage.plan()),
+            generation_at_connect: context.active_plan.plan().generation,
+            socket_line_hashes: socket_line_hashes(&context.active_plan.plan()),
             mode: Mode::Once,
             shows_uptime: false,
             severity: Severity::None,
@@ -235,7 +235,7 @@ impl<'a> Session<'a> {
 
     /// Returns whether a reload has changed or removed a `stats socket` line, and with it perhaps the client's rights.
     fn may_have_lost_rights(&self) -> bool {
-        let plan = self.context.stage.plan();
+        let plan = self.context.active_plan.plan();
         if plan.generation == self.generation_at_connect {
             return false;
         }

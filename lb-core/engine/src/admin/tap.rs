@@ -92,7 +92,7 @@ impl Read {
 
 /// The state that the polling loops of all nodes share.
 struct TapStream {
-    stage: Arc<ActivePlan>,
+    active_plan: Arc<ActivePlan>,
     output: mpsc::Sender<String>,
     /// The number of traces that may still be sent.
     remaining: AtomicUsize,
@@ -101,7 +101,7 @@ struct TapStream {
 
 /// Starts a tap, which ends after its count or time, or when the receiver is dropped.
 pub fn start(context: &Context, options: Options) -> super::command::Deferred<mpsc::Receiver<String>> {
-    let stage = Arc::clone(&context.stage);
+    let active_plan = Arc::clone(&context.active_plan);
     let peers = context.authority.peers();
     let started = management::run(async move {
         let Options { condition, count, time, is_json, is_local } = options;
@@ -117,11 +117,11 @@ pub fn start(context: &Context, options: Options) -> super::command::Deferred<mp
         let read =
             Read { id: RandomState::new().hash_one(0), node, condition, max_traces: count as usize, is_json };
         // The first poll opens the local tap, and reports an invalid condition.
-        read.run(&stage.plan())?;
+        read.run(&active_plan.plan())?;
 
         let (output, receiver) = mpsc::channel(1);
         let stream =
-            TapStream { stage, output, remaining: read.max_traces.into(), deadline: Instant::now() + time };
+            TapStream { active_plan, output, remaining: read.max_traces.into(), deadline: Instant::now() + time };
         tokio::spawn(async move {
             if is_local && nodes.len() > 1 {
                 let note =
@@ -175,7 +175,7 @@ impl TapStream {
                 Some(peers) => remote::query(peers, &read.node, &Query::Tap(read.clone()))
                     .await
                     .map_err(|error| format!("no answer: {error}")),
-                None => read.run(&self.stage.plan()),
+                None => read.run(&self.active_plan.plan()),
             };
 
             if was_answering != Some(result.is_ok()) {

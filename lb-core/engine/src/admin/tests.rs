@@ -26,9 +26,9 @@ fn context() -> Context {
 fn context_for(plan: Arc<Plan>) -> Context {
     let running = plan.clone();
     Context {
-        stage: Arc::new(ActivePlan::new(Arc::new(ArcSwap::new(plan)))),
+        active_plan: Arc::new(ActivePlan::new(Arc::new(ArcSwap::new(plan)))),
         plans: Box::new(move || vec![running.clone()]),
-        errands: Mailboxes::default(),
+        mailboxes: Mailboxes::default(),
         process: stats::tests::process(),
         authority: Arc::new(Local),
         timeout: Duration::from_secs(10),
@@ -231,7 +231,7 @@ async fn states_change() {
     ] {
         assert_eq!(state(line).await, expected, "{line}");
     }
-    let plan = context.stage.plan();
+    let plan = context.active_plan.plan();
     assert_eq!(plan.backends.load()[0].servers.load()[0].state(), Operational::Stopped);
 }
 
@@ -257,7 +257,7 @@ async fn servers_state_matches_haproxy() {
 #[tokio::test]
 async fn counters_are_cleared() {
     let context = context();
-    let plan = context.stage.plan();
+    let plan = context.active_plan.plan();
     let counters = plan.frontends[0].stats.counters.mine();
     counters.req_tot.add(7);
     plan.frontends[0].stats.current_max.store(9, std::sync::atomic::Ordering::Relaxed);
@@ -511,7 +511,7 @@ async fn addresses_change() {
         assert_eq!(run(line).await, expected, "{line}");
     }
 
-    let plan = context.stage.plan();
+    let plan = context.active_plan.plan();
     assert_eq!(plan.backends.load()[0].servers.load()[0].address().to_string(), "127.0.0.9:99");
     let conn = run("show servers conn be\n").await;
     assert!(
@@ -582,7 +582,7 @@ async fn show_events_dumps_ring_contents() {
             bind 127.0.0.1:80
             log ring@r local0\n",
     );
-    let plan = context.stage.plan();
+    let plan = context.active_plan.plan();
     let logger = plan.frontends[0].log.logger.clone().unwrap();
     for message in ["one", "two and more", "three"] {
         logger.send(6, message.as_bytes());

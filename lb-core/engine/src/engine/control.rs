@@ -119,9 +119,9 @@ impl Control {
             reloads: shared.reloads.subscribe(),
             phase: shared.phase.subscribe(),
             probes: Arc::clone(&self.probes),
-            mailboxes: shared.admin.errands.clone(),
+            mailboxes: shared.admin.mailboxes.clone(),
             host: EngineHost {
-                stage: Arc::clone(&shared.admin.stage),
+                active_plan: Arc::clone(&shared.admin.active_plan),
                 authority: Arc::clone(&shared.admin.authority),
                 admin: Arc::downgrade(&shared.admin),
             },
@@ -170,9 +170,9 @@ impl ControlThread {
         // Whether a revision of the plan has ended the last wait.
         let mut is_revised = false;
         let mut ocsp_updater = ocsp_update::OcspUpdater::default();
-        let stage = Arc::clone(&self.host.stage);
+        let active_plan = Arc::clone(&self.host.active_plan);
         let set_ocsp_response: ocsp_update::InstallResponse =
-            Rc::new(move |response| stage.with(|plan| Change::Tls(Edit::Vouch(response)).apply(plan)));
+            Rc::new(move |response| active_plan.with(|plan| Change::Tls(Edit::Vouch(response)).apply(plan)));
 
         loop {
             self.reloads.borrow_and_update();

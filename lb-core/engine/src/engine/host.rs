@@ -13,18 +13,18 @@ use std::time::{Duration, Instant};
 
 #[derive(Clone)]
 pub(super) struct EngineHost {
-    pub(super) stage: Arc<ActivePlan>,
+    pub(super) active_plan: Arc<ActivePlan>,
     pub(super) authority: Arc<dyn Authority>,
     pub(super) admin: Weak<Context>,
 }
 
 impl Host for EngineHost {
     fn plan(&self) -> Arc<Plan> {
-        self.stage.plan()
+        self.active_plan.plan()
     }
 
     fn with_plan(&self, change: &mut dyn FnMut(&Plan)) {
-        self.stage.with(change);
+        self.active_plan.with(change);
     }
 
     fn is_leader(&self) -> bool {
@@ -33,7 +33,7 @@ impl Host for EngineHost {
 
     fn may_order_certificates(&self) -> bool {
         // Besides the leader, a node that holds the VIP may order, because the ACME challenges arrive there.
-        let permit = &self.stage.plan().permit;
+        let permit = &self.active_plan.plan().permit;
         self.is_leader() || permit.is_accepting() && !permit.is_draining()
     }
 
@@ -48,11 +48,11 @@ impl Host for EngineHost {
             Some(value) => PatternEdit::Add { version: None, entries: vec![(key, Some(value))] },
             None => PatternEdit::Delete { key },
         };
-        let Self { stage, authority, .. } = self.clone();
+        let Self { active_plan, authority, .. } = self.clone();
         let by = Requester { socket: requester.into(), ..Requester::default() };
         Box::pin(async move {
             authority
-                .propose(&stage, Change::Patterns { list: map, edit }, &by, Instant::now() + COMMIT_TIMEOUT)
+                .propose(&active_plan, Change::Patterns { list: map, edit }, &by, Instant::now() + COMMIT_TIMEOUT)
                 .await
         })
     }
@@ -67,7 +67,7 @@ impl Host for EngineHost {
     }
 
     fn engine_states(&self) -> Arc<EngineStates> {
-        self.stage.engine_states()
+        self.active_plan.engine_states()
     }
 
     fn console(&self) -> Arc<dyn Console> {
@@ -76,9 +76,9 @@ impl Host for EngineHost {
 
     fn replace_certificate(&self, name: String, pem: String) -> Result<(), String> {
         let change = Change::Tls(Edit::Replace(name.clone(), Secret(pem)));
-        self.stage.with(|plan| change.apply(plan))?;
+        self.active_plan.with(|plan| change.apply(plan))?;
         // Send the new certificate to the other nodes.
-        self.authority.spread(self.stage.plan().store.copies(&Edit::Commit(Kind::Certificate, name)));
+        self.authority.spread(self.active_plan.plan().store.copies(&Edit::Commit(Kind::Certificate, name)));
         Ok(())
     }
 }

@@ -69,7 +69,7 @@ pub(crate) struct Shared {
     pub(crate) plan: Arc<ArcSwap<Plan>>,
     /// Handle to the active compiled configuration. Its lock keeps a runtime API change and a reload from
     /// running at the same time.
-    stage: Arc<ActivePlan>,
+    active_plan: Arc<ActivePlan>,
     pub(crate) threads: usize,
     /// Reload counter. Threads pick up the new plan when it changes.
     pub(crate) reloads: watch::Sender<u64>,
@@ -134,20 +134,20 @@ impl Engine {
         lb_wire::process::live().stopping.store(false, std::sync::atomic::Ordering::Relaxed);
         let bufsize = plan.bufsize;
         let plan = Arc::new(ArcSwap::new(plan));
-        let stage = Arc::new(ActivePlan::new(Arc::clone(&plan)));
+        let active_plan = Arc::new(ActivePlan::new(Arc::clone(&plan)));
         let retired_plans = Arc::<Mutex<Vec<Arc<Plan>>>>::default();
         let (mailboxes, receivers) = Mailboxes::new(threads);
         let admin = admin::Context {
-            stage: Arc::clone(&stage),
+            active_plan: Arc::clone(&active_plan),
             plans: Box::new({
-                let stage = Arc::clone(&stage);
+                let active_plan = Arc::clone(&active_plan);
                 let retired_plans = Arc::clone(&retired_plans);
                 move || {
                     let retired_plans = retired_plans.lock();
-                    std::iter::once(stage.plan()).chain(retired_plans.iter().cloned()).collect()
+                    std::iter::once(active_plan.plan()).chain(retired_plans.iter().cloned()).collect()
                 }
             }),
-            errands: mailboxes,
+            mailboxes,
             process,
             authority,
             timeout,
@@ -175,12 +175,12 @@ impl Engine {
             stuck: Default::default(),
             is_superseded: Arc::default(),
             threads,
-            stage,
+            active_plan,
             plan,
         });
 
-        shared.admin.authority.begin(&shared.stage);
-        shared.stage.with(compile::activate);
+        shared.admin.authority.begin(&shared.active_plan);
+        shared.active_plan.with(compile::activate);
         // Start the management thread now. Later, there may be no memory for it just when the status must report that,
         // and the cluster thread would pass its priority on.
         admin::management::runtime().map_err(io::Error::other)?;
@@ -242,7 +242,7 @@ impl Engine {
     /// Returns the holder of the active plan and of the state that survives reloads.
     #[doc(hidden)]
     pub fn active_plan(&self) -> &ActivePlan {
-        &self.shared.stage
+        &self.shared.active_plan
     }
 
     /// Returns the active plan, which is the compiled configuration that new requests use.
@@ -272,7 +272,7 @@ impl Engine {
         for (slot, set) in shared.sockets.iter().zip(sets) {
             slot.lock().extend(set);
         }
-        let previous = shared.stage.replace(&plan, |previous, plan| {
+        let previous = shared.active_plan.replace(&plan, |previous, plan| {
             lb_proxy::serve::trace::tap::reload(previous, plan);
             compile::prepare(previous, plan, &|plan| shared.admin.authority.prepare(plan));
         });
@@ -300,7 +300,7 @@ impl Engine {
     #[doc(hidden)]
     pub fn export_state(&self) -> Vec<u8> {
         let state =
-            self.shared.stage.with(|plan| State::capture(plan, &self.shared.admin.authority.export_state()));
+            self.shared.active_plan.with(|plan| State::capture(plan, &self.shared.admin.authority.export_state()));
         state.encode(&self.plan())
     }
 

@@ -30,7 +30,7 @@ impl Engine {
     /// Fails at the descriptor limit.
     #[doc(hidden)]
     pub fn offer_sockets(&self) -> io::Result<Vec<OwnedFd>> {
-        self.shared.stage.engine_state::<HasSuccessor>().set(true);
+        self.shared.active_plan.engine_state::<HasSuccessor>().set(true);
         listen::offer(&self.plan())
     }
 
@@ -40,7 +40,7 @@ impl Engine {
     pub fn hold_runtime_api(&self, is_held: bool) {
         lb_proxy::transfer::set_under_way(is_held);
         if !is_held {
-            self.shared.stage.engine_state::<HasSuccessor>().set(false);
+            self.shared.active_plan.engine_state::<HasSuccessor>().set(false);
             listen::reclaim(&self.plan());
         }
         self.repeat_on_threads(move || {
@@ -87,7 +87,7 @@ impl Engine {
             let step = step.clone();
             // `query_all` queues the jobs at once. Awaiting its future would need a runtime, so the results arrive
             // through the channel instead.
-            drop(self.shared.admin.errands.query_all(move || sender.send(step())));
+            drop(self.shared.admin.mailboxes.query_all(move || sender.send(step())));
             let results = std::iter::from_fn(|| results.recv_timeout(remaining()?).ok());
             let running = self.shared.threads - self.shared.stuck.borrow().len();
             if results.take(running).filter(|is_done| *is_done).count() == running {

@@ -90,10 +90,10 @@ async fn open(plan: &Plan, reverse: &Calls) -> Option<(Io, Option<SocketAddr>)> 
     };
 
     // The PROXY protocol header, if the server expects one.
-    let header = server.introduces.map_or(Header::None, Header::WithoutClient);
+    let header = server.proxy_header.map_or(Header::None, Header::WithoutClient);
     let params = ConnectParams {
         header,
-        ..server.way.internal_connection(destination, server.config.constant_sni().as_ref())
+        ..server.transport.internal_connection(destination, server.config.constant_sni().as_ref())
     };
     let mut deadline = Deadline::default();
     deadline.after(Instant::now(), backend.timeouts.connect);
@@ -116,7 +116,7 @@ enum ReverseStatus {
 fn log_status(listener: &mut Arc<Listener>, status: ReverseStatus) {
     let Some(frontend) = Listener::current(listener) else { return };
     let Some(reverse) = &listener.reverse_http else { return };
-    let last_logged = reverse.told.swap(status as u8, Relaxed);
+    let last_logged = reverse.logged_status.swap(status as u8, Relaxed);
     if last_logged == status as u8 {
         return;
     }

@@ -85,7 +85,7 @@ pub fn serve_forwarded((socket, level, buffered): ForwardedSession, admin: &Arc<
             // Master CLI clients already have full control of the process, so give them `cluster-write`
             // permission too.
             let by = Requester { socket: "master CLI".to_owned(), peer: peer(&io, None) };
-            let client = ClientInfo { level, shares: true, by };
+            let client = ClientInfo { level, may_write_cluster: true, by };
             // The session has no listener, so it has no source address, the listener ID 0, and no `expose-fd`.
             lb_proxy::base::task::spawn(session(io, None, 0, client, false, admin, buffered));
         }
@@ -131,7 +131,7 @@ async fn session(
 /// Sends all listening sockets to the process that is taking over. This process keeps accepting
 /// until it is signalled to stop.
 async fn transfer_sockets(stream: &mut UnixStream, context: &admin::Context) {
-    let threads = context.errands.query_all(listening).await;
+    let threads = context.mailboxes.query_all(listening).await;
     let sockets: Vec<Socket> = threads.into_iter().flatten().flatten().collect();
     match handover::give(stream, &sockets).await {
         Ok(()) => {
@@ -164,7 +164,7 @@ pub(super) async fn admin_loop(
             Ok((io, source)) => {
                 let by = Requester { socket: listener.address.clone(), peer: peer(&io, source) };
                 let level = listener.level.unwrap_or_default();
-                let client = ClientInfo { level, shares: listener.shares, by };
+                let client = ClientInfo { level, may_write_cluster: listener.may_write_cluster, by };
                 let context = Arc::clone(&context);
                 let id = listener.id;
                 let exposes = listener.exposes;

@@ -68,7 +68,7 @@ fn backend(
     lines: Vec<model::ServerLine>,
 ) -> Arc<Backend> {
     let stats = Arc::new(ProxyStats::new(1));
-    let farm = ServerPool::new(stats.clone(), fullconn, false);
+    let pool = ServerPool::new(stats.clone(), fullconn, false);
     let servers: Vec<_> = lines
         .into_iter()
         .zip(1u32..)
@@ -77,7 +77,7 @@ fn backend(
                 Ok(address) => ServerAddress::Inet(address),
                 Err(_) => ServerAddress::Abstract("foo".into()),
             };
-            Arc::new(Server::new(line, name, sid, address, farm.clone(), 1))
+            Arc::new(Server::new(line, name, sid, address, pool.clone(), 1))
         })
         .collect();
     let lineup = Arc::new(ServerList::new(servers.clone()));
@@ -127,7 +127,7 @@ fn backend(
         check_index: Default::default(),
         checks: 0,
         announcer: Arc::new(announcer),
-        farm,
+        pool,
         balance,
         retries: 3,
         retry_on: RetryOn::default(),

@@ -102,8 +102,8 @@ impl Default for EngineStatus {
 
 /// Samples the counters if that is due.
 fn sample(context: &Context) {
-    let status = context.stage.engine_state::<EngineStatus>();
-    let plan = context.stage.plan();
+    let status = context.active_plan.engine_state::<EngineStatus>();
+    let plan = context.active_plan.plan();
     let now = Instant::now();
     let mut tracker = status.tracker.lock();
     if tracker.last_sample_at.is_some_and(|last| now - last < INTERVAL) {
@@ -223,17 +223,17 @@ pub(crate) fn of_node(
     context: &Context,
     freshness: Freshness,
 ) -> impl Future<Output = Vec<Problem>> + Send + use<> {
-    let stage = Arc::clone(&context.stage);
-    let status = stage.engine_state::<EngineStatus>();
+    let active_plan = Arc::clone(&context.active_plan);
+    let status = active_plan.engine_state::<EngineStatus>();
     let store = context.authority.config_store();
     async move {
         if let Some(store) = store {
-            let last_verdict = stage.engine_state::<files::LastVerdict>();
-            let has_successor = stage.engine_state::<HasSuccessor>();
+            let last_verdict = active_plan.engine_state::<files::LastVerdict>();
+            let has_successor = active_plan.engine_state::<HasSuccessor>();
             let problem = files::find(&*store, &last_verdict, &has_successor, freshness).await;
             status.latest.lock().file_problem = problem;
         }
-        status.tracker.lock().update_problems(&stage.plan(), &status.latest, MAX_QUERY_AUDIT_AGE)
+        status.tracker.lock().update_problems(&active_plan.plan(), &status.latest, MAX_QUERY_AUDIT_AGE)
     }
 }
 
@@ -243,8 +243,8 @@ pub fn report(context: &Context) -> impl Future<Output = Report> + Send + use<> 
 }
 
 fn collect_report(context: &Context, freshness: Freshness) -> impl Future<Output = Report> + Send + use<> {
-    let stage = Arc::clone(&context.stage);
-    let status = stage.engine_state::<EngineStatus>();
+    let active_plan = Arc::clone(&context.active_plan);
+    let status = active_plan.engine_state::<EngineStatus>();
     let peers = context.authority.peers();
     let local_problems = of_node(context, freshness);
     async move {
@@ -256,8 +256,8 @@ fn collect_report(context: &Context, freshness: Freshness) -> impl Future<Output
         let is_cluster_problem =
             |problem: &&Problem| codes::OF_NODE.iter().all(|code| code.name != problem.code);
         status.latest.lock().cluster_problems = all.iter().filter(is_cluster_problem).cloned().collect();
-        let plan = stage.plan();
-        Report { checked: checked(&stage), ..Report::new(all, Settings::of(&plan).as_deref()) }
+        let plan = active_plan.plan();
+        Report { checked: checked(&active_plan), ..Report::new(all, Settings::of(&plan).as_deref()) }
     }
 }
 
@@ -275,7 +275,7 @@ fn refresh_latest(context: &Context, status: &EngineStatus) {
 /// Exports the certificates' expiry, and the problems of this node and of the cluster. Problems that require disk
 /// access or other nodes are collected in the background, so they appear only in the next scrape.
 pub(crate) fn metrics(context: &Context, plan: &Plan) -> Vec<Metric> {
-    let status = context.stage.engine_state::<EngineStatus>();
+    let status = context.active_plan.engine_state::<EngineStatus>();
     let latest = status.latest.lock();
     let all = [&latest.node_problems[..], &latest.cluster_problems].concat();
     let has_sample = latest.has_sample;

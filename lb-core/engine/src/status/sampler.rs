@@ -42,8 +42,8 @@ fn run(context: &Arc<Context>, requests: &Receiver<()>) {
         super::sample(context);
         // No query waits for these checks, because a disk can stall.
         if Instant::now() >= next_system_check {
-            port_problems.replace(shared_ports.check(&context.stage.plan()));
-            let config = Arc::clone(&context.stage.plan().config);
+            port_problems.replace(shared_ports.check(&context.active_plan.plan()));
+            let config = Arc::clone(&context.active_plan.plan().config);
             full_disks.replace(super::capacity::full_disks(&config));
             next_system_check = Instant::now() + SYSTEM_CHECK_INTERVAL;
         }

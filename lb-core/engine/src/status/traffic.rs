@@ -324,7 +324,7 @@ fn add_backend_problems(
 
     let mut losses = if usable > 0 { backend_loss_problems(plan, backend, history) } else { Vec::new() };
     let queued = if load.congested_samples >= QUEUE_SAMPLES { load::queued(backend) } else { 0 };
-    if queued > 0 && backend.waits_for_server() && !backend.farm.has_accepting_server() {
+    if queued > 0 && backend.waits_for_server() && !backend.pool.has_accepting_server() {
         let text = format!("No server of {name} accepts connections, so its requests wait.");
         losses = vec![Problem::critical(codes::BACKEND_DOWN, name, text)];
     } else if queued > 0 {
@@ -345,7 +345,7 @@ fn no_server_problem(
     let name = &backend.name;
     let cause = failure.as_deref().unwrap_or("All are in maintenance or draining");
     let text = format!("No server is up in {name}. {cause}.");
-    if backend.farm.waiting() > 0 || load.has_recent_failures() || demand.is_essential(name) {
+    if backend.pool.waiting() > 0 || load.has_recent_failures() || demand.is_essential(name) {
         return Some(Problem::critical(codes::BACKEND_DOWN, name, text));
     }
     if failure.is_some() { Some(Problem::warning(codes::BACKEND_DOWN, name, text)) } else { None }

@@ -22,9 +22,9 @@ async fn run(arrival: Box<Arrival>) {
     // While this guard exists, the task is woken when its thread pauses or stops.
     let _phase_watch = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
     let Some(arrival) = admit_boxed(arrival).await else { return };
-    // `_counted` keeps the connection in the listener's counts until it closes. `tenure` is the term of the VIP lease in
+    // `_counted` keeps the connection in the listener's counts until it closes. `lease_term` is the term of the VIP lease in
     // which it was accepted, if its listener is on a VIP.
-    let Arrival { io, deadline, session, plan, frontend, counted: _counted, tenure } = *arrival;
+    let Arrival { io, deadline, session, plan, frontend, counted: _counted, lease_term } = *arrival;
     let Some(session) = session else { return };
     let mut connection = Connection {
         io,
@@ -37,7 +37,7 @@ async fn run(arrival: Box<Arrival>) {
     // The connection follows reloads, so it must not keep the configuration that accepted it.
     drop((plan, frontend, session));
     // No reload has a later generation than this, so only the end of the lease cancels the connection.
-    on_plan(u64::MAX, tenure.as_ref(), pin!(connection.serve())).await;
+    on_plan(u64::MAX, lease_term.as_ref(), pin!(connection.serve())).await;
 }
 
 struct Connection {

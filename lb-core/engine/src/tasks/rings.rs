@@ -92,7 +92,7 @@ impl Forwarder {
     fn target(&self) -> (&TransportOptions, ServerAddress) {
         match &self.destination {
             Destination::Ring(outlet) => (&outlet.transport, outlet.address.clone()),
-            Destination::Backend(server) => (&server.way, server.address()),
+            Destination::Backend(server) => (&server.transport, server.address()),
         }
     }
 

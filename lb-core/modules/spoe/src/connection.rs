@@ -274,7 +274,7 @@ impl Driver {
         let max_idle = config.pool_max_conn.and_then(|count| u32::try_from(count).ok());
         // With `strict-maxconn`, keep no idle connection: it would occupy a slot that other threads and engines cannot
         // free.
-        let max_idle = if connection.server.way.has_strict_maxconn { Some(0) } else { max_idle };
+        let max_idle = if connection.server.transport.has_strict_maxconn { Some(0) } else { max_idle };
         if self.is_idle && max_idle.is_some_and(|max| connection.server.idle.load(Relaxed) > max) {
             return Err(CloseReason::Local(Status::NORMAL));
         }

@@ -63,7 +63,7 @@ fn clear_checks(server: &Server) {
     }
     if server.dynamic {
         // Whether an added server has ever been down decides whether it is spare capacity.
-        server.farm.server_changed(server);
+        server.pool.server_changed(server);
     }
 }
 

@@ -61,7 +61,7 @@ pub(super) fn backend(
         u32::try_from(proxy.fullconn.unwrap_or(context.reach.div_ceil(10)).max(1)).unwrap_or(u32::MAX);
     let redispatch = proxy.options.redispatch.is_some_and(|interval| interval != 0);
     let pool = match previous {
-        Some(previous) => Arc::clone(&previous.farm),
+        Some(previous) => Arc::clone(&previous.pool),
         None => ServerPool::new(Arc::clone(&stats), fullconn, redispatch),
     };
     let dynamic_cookie = DynamicCookie::from_proxy(proxy);
@@ -143,7 +143,7 @@ pub(super) fn backend(
         check_index: Default::default(),
         checks: checks_hash,
         announcer,
-        farm: pool,
+        pool,
         balance,
         retries: proxy.retries.unwrap_or(DEFAULT_RETRIES),
         retry_on: retry_on(&proxy.retry_on),
@@ -330,7 +330,7 @@ impl CompiledLine {
     ) {
         let line = &self.config;
         let pool_name = pool_name(line, context);
-        server.way = TransportOptions { tls: self.tls.clone(), pool_name, ..transport };
+        server.transport = TransportOptions { tls: self.tls.clone(), pool_name, ..transport };
         if let Some(connector) = &self.tls
             && !context.is_validating
         {
@@ -372,7 +372,7 @@ fn servers(
             let id = ids.assign(if nth == 0 { line.config.id } else { None });
             if let Some(server) = running.find_reusable(name, id, &line) {
                 // The servers of a template share one connector.
-                if let Some(connector) = &server.way.tls
+                if let Some(connector) = &server.transport.tls
                     && connectors.insert(Arc::as_ptr(connector))
                 {
                     context.store.register_connector(connector);

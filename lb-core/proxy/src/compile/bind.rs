@@ -265,7 +265,7 @@ fn reverse_http(address: &Address, options: &model::BindOptions) -> Option<Calls
         server: server.to_owned(),
         connections: options.nbconn.unwrap_or(1),
         standing: Default::default(),
-        told: Default::default(),
+        logged_status: Default::default(),
     })
 }
 
@@ -371,7 +371,7 @@ fn append_listeners(
                 level: section.level,
                 peers: section.peers.clone(),
                 exposes: line.options.expose_fd,
-                shares: line.options.cluster_write,
+                may_write_cluster: line.options.cluster_write,
                 frontend: Default::default(),
                 successor: Default::default(),
                 retired: Default::default(),

@@ -59,7 +59,7 @@ pub(super) fn check_specs(
                 server: Arc::clone(server),
                 agent: false,
                 method,
-                introduces: check_proxy_header(server, address.is_none() && options.port.is_none()),
+                proxy_header: check_proxy_header(server, address.is_none() && options.port.is_none()),
                 address,
                 port: options.port,
                 backend_fingerprint: *fingerprint,
@@ -82,7 +82,7 @@ pub(super) fn check_specs(
                 method,
                 address,
                 port: agent.port.or(options.port),
-                introduces: None,
+                proxy_header: None,
                 backend_fingerprint: *backend_fingerprint,
                 cached_definition: OnceLock::new(),
             });
@@ -94,14 +94,14 @@ pub(super) fn check_specs(
 /// Returns the PROXY protocol settings for a server's health checks.
 ///
 /// `check-send-proxy` always enables the header. Otherwise a check sends the same header as normal traffic
-/// (`server.introduces`) if it has no `addr` or `port` option (`uses_traffic_address`). That default does not apply to
+/// (`server.proxy_header`) if it has no `addr` or `port` option (`uses_traffic_address`). That default does not apply to
 /// a server that was added at run time, unless it inherits its settings with `from`.
 fn check_proxy_header(server: &Server, uses_traffic_address: bool) -> Option<Style> {
     if server.config.switch(setting::CHECK_SEND_PROXY, setting::NO_CHECK_SEND_PROXY) == Some(true) {
-        return Some(server.introduces.unwrap_or(Style { version: 1, ..Style::default() }));
+        return Some(server.proxy_header.unwrap_or(Style { version: 1, ..Style::default() }));
     }
     let inherits_settings = !server.dynamic || super::dynamic::inherited_from(&server.added_with).is_some();
-    if uses_traffic_address && inherits_settings { server.introduces } else { None }
+    if uses_traffic_address && inherits_settings { server.proxy_header } else { None }
 }
 
 /// Resolves the address of `addr` or `agent-addr`.
@@ -211,7 +211,7 @@ pub(super) fn enable_session_shutdown(backend: &Backend) {
     for server in servers.iter() {
         if server.config.check.shutdown_sessions || (shuts_down_backups && server.config.backup) {
             // Ignore the error: a server reused from before a reload already has its `KillRegistry`.
-            let _ = server.ties.set(KillRegistry::default());
+            let _ = server.kill_registry.set(KillRegistry::default());
         }
     }
 }

@@ -61,7 +61,7 @@ pub(super) fn transport_options(
     // An idle FastCGI connection occupies a process of the application, just as an active one does.
     let has_strict_maxconn = line.has(setting::STRICT_MAXCONN) || versions.gateway.is_some();
     Ok(TransportOptions {
-        speech: versions,
+        http_versions: versions,
         source,
         socks: socks.map_err(|reason| format!("'socks4' : {reason}."))?,
         checks_via_socks: line.check_via_socks4,

@@ -48,7 +48,7 @@ pub struct Peer {
     pub address: Option<ServerAddress>,
     /// The options with which connections are opened.
     #[doc(hidden)]
-    pub way: TransportOptions,
+    pub transport: TransportOptions,
     /// TLS server name (SNI) to send.
     #[doc(hidden)]
     pub sni: Option<String>,
@@ -87,7 +87,7 @@ impl Peer {
     ) -> Self {
         let state =
             State { status: "NONE", greeted: None, open: 0, connections: 0, errors: 0, collisions: 0 };
-        Self { name, address, way: transport, sni, shard, state: Mutex::new(state) }
+        Self { name, address, transport, sni, shard, state: Mutex::new(state) }
     }
 
     /// Returns a snapshot of the peer's status and counters.
@@ -130,7 +130,7 @@ impl Section {
     /// false with TLS, because the certificate files may have changed.
     pub(crate) fn has_same_settings(&self, other: &Self) -> bool {
         let encrypted = |section: &Self| {
-            section.endpoint.is_some() || section.peers.iter().any(|peer| peer.way.encryption().is_some())
+            section.endpoint.is_some() || section.peers.iter().any(|peer| peer.transport.encryption().is_some())
         };
         let same_tables = self.tables.len() == other.tables.len()
             && self.tables.iter().zip(&other.tables).all(|(one, other)| Arc::ptr_eq(one, other));

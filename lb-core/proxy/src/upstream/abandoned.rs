@@ -47,7 +47,7 @@ pub(crate) fn release(mut upstream: Box<Upstream>, exchange: &Exchange, since: I
         entry.in_backend(&backend);
         entry.at_server(&server, 0);
         entry.enter(Stage::Answer);
-        if let Some(kill_handle) = &upstream.tie {
+        if let Some(kill_handle) = &upstream.kill_handle {
             kill_handle.attach(&entry);
         }
 

@@ -181,7 +181,7 @@ pub(crate) fn admit_with(
         // A `maxqueue` of zero means no limit.
         let maxqueue = server.config.maxqueue.unwrap_or(0);
         if maxqueue == 0 || server.queued.load(Ordering::Relaxed) < maxqueue {
-            return Admission::Wait(server.farm.wait_for(&server, priority));
+            return Admission::Wait(server.pool.wait_for(&server, priority));
         }
         if required.is_none() || !redispatch {
             return Admission::Refused(Refusal::QueueFull);

@@ -108,7 +108,7 @@ impl Attempts {
         // In panic mode, servers that are down can be selected too. Otherwise several servers must be active.
         let can_select_other = || {
             backend.balance.varies_on_retry()
-                && (backend.farm.is_panicking() || backend.balance.active_servers(&backend.servers) > 1)
+                && (backend.pool.is_panicking() || backend.balance.active_servers(&backend.servers) > 1)
         };
         let interval = if self.is_forced { None } else { backend.options.redispatch };
         self.decide_redispatch(retries, interval, can_select_other);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Upstream<L = Link> {
     /// Handle through which `on-marked-down` or `on-marked-up` ends this connection's session, if configured.
-    pub tie: Option<KillHandle>,
+    pub kill_handle: Option<KillHandle>,
     /// Connection or stream to the server.
     pub io: L,
     /// Guard that counts the connection as in use on this thread.
@@ -30,5 +30,5 @@ pub struct Private {
     pub io: Io,
     /// Value of the server's address-change counter when the connection was opened. If the counter has
     /// increased since, the connection leads to an old address.
-    pub moves: u32,
+    pub address_changes: u32,
 }

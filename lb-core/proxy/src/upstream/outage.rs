@@ -72,7 +72,7 @@ pub(super) fn queue_limit(
 
 /// Returns whether `backend` holds requests, and has no server that accepts them.
 pub(crate) fn is_ongoing(backend: &Backend) -> bool {
-    backend.waits_for_server() && !backend.farm.has_accepting_server()
+    backend.waits_for_server() && !backend.pool.has_accepting_server()
 }
 
 /// Returns whether the request may wait. One that must try a server that is down may not go to another.
@@ -84,9 +84,9 @@ fn may_wait(backend: &Backend, exchange: &Exchange, attempts: &Attempts) -> bool
 #[inline(never)]
 pub(super) fn must_wait(backend: &Backend, exchange: &Exchange, attempts: &Attempts) -> bool {
     attempts.hold.is_due
-        || (backend.farm.waiting() > 0
+        || (backend.pool.waiting() > 0
             && may_wait(backend, exchange, attempts)
-            && !backend.farm.has_accepting_server())
+            && !backend.pool.has_accepting_server())
 }
 
 /// Makes a request that has no server wait for one. Returns `false` if it must fail instead.
@@ -121,7 +121,7 @@ pub(super) fn hold_after_failure(
     }
     server.record_refusal();
 
-    if backend.retry_on.conn_failure && attempts.left > 0 && backend.farm.has_accepting_server() {
+    if backend.retry_on.conn_failure && attempts.left > 0 && backend.pool.has_accepting_server() {
         return false;
     }
     let is_held = hold_after_attempt(backend, server, exchange, attempts);

@@ -15,7 +15,7 @@ use openssl::x509::X509;
 /// one.
 pub fn proxy_header(server: &Server, exchange: &Exchange) -> Vec<u8> {
     let mut header = Vec::new();
-    if let Some(style) = server.introduces {
+    if let Some(style) = server.proxy_header {
         let addresses = exchange.src().zip(exchange.dst());
         let tls = exchange.session.tls.as_deref();
         let details = match tls {

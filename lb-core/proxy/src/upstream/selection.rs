@@ -290,7 +290,7 @@ pub(crate) async fn connect_to_server<W: Waiter>(
             // function `wait_watching_client` would reserve space for a second copy.
             let connecting = pin!(params.connect(payload, &mut no_deadline));
             // Only a server with a kill registry can have its sessions shut down by `on-marked-down` or `on-marked-up`.
-            if server.ties.get().is_some() {
+            if server.kill_registry.get().is_some() {
                 Box::pin(wait_unless_shut_down(waiter, backend, server, limit, connecting)).await
             } else {
                 waiter.wait_watching_client(backend, Phase::Connect, limit, connecting).await
@@ -629,7 +629,7 @@ fn new_upstream<P>(
     {
         kill_handle.attach(entry);
     }
-    Box::new(Upstream { tie: kill_handle, io, in_use, slot, reused })
+    Box::new(Upstream { kill_handle, io, in_use, slot, reused })
 }
 
 /// Reserves one of a server's `maxconn` connection slots, queueing the request if none is free.

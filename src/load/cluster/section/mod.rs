@@ -413,7 +413,7 @@ fn node_settings(cluster: &Cluster, me: &Node, identity: Identity, takeover_dela
         Health::unshared(events.clone(), Arc::clone(&counts))
     };
     let peers = cluster.nodes.iter().filter(|node| !node.witness).count().saturating_sub(1);
-    let shares = if me.witness {
+    let table_replicator = if me.witness {
         TableReplicator::for_witness(events.clone())
     } else {
         TableReplicator::new(peers, events.clone())
@@ -422,7 +422,7 @@ fn node_settings(cluster: &Cluster, me: &Node, identity: Identity, takeover_dela
     let listed = if cluster.nodes.is_empty() { std::slice::from_ref(me) } else { &cluster.nodes };
     Settings {
         health,
-        shares,
+        table_replicator,
         cluster: cluster.name.clone(),
         me: member(me),
         listen: cluster.bind.unwrap_or(me.address),

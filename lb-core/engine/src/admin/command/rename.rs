@@ -130,7 +130,7 @@ fn add_server_arguments(server: &Server) -> Result<Vec<String>, String> {
     if server.discovered || server.hostname().is_some() {
         return Err("Cannot rename a server whose address comes from DNS or service discovery.".into());
     }
-    if server.way.encryption().is_some() != server.config.ssl {
+    if server.transport.encryption().is_some() != server.config.ssl {
         return Err("Cannot rename a server whose 'ssl' setting was changed at runtime.".into());
     }
 

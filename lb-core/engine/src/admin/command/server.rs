@@ -106,7 +106,7 @@ fn set(call: &Call<'_>) -> Result<Outcome, String> {
         "addr" => set_addr(call, backend, server, &found),
         "name" => super::rename::rename(call, &found),
         "fqdn" => set_fqdn(call, backend, server, &found),
-        "ssl" if found.way.tls.is_none() => {
+        "ssl" if found.transport.tls.is_none() => {
             Err("'set server <srv> ssl' cannot be set.  default-server should define ssl settings".into())
         }
         "ssl" if found.config.is_quic() => Err("'set server <srv> ssl' cannot be set on a QUIC server.".into()),

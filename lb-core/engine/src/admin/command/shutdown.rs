@@ -20,7 +20,7 @@ pub(super) const SERVER: Command = Command::admin(
 
 fn session(call: &Call<'_>) -> Result<Outcome, String> {
     let id = id(call.arg(0)).ok_or("Session pointer expected (use 'show sess').")?;
-    let replies = call.context.errands.query_all(move || sessions::kill(|row| row.id == id));
+    let replies = call.context.mailboxes.query_all(move || sessions::kill(|row| row.id == id));
     Ok(Outcome::Deferred(Box::pin(async move {
         match replies.await.into_iter().flatten().sum() {
             0 => Err("No such session (use 'show sess').".into()),

@@ -61,7 +61,7 @@ fn wait(call: &Call<'_>) -> Result<Outcome, String> {
         "be-removable" => {
             let name = ids::backend_name(call.plan, call.arg(2));
             let backend = backend(call.plan, &name).map_err(|error| WaitError::Failed(error).to_string())?;
-            let plan = call.context.stage.plan();
+            let plan = call.context.active_plan.plan();
             let condition = ["be-removable".to_owned(), name];
             let check = move || backend_removable(&plan, &backend);
             Ok(defer(poll_until(call.context, call.shared, condition, delay, check)))
@@ -106,7 +106,7 @@ pub fn until_server_is_removable(
     delay: Duration,
     is_shared: bool,
 ) -> Wait {
-    let plan = context.stage.plan();
+    let plan = context.active_plan.plan();
     let condition = ["srv-removable".to_owned(), format!("{}/{}", server.backend, server.name)];
     poll_until(context, is_shared, condition, delay, move || removable(&plan, &server))
 }

@@ -49,9 +49,9 @@ impl Invocation {
     /// # Errors
     /// Returns the output of a command that has failed.
     pub async fn run(self, context: &Context) -> Result<String, String> {
-        context.stage.plan().tuning.install();
+        context.active_plan.plan().tuning.install();
         let mut session = Session::new(
-            ClientInfo { level: self.level, shares: self.may_write_cluster, by: self.by },
+            ClientInfo { level: self.level, may_write_cluster: self.may_write_cluster, by: self.by },
             context,
         );
         session.expert = self.is_expert;

@@ -73,7 +73,7 @@ impl Session<'_> {
             }
             let mut hooks =
                 lb_proxy::model::module::all().iter().filter_map(|module| module.scripted.as_ref());
-            if let Some(command) = hooks.find_map(|hooks| (hooks.command)(&self.context.stage.plan(), words))
+            if let Some(command) = hooks.find_map(|hooks| (hooks.command)(&self.context.active_plan.plan(), words))
             {
                 self.run_script(command, out, stream).await?;
                 return Ok(false);
@@ -145,7 +145,7 @@ impl Session<'_> {
     /// instead of being denied.
     fn changes_only_this_node(&self, words: &[String]) -> bool {
         let is_read = words.first().is_some_and(|word| matches!(word.as_str(), "show" | "get" | "wait"));
-        !self.cluster_write && !is_read && self.context.stage.plan().config.cluster_options.is_invited
+        !self.cluster_write && !is_read && self.context.active_plan.plan().config.cluster_options.is_invited
     }
 
     /// Runs a command that a module provides. If the command is marked `is_broadcast` and succeeds, also runs
@@ -166,7 +166,7 @@ impl Session<'_> {
             return Outcome::Error(AdminError::Denied.to_string());
         }
 
-        let output = label(spec.words).run(|| (spec.run)(&self.context.stage.plan(), args));
+        let output = label(spec.words).run(|| (spec.run)(&self.context.active_plan.plan(), args));
         let outcome = match output {
             CommandOutput::Dump(text) => Outcome::Dump(text),
             CommandOutput::Chunks(pieces) => Outcome::Chunks(pieces),
@@ -194,7 +194,7 @@ impl Session<'_> {
         options: ExecOptions<'_>,
     ) -> Result<Outcome, AdminError> {
         let shared = options.shared;
-        let plan = self.context.stage.plan();
+        let plan = self.context.active_plan.plan();
         let args = words.get(command.words.len()..).unwrap_or_default();
         let call = Call {
             context: self.context,
@@ -225,7 +225,7 @@ impl Session<'_> {
             is_local: !shared,
         };
         execute_until(
-            &self.context.stage,
+            &self.context.active_plan,
             &*self.context.authority,
             &actor,
             changes,
@@ -234,7 +234,7 @@ impl Session<'_> {
         )
         .await?;
         if let Some(statistics) = renamed {
-            statistics.restore(&self.context.stage.plan());
+            statistics.restore(&self.context.active_plan.plan());
         }
         Ok(output)
     }

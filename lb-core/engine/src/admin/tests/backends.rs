@@ -86,10 +86,10 @@ async fn backends_are_added_and_deleted() {
         assert_eq!(answer.trim_end(), expected, "{line}");
     }
 
-    let plan = context.stage.plan();
+    let plan = context.active_plan.plan();
     let added = plan.backends.find("m").unwrap();
     assert_eq!((added.retries, added.mode.name(), added.is_published()), (9, "tcp", false));
-    assert!(added.farm.announcer().is_some_and(|announcer| Arc::ptr_eq(&announcer, &added.announcer)));
+    assert!(added.pool.announcer().is_some_and(|announcer| Arc::ptr_eq(&announcer, &added.announcer)));
     assert!(plan.backends.load().iter().all(|other| other.name == "m" || other.id < added.id));
     let saved = run_as(&context, Level::Admin, "dump stats-file\n").await;
     assert!(saved.lines().any(|line| line.starts_with("g:1,")), "{saved}");
@@ -117,7 +117,7 @@ async fn added_backend_adjusts_the_case_of_header_names() {
         assert_eq!(answer.trim_end(), "New backend registered.", "{line}");
     }
 
-    let plan = context.stage.plan();
+    let plan = context.active_plan.plan();
     assert!(plan.backends.find("p").unwrap().cases.is_none());
     let mut head = b"GET / HTTP/1.1\r\nx-id: 1\r\n\r\n".to_vec();
     plan.backends.find("l").unwrap().cases.as_ref().unwrap().apply(&mut head);

@@ -63,5 +63,5 @@ async fn a_failed_upload_leaves_no_file() {
     ];
     let result = submit(&context, Role::Admin, edits.map(Change::Tls).into()).await;
     assert!(matches!(result, Err(AdminError::Invalid(_))));
-    assert!(context.stage.plan().store.names(Kind::Certificate).is_empty());
+    assert!(context.active_plan.plan().store.names(Kind::Certificate).is_empty());
 }

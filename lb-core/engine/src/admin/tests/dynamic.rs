@@ -12,9 +12,9 @@ async fn added_server_honours_shutdown_sessions() {
         let line = format!("add server b/{name} 127.0.0.1:5 check {words}");
         let answer = run_as(&context, Level::Admin, &format!("{line}\n")).await;
         assert!(answer.contains("New server registered."), "{line}: {answer}");
-        let plan = context.stage.plan();
+        let plan = context.active_plan.plan();
         let server = plan.backends.load()[0].servers.find(name).unwrap();
-        assert_eq!(server.ties.get().is_some(), tied, "{line}");
+        assert_eq!(server.kill_registry.get().is_some(), tied, "{line}");
     }
 }
 
@@ -25,10 +25,10 @@ async fn added_server_checks_need_check_send_proxy() {
     for (name, words) in [("m", "send-proxy check"), ("n", "send-proxy check check-send-proxy")] {
         run_as(&context, Level::Admin, &format!("add server b/{name} 127.0.0.1:5 {words}\n")).await;
     }
-    let plan = context.stage.plan();
+    let plan = context.active_plan.plan();
     let watches = plan.backends.load()[0].watches.load_full();
     let introduced: Vec<_> =
-        watches.iter().map(|watch| (&*watch.server.name, watch.introduces.is_some())).collect();
+        watches.iter().map(|watch| (&*watch.server.name, watch.proxy_header.is_some())).collect();
     assert_eq!(introduced, [("s", true), ("m", false), ("n", true)]);
 }
 
@@ -94,7 +94,7 @@ async fn servers_are_added_and_deleted() {
         assert_eq!(answer.trim_end(), expected, "{line}");
     }
 
-    let plan = context.stage.plan();
+    let plan = context.active_plan.plan();
     let backend = &plan.backends.load()[0];
     let names: Vec<_> = backend.servers.load().iter().map(|server| server.name.clone()).collect();
     assert_eq!(names, ["s", "t", "m"]);

@@ -29,7 +29,7 @@ fn command_during_reload_is_not_lost() {
     let new = plan(Some(&old));
     let (done_tx, done) = mpsc::channel();
     let mut client = None;
-    context.stage.replace(&new, |before, after| {
+    context.active_plan.replace(&new, |before, after| {
         succeed(before, after);
         let context = Arc::clone(&context);
         client = Some(std::thread::spawn(move || {

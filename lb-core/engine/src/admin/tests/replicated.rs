@@ -20,8 +20,8 @@ struct Cluster {
 
 #[async_trait]
 impl Authority for Cluster {
-    async fn propose(&self, stage: &ActivePlan, change: Change, by: &Requester, _: Instant) -> Applied {
-        let plan = &stage.plan();
+    async fn propose(&self, active_plan: &ActivePlan, change: Change, by: &Requester, _: Instant) -> Applied {
+        let plan = &active_plan.plan();
         change.check(plan)?;
         self.proposals.lock().unwrap().push((change.clone(), by.clone()));
         change.settle(plan)
@@ -50,11 +50,11 @@ fn site(cluster: &Arc<Cluster>) -> Context {
     Context { authority: Arc::clone(cluster) as Arc<dyn Authority>, ..context }
 }
 
-async fn run_line(context: &Context, shares: bool, line: &str) -> String {
+async fn run_line(context: &Context, may_write_cluster: bool, line: &str) -> String {
     let (mut client, server) = tokio::io::duplex(1 << 16);
     client.write_all(format!("{line}\n").as_bytes()).await.unwrap();
     let by = Requester { socket: "/run/a".into(), peer: "uid 1".into() };
-    let client_info = ClientInfo { level: Level::Admin, shares, by };
+    let client_info = ClientInfo { level: Level::Admin, may_write_cluster, by };
     let mut out = String::new();
     let read_output = async {
         client.read_to_string(&mut out).await.unwrap();
@@ -140,10 +140,10 @@ async fn extension_writes_need_cluster_write() {
     assert_eq!(run_line(&context, true, "thing stop").await, "done\n\n");
     let refused = run_line(&context, false, "thing stop").await;
     assert!(refused.contains("'cluster-write'"), "{refused}");
-    for shares in [true, false] {
-        let refused = run_line(&context, shares, "@local thing stop").await;
+    for may_write_cluster in [true, false] {
+        let refused = run_line(&context, may_write_cluster, "@local thing stop").await;
         assert_eq!(refused, "'@local' cannot be used with 'thing stop', which always changes all nodes.\n\n");
-        assert_eq!(run_line(&context, shares, "@local thing look;thing look").await, "done\n\ndone\n\n");
+        assert_eq!(run_line(&context, may_write_cluster, "@local thing look;thing look").await, "done\n\ndone\n\n");
     }
 }
 

@@ -43,7 +43,7 @@ pub(super) fn http1_server_sum(backend: &Backend, read: fn(&ProxyCounters) -> u6
     let servers = backend.servers.load();
     let http1 = servers.iter().filter(|server| {
         // A gateway is another protocol, such as FastCGI.
-        server.way.speech.gateway.is_none()
+        server.transport.http_versions.gateway.is_none()
             && protocol_sum(&server.counters, |c| c.h2(H2Event::StreamOpened)) == 0
     });
     http1.map(|server| server.counters.sum(read)).sum()

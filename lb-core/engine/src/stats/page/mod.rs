@@ -77,7 +77,7 @@ impl Service for PageService {
     }
 
     fn answer(self: Arc<Self>, exchange: &Exchange, body: Option<&[u8]>) -> Answer {
-        let render = RenderContext { plan: self.admin.stage.plan(), admin: Arc::clone(&self.admin) };
+        let render = RenderContext { plan: self.admin.active_plan.plan(), admin: Arc::clone(&self.admin) };
         answer(&self.page, exchange, body, &render)
     }
 }

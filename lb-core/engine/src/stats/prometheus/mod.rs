@@ -47,7 +47,7 @@ impl Service for Exporter {
             .header("cache-control", "no-cache")
             .header("content-type", prometheus::TEXT_FORMAT);
         let source = Arc::new(Source {
-            plan: self.admin.stage.plan(),
+            plan: self.admin.active_plan.plan(),
             process: Arc::clone(&self.admin.process),
             query,
         });

@@ -348,7 +348,7 @@ impl CheckLoop<'_> {
             server: self.server,
             address: watch.address.as_ref(),
             port: watch.port,
-            proxy_header: watch.introduces,
+            proxy_header: watch.proxy_header,
             is_health_check: !watch.agent,
             timeouts: &backend.timeouts,
             reuse: backend.http_reuse,

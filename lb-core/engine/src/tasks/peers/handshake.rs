@@ -77,7 +77,7 @@ pub(super) async fn connect(section: &Section, peer: &Peer) -> Result<(Io, Vec<u
     deadline.after(Instant::now(), Some(HANDSHAKE_TIMEOUT));
     let hello = format!("HAProxyS 2.1\n{}\n{} {} 1\n", peer.name, section.local, std::process::id());
     let opened = peer
-        .way
+        .transport
         .internal_connection(address, peer.sni.as_ref())
         .connect(hello.as_bytes(), &mut deadline)
         .await;

@@ -80,10 +80,10 @@ impl ReservedStream {
     /// Starts HTTP/2 on `connection` and reserves its first stream. The futures complete immediately, because the
     /// socket only buffers the preface.
     pub(super) fn on_new_connection(pool: &Arc<Connector>, connection: &Arc<Connection>) -> Option<Self> {
-        let options = &connection.server.way;
+        let options = &connection.server.transport;
         let mut settings = H2HandshakeSettings::new();
-        settings.max_streams = options.speech.limits.streams as usize;
-        settings.stream_window_size = Some(options.speech.limits.window.clamp(MIN_STREAM_WINDOW, MAX_WINDOW));
+        settings.max_streams = options.http_versions.limits.streams as usize;
+        settings.stream_window_size = Some(options.http_versions.limits.window.clamp(MIN_STREAM_WINDOW, MAX_WINDOW));
         settings.connection_window_size = Some(MAX_WINDOW);
         settings.ping_interval = options.idle_ping;
 

@@ -88,7 +88,7 @@ impl Usage {
 
     /// Returns whether an HTTP/2 connection has reached `max-reuse`.
     fn is_exhausted(&self, server: &Server) -> bool {
-        let limit = server.way.speech.limits.total;
+        let limit = server.transport.http_versions.limits.total;
         limit != 0 && self.requests >= limit
     }
 }

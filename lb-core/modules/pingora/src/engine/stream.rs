@@ -70,7 +70,7 @@ impl Stream {
             reader: ResponseReader {
                 method: exchange.request.method,
                 allows_chunks: exchange.request.version != Version::Http10,
-                limits: request.server.way.speech.limits,
+                limits: request.server.transport.http_versions.limits,
             },
             received: Mutex::default(),
             driver: Mutex::default(),

@@ -78,7 +78,7 @@ impl QuicDialer {
     ) -> io::Result<Dialing> {
         let local = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::InvalidInput)?;
         let remote = socket.peer_addr()?.as_socket().ok_or(io::ErrorKind::InvalidInput)?;
-        if server.way.socket.as_ref().is_none_or(|options| options.receive_buffer.is_none()) {
+        if server.transport.socket.as_ref().is_none_or(|options| options.receive_buffer.is_none()) {
             socket.set_recv_buffer_size(SOCKET_BUFFER)?;
         }
 
@@ -114,7 +114,7 @@ impl Dialer for QuicDialer {
         sni: Option<String>,
         terms: Option<ReuseTerms>,
     ) -> Result<Dialing, OpenError> {
-        let connector = server.way.tls.as_ref().ok_or(Failure::Broken);
+        let connector = server.transport.tls.as_ref().ok_or(Failure::Broken);
         let session = connector.and_then(|connector| connector.quic_session(sni.as_deref()));
         let session = session.map_err(|failure| OpenError::Tls(failure.into()))?;
         self.start(server, socket, (session, sni), terms).map_err(socket_error)

@@ -91,8 +91,8 @@ pub(super) fn build_server(
     }
     let tracked = line.check.track.as_deref().map(|word| find_tracked(plan, backend, word)).transpose()?;
 
-    let mut server = Server::new(line, &backend.name, id, address, Arc::clone(&backend.farm), plan.threads);
-    server.way = transport;
+    let mut server = Server::new(line, &backend.name, id, address, Arc::clone(&backend.pool), plan.threads);
+    server.transport = transport;
     server.tlvs = tlvs;
     server.dynamic = true;
     server.added_with = added_with.into();
@@ -130,9 +130,9 @@ fn reuse_or_inherit(
             && previous.backend_checks == backend.checks
             && !server.config.has(setting::HEALTHCHECK)
             && registry::is_unchanged(existing, &server.config, server.id)
-            && registry::has_same_transport(existing, &server.way, server.way.tls.as_ref())
+            && registry::has_same_transport(existing, &server.transport, server.transport.tls.as_ref())
         {
-            if let Some(connector) = &existing.way.tls {
+            if let Some(connector) = &existing.transport.tls {
                 plan.store.register_connector(connector);
             }
             existing.history.mark_reused();

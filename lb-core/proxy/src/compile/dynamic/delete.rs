@@ -96,7 +96,7 @@ fn retire(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
         if let Some(claim) = guid::Claim::of_server(deleted) {
             claim.release(plan);
         }
-        if let Some(connector) = &deleted.way.tls {
+        if let Some(connector) = &deleted.transport.tls {
             plan.store.unregister_connector(connector);
         }
         if let Some(tracked) = deleted.tracked() {
@@ -107,7 +107,7 @@ fn retire(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
     backend.watches.rcu(|existing| {
         existing.iter().filter(|spec| !spec.server.retired.load(Relaxed)).cloned().collect::<Vec<_>>()
     });
-    backend.farm.list_changed();
+    backend.pool.list_changed();
     for deleted in servers {
         plan.revise_server(deleted);
     }

@@ -77,7 +77,7 @@ pub fn add_discovered(
     for server in added {
         lb_wire::thread::Progress::advance();
         // Requests in the backend's queue can use the new server.
-        backend.farm.dispatch(&server);
+        backend.pool.dispatch(&server);
     }
     results
 }
@@ -141,7 +141,7 @@ fn inherited_hash(plan: &Plan, backend: &Backend) -> Option<u64> {
 /// the `global` section, for example on `tune.rcvbuf.server`.
 fn has_same_socket_options(server: &Server, config: &Config) -> bool {
     let line = &server.config;
-    let running = server.way.socket.as_deref().cloned().unwrap_or_default();
+    let running = server.transport.socket.as_deref().cloned().unwrap_or_default();
     socket::options(&line.address_text, |key| line.get(key), socket::Side::Server, &config.global)
         .is_ok_and(|options| options == running)
 }
@@ -179,9 +179,9 @@ pub(in crate::compile) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
                     // which may have changed.
                     Some(existing)
                         if is_unchanged
-                            && existing.way.tls.is_none()
+                            && existing.transport.tls.is_none()
                             && !existing.config.has(setting::HEALTHCHECK)
-                            && !existing.way.speech.may_share
+                            && !existing.transport.http_versions.may_share
                             && registry::is_self_contained(&existing.config)
                             && has_same_socket_options(existing, &plan.config)
                             && !in_use.names.contains(&entry.name)

@@ -148,7 +148,7 @@ fn insert_servers(plan: &Plan, backend: &Backend, pending_servers: Vec<PendingSe
         all.extend(pending_servers.iter().flat_map(|new| &new.checks).cloned().map(Arc::new));
         all
     });
-    backend.farm.list_changed();
+    backend.pool.list_changed();
     // Notify the background tasks, which start the new servers' checks.
     for pending in &pending_servers {
         plan.revise_server(&pending.server);

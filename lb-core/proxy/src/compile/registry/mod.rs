@@ -264,16 +264,16 @@ pub(super) fn has_same_transport(
     // A gateway translates HTTP to FastCGI. It holds the compiled rules of an `fcgi-app` section, which may have
     // changed.
     let has_gateway = |options: &TransportOptions| {
-        options.speech.gateway.is_some() || options.speech.check_gateway.is_some()
+        options.http_versions.gateway.is_some() || options.http_versions.check_gateway.is_some()
     };
-    let old = &running.way;
+    let old = &running.transport;
     if has_gateway(old) || has_gateway(transport) || !is_self_contained(&running.config) {
         return false;
     }
 
-    // `speech` holds the HTTP version settings, which only matter if a protocol other than HTTP/1 is possible.
-    let may_multiplex = old.speech.may_share || transport.speech.may_share;
-    let has_same_protocol = !may_multiplex || old.speech.is_like(&transport.speech);
+    // `http_versions` holds the HTTP version settings, which only matter if a protocol other than HTTP/1 is possible.
+    let may_multiplex = old.http_versions.may_share || transport.http_versions.may_share;
+    let has_same_protocol = !may_multiplex || old.http_versions.is_like(&transport.http_versions);
     let has_same_tls = match (&old.tls, tls) {
         // `set server ssl` may have changed the running server.
         (Some(connector), Some(new)) => {

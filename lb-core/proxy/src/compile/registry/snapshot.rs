@@ -175,7 +175,7 @@ impl BackendRecord {
             is_published: Tunable { configured: starts_published(backend), current: backend.is_published() },
             dynamic_cookie: Tunable {
                 configured: DynamicCookie::clone(&backend.dynamic_cookie),
-                current: DynamicCookie::clone(&backend.farm.dynamic_cookie.load()),
+                current: DynamicCookie::clone(&backend.pool.dynamic_cookie.load()),
             },
             servers: servers
                 .map(|server| (server.name.clone(), ServerRecord::new(server, backend.checks)))
@@ -211,8 +211,8 @@ impl BackendRecord {
         backend.published.store(is_published, Relaxed);
         let cookie = self.dynamic_cookie.resolve(DynamicCookie::clone(&backend.dynamic_cookie), plan, None);
         // A store scans the slots of every thread, and the value rarely changes.
-        if **backend.farm.dynamic_cookie.load() != cookie {
-            backend.farm.dynamic_cookie.store(Arc::new(cookie));
+        if **backend.pool.dynamic_cookie.load() != cookie {
+            backend.pool.dynamic_cookie.store(Arc::new(cookie));
         }
 
         let servers = backend.servers.load();

@@ -143,13 +143,13 @@ pub fn retire(previous: &Plan, plan: &Plan) {
     for server in all_servers(previous).iter().filter(|server| !kept.contains(&server.uid)) {
         server.retired.store(true, SeqCst);
         server.set_trackers(Vec::new());
-        server.farm.limit_to_queued_requests(server);
-        server.farm.pass_on_queue(server);
+        server.pool.limit_to_queued_requests(server);
+        server.pool.pass_on_queue(server);
         server.report_load();
     }
     // New servers, or higher limits, may have room for queued requests.
     for server in &current {
-        server.farm.dispatch(server);
+        server.pool.dispatch(server);
     }
     for (_, hooks) in module::successions() {
         hooks.succeed(previous, plan);
@@ -262,12 +262,12 @@ fn configure_backends(plan: &Plan) {
     }
 }
 
-/// Passes a backend's `fullconn`, redispatch and alert settings, and its balancer, to its server pool (`farm`).
+/// Passes a backend's `fullconn`, redispatch and alert settings, and its balancer, to its server pool (`pool`).
 pub(crate) fn configure_backend(backend: &Backend) {
     let redispatch = backend.options.redispatch.is_some_and(|interval| interval != 0);
-    backend.farm.set_adaptive_lifo(backend.extras.as_ref().is_some_and(|extras| extras.has_adaptive_lifo));
-    backend.farm.apply_settings(backend.fullconn, redispatch, &backend.announcer);
-    backend.farm.activate(&backend.balance, &backend.servers);
+    backend.pool.set_adaptive_lifo(backend.extras.as_ref().is_some_and(|extras| extras.has_adaptive_lifo));
+    backend.pool.apply_settings(backend.fullconn, redispatch, &backend.announcer);
+    backend.pool.activate(&backend.balance, &backend.servers);
 }
 
 /// Returns the servers of all backends in `plan`.

@@ -96,8 +96,8 @@ fn queued_requests_follow_a_server_through_reloads() {
     let second = compile(&text(2), Some(&first));
     succeed(&first, &second);
     let replaced = find(&second, "s");
-    let served = replaced.farm.wait_for(&replaced, Priority::default());
-    let aborted = replaced.farm.wait_for(&replaced, Priority::default());
+    let served = replaced.pool.wait_for(&replaced, Priority::default());
+    let aborted = replaced.pool.wait_for(&replaced, Priority::default());
 
     let third = compile(&text(3), Some(&second));
     succeed(&second, &third);
@@ -369,10 +369,10 @@ fn discovered_server_is_reused_until_the_source_changes() {
 fn discovered_server_is_reused_until_its_socket_options_change() {
     let tuned = "global\n tune.rcvbuf.server 65536\n";
     let server = reload_discovered_server("", tuned);
-    assert_eq!(server.way.socket.as_ref().unwrap().receive_buffer, Some(65_536));
+    assert_eq!(server.transport.socket.as_ref().unwrap().receive_buffer, Some(65_536));
 
     let server = reload_discovered_server(tuned, "");
-    assert!(server.way.socket.is_none());
+    assert!(server.transport.socket.is_none());
 }
 
 #[test]

@@ -252,7 +252,7 @@ impl Builder {
         Snapshot {
             changes: AtomicU64::new(0),
             expires_at: self.expires_at,
-            pool: list.first().map(|server| Arc::clone(&server.farm)),
+            pool: list.first().map(|server| Arc::clone(&server.pool)),
             servers: servers.clone(),
             server_count: self.roster.server_count,
             table: self.tables.get(&TableId::Backend).cloned(),

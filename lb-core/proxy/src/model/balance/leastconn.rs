@@ -47,7 +47,7 @@ pub(super) fn pick<'a>(
 }
 
 fn record_turn(server: &Server) {
-    let turn = server.farm.selections.0.fetch_add(1, Ordering::Relaxed) + 1;
+    let turn = server.pool.selections.0.fetch_add(1, Ordering::Relaxed) + 1;
     server.picked.store(turn, Ordering::Relaxed);
 }
 

@@ -80,7 +80,7 @@ pub(super) enum LeastLoaded {
 impl LoadIndex {
     /// Returns `None` if there are no `members`.
     pub(super) fn new(members: &[Member], servers: &Servers, purpose: Purpose) -> Option<Self> {
-        let pool = Arc::clone(&servers.get(members.first()?.index)?.farm);
+        let pool = Arc::clone(&servers.get(members.first()?.index)?.pool);
         pool.load_log.subscribe(match purpose {
             Purpose::Vacancies => 0,
             Purpose::Ranks => LoadLog::DECREASES,
@@ -122,7 +122,7 @@ impl Loads {
             let index = position as u32;
             if let Some(Some(entry)) = self.entries.get_mut(position) {
                 let server = &entry.server;
-                if server.has_free_slot() || !server.farm.load_log.mark_full(server) {
+                if server.has_free_slot() || !server.pool.load_log.mark_full(server) {
                     return Some(index);
                 }
                 entry.vacant_at = server.load_for_next_slot();

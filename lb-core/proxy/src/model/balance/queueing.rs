@@ -16,7 +16,7 @@ impl Balance {
     #[cold]
     pub(crate) fn wait_for_any(&self, list: &ServerList, priority: Priority) -> Option<Waiting> {
         let servers = list.load();
-        let pool = &servers.first()?.farm;
+        let pool = &servers.first()?.pool;
         let waiting = pool.join_backend_queue(priority);
 
         let snapshot = self.0.snapshot.load();

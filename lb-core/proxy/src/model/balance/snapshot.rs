@@ -120,7 +120,7 @@ impl Balancer {
             return;
         }
 
-        let has_active = servers.first().is_some_and(|server| server.farm.has_active_balancer());
+        let has_active = servers.first().is_some_and(|server| server.pool.has_active_balancer());
         let status = if has_active { Status::Inactive } else { Status::Standalone };
         if let Some(Update { snapshot, .. }) = self.update(&mut builder, servers, Scope::All, status) {
             snapshot.changes.store(changes, SeqCst);
@@ -190,5 +190,5 @@ impl Balancer {
 
 /// Returns the number of changes in the pool of `servers`.
 pub(super) fn count_changes(servers: &[Arc<Server>]) -> u64 {
-    servers.first().map_or(0, |server| server.farm.changes())
+    servers.first().map_or(0, |server| server.pool.changes())
 }

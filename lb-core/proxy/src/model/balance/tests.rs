@@ -48,7 +48,7 @@ fn turns(algorithm: &'static str, weights: &[u32], count: usize) -> String {
 #[test]
 fn leastconn_rotates_beyond_four_billion_turns() {
     let (balance, servers) = balancer("leastconn", &[], model::HashType::default(), &[1, 1, 1]);
-    servers[0].farm.selections.0.store(u64::from(u32::MAX) - 3, Ordering::Relaxed);
+    servers[0].pool.selections.0.store(u64::from(u32::MAX) - 3, Ordering::Relaxed);
     let order: String =
         (0..9).map(|_| choose(&balance, &servers, None).unwrap().name[1..].to_owned()).collect();
     assert_eq!(order, "123123123");
@@ -57,7 +57,7 @@ fn leastconn_rotates_beyond_four_billion_turns() {
 #[test]
 fn table_built_from_an_outdated_list_is_replaced() {
     let (balance, servers) = balancer("roundrobin", &[], model::HashType::default(), &[1, 1]);
-    servers[0].farm.changed();
+    servers[0].pool.changed();
     choose(&balance, &servers[..1], None).unwrap();
     assert!((0..2).any(|_| choose(&balance, &servers, None).unwrap().name == "s2"));
 }
@@ -178,7 +178,7 @@ fn ranked_leastconn_selects_what_a_scan_selects() {
     proxy.balance = Some(balance("leastconn", &[]));
     let balance = Balance::new(&proxy, &servers, None).unwrap();
     let list = Arc::new(ServerList::new(servers.clone()));
-    servers[0].farm.activate(&balance, &list);
+    servers[0].pool.activate(&balance, &list);
     let mut random = fastrand::Rng::with_seed(1);
     let mut slots = Vec::new();
     for step in 0..8000 {
@@ -366,7 +366,7 @@ proptest! {
 fn hash_key_addr_is_independent_of_server_order() {
     let addresses: Vec<std::net::SocketAddr> =
         ["127.0.0.1:80", "127.0.0.2:80", "127.0.0.3:81", "[::1]:80"].map(|text| text.parse().unwrap()).into();
-    let farm = |key, order: &[usize]| {
+    let pool = |key, order: &[usize]| {
         let servers = testing::servers(&[1; 4], |line| line.hash_key = key);
         for (server, index) in servers.iter().zip(order) {
             server.set_address(lb_wire::net::ServerAddress::Inet(addresses[*index]));
@@ -381,13 +381,13 @@ fn hash_key_addr_is_independent_of_server_order() {
         (0..200).map(|hash| place(hash).address().to_string()).collect()
     };
     for key in [model::HashKey::Addr, model::HashKey::AddrPort] {
-        let one = places(&farm(key, &[0, 1, 2, 3]));
-        assert_eq!(one, places(&farm(key, &[3, 1, 0, 2])), "{key:?}");
+        let one = places(&pool(key, &[0, 1, 2, 3]));
+        assert_eq!(one, places(&pool(key, &[3, 1, 0, 2])), "{key:?}");
         assert!(addresses.iter().all(|address| one.contains(&address.to_string())), "{key:?}");
     }
     assert_ne!(
-        places(&farm(model::HashKey::Id, &[0, 1, 2, 3])),
-        places(&farm(model::HashKey::Id, &[3, 1, 0, 2]))
+        places(&pool(model::HashKey::Id, &[0, 1, 2, 3])),
+        places(&pool(model::HashKey::Id, &[3, 1, 0, 2]))
     );
 }
 

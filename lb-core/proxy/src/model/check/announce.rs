@@ -57,7 +57,7 @@ impl Announcer {
     pub fn in_use(&self) -> (u32, u32) {
         let Some(servers) = self.servers.upgrade() else { return (0, 0) };
         let servers = servers.load();
-        if let Some(usable) = servers.first().and_then(|server| server.farm.usable_servers(&self.servers)) {
+        if let Some(usable) = servers.first().and_then(|server| server.pool.usable_servers(&self.servers)) {
             return (usable.active, usable.backup);
         }
 

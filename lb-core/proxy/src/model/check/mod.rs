@@ -56,7 +56,7 @@ pub struct CheckSpec {
     /// Port to check instead of the server's port.
     pub port: Option<u16>,
     /// PROXY protocol header sent at the start of a check, unless the script overrides it.
-    pub introduces: Option<Style>,
+    pub proxy_header: Option<Style>,
     /// Hash of the backend-level check settings, such as `option httpchk`.
     pub(crate) backend_fingerprint: u64,
     /// Cached result of [`Self::definition`].

@@ -372,7 +372,7 @@ impl Drop for CheckLog<'_> {
     fn drop(&mut self) {
         let Self { server, report, health, is_agent } = *self;
         events::publish(server, events::Event::Check { report, health: &health, is_agent });
-        if let Some(announcer) = server.farm.announcer() {
+        if let Some(announcer) = server.pool.announcer() {
             announcer.log_check(server, is_agent, report, &health);
         }
     }
@@ -460,7 +460,7 @@ impl Server {
     /// Returns the cause to log with a state change.
     fn cause<'a>(&self, report: &'a Report) -> Cause<'a> {
         // Do not repeat the reason if the check result has already been logged.
-        let already_logged = self.farm.announcer().is_some_and(|announcer| announcer.logs_checks());
+        let already_logged = self.pool.announcer().is_some_and(|announcer| announcer.logs_checks());
         if already_logged { Cause::Unsaid } else { Cause::Check(report) }
     }
 

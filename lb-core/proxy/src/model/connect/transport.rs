@@ -34,7 +34,7 @@ pub struct TransportOptions {
     /// `pool-conn-name`: expression that names pooled connections, instead of the SNI.
     pub pool_name: Option<Expr>,
     /// HTTP version settings.
-    pub speech: HttpVersions,
+    pub http_versions: HttpVersions,
     /// Rarely used socket options.
     #[doc(hidden)]
     pub socket: Option<Box<lb_wire::net::SocketOptions>>,

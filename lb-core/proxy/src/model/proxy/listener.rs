@@ -32,7 +32,7 @@ pub struct Calls {
     pub standing: AtomicU32,
     /// Last status that was logged: initiating, running or error. It is stored so that an unchanged status is
     /// not logged again.
-    pub told: AtomicU8,
+    pub logged_status: AtomicU8,
 }
 
 /// A listener for one `bind` address.
@@ -86,7 +86,7 @@ pub struct Listener {
     pub exposes: bool,
     /// Whether clients of this `stats socket` may make changes that are replicated to the other cluster nodes
     /// (`cluster-write`).
-    pub shares: bool,
+    pub may_write_cluster: bool,
     /// Current connection count and the listener's own `maxconn` (0 if unset).
     pub connections: Arc<Limit>,
     /// Per-listener counters (`option socket-stats`).
@@ -150,7 +150,7 @@ impl Listener {
             peers: None,
             reverse_http: None,
             exposes: false,
-            shares: false,
+            may_write_cluster: false,
             connections: Arc::default(),
             stats: None,
             guid: None,

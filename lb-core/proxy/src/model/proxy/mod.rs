@@ -163,7 +163,7 @@ thread_safe!(
     // Keeps the fields off the cache line of the reference count, which all threads write.
     #[repr(align(64))]
     pub struct Backend {
-        /// The configured settings for dynamic cookies. [`Self::farm`] holds them with any runtime changes.
+        /// The configured settings for dynamic cookies. [`Self::pool`] holds them with any runtime changes.
         #[doc(hidden)]
         pub dynamic_cookie: Box<crate::model::server::cookie::DynamicCookie>,
         /// Whether rules may select this backend; they skip an unpublished one. Persists across
@@ -239,7 +239,7 @@ thread_safe!(
         /// Reports state changes of the backend's servers.
         pub announcer: Arc<Announcer>,
         /// Load counters and request queues shared by the backend's servers.
-        pub farm: Arc<ServerPool>,
+        pub pool: Arc<ServerPool>,
         /// Load balancing algorithm, with its state and the backend's queue.
         pub balance: Balance,
         /// Maximum number of retries after a failed attempt (`retries`).

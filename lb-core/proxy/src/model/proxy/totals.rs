@@ -65,7 +65,7 @@ impl Totals {
         self.restore_threads(&server.counters);
         if server.dynamic {
             // Whether an added server has ever been down decides whether it is spare capacity.
-            server.farm.server_changed(server);
+            server.pool.server_changed(server);
         }
     }
 

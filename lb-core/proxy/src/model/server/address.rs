@@ -52,7 +52,7 @@ impl Server {
         self.current_address.address_changes.fetch_add(1, Ordering::Release);
         self.forget_health();
         // With `hash-key addr`, a server's position on the consistent hash ring depends on its address.
-        self.farm.server_changed(self);
+        self.pool.server_changed(self);
         true
     }
 
@@ -86,7 +86,7 @@ impl Server {
         let previous = self.hostname.swap(name.clone());
         if previous != name {
             // `hash-type ketama` places a server by its host name.
-            self.farm.server_changed(self);
+            self.pool.server_changed(self);
         }
     }
 

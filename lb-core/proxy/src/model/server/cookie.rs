@@ -41,7 +41,7 @@ pub(crate) fn cookie_value(server: &Server) -> Option<Cow<'_, [u8]>> {
     if let Some(value) = &server.config.cookie {
         return Some(value.as_bytes().into());
     }
-    let settings = server.farm.dynamic_cookie.load();
+    let settings = server.pool.dynamic_cookie.load();
     if !settings.is_enabled {
         return None;
     }

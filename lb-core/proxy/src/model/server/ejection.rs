@@ -131,7 +131,7 @@ impl Server {
     pub(crate) fn count_served(&self, exchange: &Exchange) {
         if self.ejection.served.load(Relaxed) < MAX_OUTCOME_COUNT {
             self.ejection.served.fetch_add(1, Relaxed);
-            self.farm.abandoned_requests.remove(RequestKey::of(exchange));
+            self.pool.abandoned_requests.remove(RequestKey::of(exchange));
         }
     }
 
@@ -141,7 +141,7 @@ impl Server {
         if waited < MIN_WAIT || self.ejection.abandoned.load(Relaxed) >= MAX_OUTCOME_COUNT {
             return;
         }
-        let is_new = self.farm.abandoned_requests.insert(key);
+        let is_new = self.pool.abandoned_requests.insert(key);
         if is_new {
             self.ejection.abandoned.fetch_add(1, Relaxed);
         }
@@ -177,7 +177,7 @@ impl Server {
         let total = if is_new_ejection { previous.total.saturating_add(1) } else { previous.total };
         self.ejection.store(Ejection { is_active, age_millis: 0, streak, total });
         if is_active == previous.is_active || state == Operational::Stopped {
-            self.farm.server_changed(self);
+            self.pool.server_changed(self);
             return;
         }
 

@@ -198,8 +198,8 @@ impl Server {
         let result = if self.up() { FirstCheck::Done } else { FirstCheck::Failed };
         let previous = self.first_check.update(|state| if state.is_pending() { result } else { state });
         if previous == FirstCheck::Withheld {
-            self.farm.server_changed(self);
-            self.farm.dispatch(self);
+            self.pool.server_changed(self);
+            self.pool.dispatch(self);
         }
         if previous.is_pending() && self.is_active() {
             self.apply_on_marked_up();
@@ -244,7 +244,7 @@ impl ServerList {
 
     fn review(&self, short_wait_millis: u64) {
         let servers = self.load();
-        let Some(pool) = servers.iter().find(|server| server.is_unchecked()).map(|server| &server.farm)
+        let Some(pool) = servers.iter().find(|server| server.is_unchecked()).map(|server| &server.pool)
         else {
             return;
         };

@@ -154,7 +154,7 @@ impl Server {
 
     /// Returns the reporter of the server's state changes, unless the server is not part of the active plan.
     pub(super) fn announcer(&self) -> Option<Arc<Announcer>> {
-        if self.is_active() { self.farm.announcer() } else { None }
+        if self.is_active() { self.pool.announcer() } else { None }
     }
 
     /// Returns whether the server is neither staged nor retired.
@@ -199,7 +199,7 @@ impl Server {
         load.retired_requests = load.retired_requests.wrapping_add(difference);
         current.served.fetch_add(difference, SeqCst);
         drop(load);
-        current.farm.dispatch(&current);
+        current.pool.dispatch(&current);
     }
 }
 

@@ -383,7 +383,7 @@ impl Server {
             || self.state() != previous_state
             || self.is_unchecked() != was_unchecked;
         if has_changed {
-            self.farm.server_changed(self);
+            self.pool.server_changed(self);
         }
         has_changed
     }

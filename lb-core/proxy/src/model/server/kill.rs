@@ -17,7 +17,7 @@ use std::time::Instant;
 use tokio::sync::{Notify, watch};
 
 /// The signals through which `on-marked-down` or `on-marked-up` ends a server's sessions. They are stored in
-/// [`Server::ties`], which is only set if one of those options affects the server.
+/// [`Server::kill_registry`], which is only set if one of those options affects the server.
 #[derive(Debug, Default)]
 pub struct KillRegistry {
     /// The status of all sessions that have connected since the last kill.
@@ -76,7 +76,7 @@ impl Server {
     /// Returns the handle for a session that has just connected, if a state change may end it.
     #[inline]
     pub(crate) fn kill_handle(&self) -> Option<KillHandle> {
-        let status = self.ties.get()?.status.load_full();
+        let status = self.kill_registry.get()?.status.load_full();
         // The server may have gone down just before the status was loaded. `on-marked-down` would then have missed
         // this session, so apply it again.
         if !self.up() {
@@ -87,10 +87,10 @@ impl Server {
 
     /// Makes this server's state changes also end the connections of `previous`, which a reload has replaced.
     pub(crate) fn take_over_connections(&self, previous: &Self) {
-        if let Some(registry) = previous.ties.get()
+        if let Some(registry) = previous.kill_registry.get()
             && self.address() == previous.address()
         {
-            self.ties.get_or_init(|| KillRegistry {
+            self.kill_registry.get_or_init(|| KillRegistry {
                 status: Arc::clone(&registry.status),
                 marked_down: Arc::clone(&registry.marked_down),
                 marked_up: registry.marked_up.clone(),
@@ -100,7 +100,7 @@ impl Server {
 
     /// Kills the connected sessions, and interrupts the connection attempts.
     fn kill_sessions(&self, cause: Cause) {
-        let Some(registry) = self.ties.get() else { return };
+        let Some(registry) = self.kill_registry.get() else { return };
         if self.history.is_staged() {
             return;
         }
@@ -123,7 +123,7 @@ impl Server {
     /// Waits until `on-marked-down` or `on-marked-up` ends this server's sessions, and returns the cause. A session
     /// that `may_use_down_server` ignores the former.
     pub(crate) async fn wait_for_shutdown(&self, may_use_down_server: bool) -> Cause {
-        let Some(registry) = self.ties.get() else { return pending().await };
+        let Some(registry) = self.kill_registry.get() else { return pending().await };
         let marked_down = async {
             // Subscribe before checking the state, so that no change is missed. A server that is already down
             // completes this future at once.
@@ -164,7 +164,7 @@ impl Server {
         if !may_displace || !self.usable() || self.is_unchecked() {
             return;
         }
-        let Some(announcer) = self.farm.announcer() else { return };
+        let Some(announcer) = self.pool.announcer() else { return };
         let Some(servers) = announcer.servers.upgrade() else { return };
         let servers = servers.load();
         if !servers.iter().any(|server| server.config.check.shutdown_backup_sessions) {
@@ -174,7 +174,7 @@ impl Server {
         for server in servers.iter().filter(|server| server.config.backup) {
             if !is_backup || (server.usable() && !server.rotating.load(Relaxed)) {
                 // The queued requests would otherwise take the slots of the killed sessions.
-                self.farm.flush_server_queue(server);
+                self.pool.flush_server_queue(server);
                 server.kill_sessions(Cause::Up);
             }
         }

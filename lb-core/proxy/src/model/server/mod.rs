@@ -125,18 +125,18 @@ thread_safe!(
         /// destination.
         has_wildcard_address: bool,
         /// PROXY protocol header sent at the start of each connection.
-        pub introduces: Option<proxy_protocol::Style>,
+        pub proxy_header: Option<proxy_protocol::Style>,
         /// Extra PROXY protocol v2 TLVs, by type (`set-proxy-v2-tlv-fmt`).
         pub tlvs: Vec<(u8, Format)>,
         /// Transport options for connections to this server.
-        pub way: TransportOptions,
+        pub transport: TransportOptions,
         /// Unsent messages, for a stream server of a `mode log` backend.
         #[doc(hidden)]
         pub log_queue: Option<Box<crate::model::log::ServerQueue>>,
         /// The parsed `server` line.
         pub config: Arc<model::ServerLine>,
         /// State shared with the other servers of the backend.
-        pub farm: Arc<ServerPool>,
+        pub pool: Arc<ServerPool>,
         /// Current weight, before slow start scaling. Change it with [`Server::set_weight`].
         pub weight: AtomicU32,
         /// Administrative state, bits of [`admin`]. Change it with [`Server::set_admin`].
@@ -184,7 +184,7 @@ thread_safe!(
         trackers: ArcSwap<Vec<Weak<Server>>>,
         /// Signals that end the server's sessions on a state change (`on-marked-down`, `on-marked-up`). Unset
         /// if no such option affects this server.
-        pub ties: OnceLock<KillRegistry>,
+        pub kill_registry: OnceLock<KillRegistry>,
         /// Lock that serialises state changes.
         state_lock: Mutex<()>,
         /// Set once a reload has removed the server. Its connections are then not kept idle.
@@ -204,7 +204,7 @@ impl Server {
         backend: &str,
         id: u32,
         address: ServerAddress,
-        farm: Arc<ServerPool>,
+        pool: Arc<ServerPool>,
         threads: usize,
     ) -> Self {
         let uid_lease = uid::UidLease::take();
@@ -229,7 +229,7 @@ impl Server {
         // `minconn` becomes the limit if it exceeds `maxconn` or `maxconn` is unset (manual 5.2
         // "minconn").
         let maxconn = config.maxconn.unwrap_or(0).max(config.minconn.unwrap_or(0));
-        farm.tiers.is_used.fetch_or(crate::base::tiers::is_tiered(&config), Ordering::Relaxed);
+        pool.tiers.is_used.fetch_or(crate::base::tiers::is_tiered(&config), Ordering::Relaxed);
 
         let server = Self {
             name: config.name.clone(),
@@ -244,11 +244,11 @@ impl Server {
             current_address: address::AddressCell::new(address),
             port_offset: port_offset(&config.address),
             has_wildcard_address: is_wildcard(&config.address),
-            introduces: proxy_protocol::Style::of(&config),
+            proxy_header: proxy_protocol::Style::of(&config),
             tlvs: Vec::new(),
-            way: TransportOptions::default(),
+            transport: TransportOptions::default(),
             log_queue: None,
-            farm,
+            pool,
             weight: AtomicU32::new(config.weight),
             admin: AtomicU8::new(maintenance),
             operational: AtomicU8::new(operational as u8),
@@ -280,7 +280,7 @@ impl Server {
             downtime: AtomicU64::new(0),
             tracked: ArcSwapOption::empty(),
             trackers: ArcSwap::default(),
-            ties: OnceLock::new(),
+            kill_registry: OnceLock::new(),
             state_lock: Mutex::new(()),
             retired: AtomicBool::new(false),
             history: history::History::default(),
@@ -311,14 +311,14 @@ impl Server {
     #[doc(hidden)]
     #[inline(always)]
     pub fn transport(&self) -> &TransportOptions {
-        &self.way
+        &self.transport
     }
 
     /// Returns the settings that select the HTTP version, or another protocol such as FastCGI.
     #[doc(hidden)]
     #[inline(always)]
     pub fn http_versions(&self) -> &HttpVersions {
-        &self.way.speech
+        &self.transport.http_versions
     }
 
     /// Returns whether the server opens the connections itself (reverse HTTP, `rhttp@`).
@@ -373,27 +373,27 @@ impl Server {
     /// reuse. That is the case if the connection sends a PROXY header, if its source or destination address
     /// depends on the client, or if a name such as its SNI is computed per request.
     pub fn restricts_reuse(&self) -> bool {
-        self.receives_client_identity() || self.depends_on_client_destination() || self.way.has_dynamic_name()
+        self.receives_client_identity() || self.depends_on_client_destination() || self.transport.has_dynamic_name()
     }
 
     /// Returns whether connections to this server carry the client's identity, in a PROXY header or as
     /// their source address.
     pub(crate) fn receives_client_identity(&self) -> bool {
-        self.introduces.is_some() || self.way.source.is_client_specific()
+        self.proxy_header.is_some() || self.transport.source.is_client_specific()
     }
 
     /// Returns whether a connection to this server can serve only one request, because its PROXY header or
     /// source address depends on that request.
     pub fn is_single_use(&self) -> bool {
         let has_request_data = |style: proxy_protocol::Style| style.unique_id || !self.tlvs.is_empty();
-        self.introduces.is_some_and(has_request_data) || self.way.source.is_request_specific()
+        self.proxy_header.is_some_and(has_request_data) || self.transport.source.is_request_specific()
     }
 
     /// Returns the destination address and transport settings for sending the request in `exchange` to this
     /// server.
     #[inline]
     pub(crate) fn route(&self, exchange: &Exchange) -> Route<'_> {
-        self.way.route(self.destination(exchange.dst()), exchange)
+        self.transport.route(self.destination(exchange.dst()), exchange)
     }
 
     /// Returns the current concurrency limit, or 0 for none. It scales from `minconn` to `maxconn`
@@ -402,7 +402,7 @@ impl Server {
     pub fn limit(&self) -> u32 {
         let maxconn = self.maxconn.load(Ordering::Relaxed);
         let limit = match self.config.minconn {
-            Some(minconn) if minconn > 0 && minconn < maxconn => self.farm.dynamic_limit(minconn, maxconn),
+            Some(minconn) if minconn > 0 && minconn < maxconn => self.pool.dynamic_limit(minconn, maxconn),
             _ => maxconn,
         };
         if limit == 0 { 0 } else { self.throttled(limit) }
@@ -419,7 +419,7 @@ impl Server {
         let maxconn = self.maxconn.load(Ordering::Relaxed);
         let served = self.served.load(Ordering::Relaxed);
         let is_scaled = self.config.minconn.is_some_and(|minconn| minconn > 0 && minconn < maxconn);
-        (is_scaled && served < maxconn).then(|| self.farm.load_for_limit(served + 1, maxconn))
+        (is_scaled && served < maxconn).then(|| self.pool.load_for_limit(served + 1, maxconn))
     }
 
     /// Returns whether a new request would be served without queueing.

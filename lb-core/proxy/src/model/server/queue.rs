@@ -24,7 +24,7 @@ impl Slot {
     pub(crate) fn force(server: &Arc<Server>) -> Self {
         let served = server.served.fetch_add(1, Ordering::SeqCst) + 1;
         server.served_max.fetch_max(served, Ordering::Relaxed);
-        server.farm.load_log.record_increase(server);
+        server.pool.load_log.record_increase(server);
         Self { server: Some(Arc::clone(server)) }
     }
 
@@ -50,7 +50,7 @@ impl Slot {
         if served > server.served_max.load(Ordering::Relaxed) {
             server.served_max.fetch_max(served, Ordering::Relaxed);
         }
-        server.farm.load_log.record_increase(&server);
+        server.pool.load_log.record_increase(&server);
         Ok(Self { server: Some(server) })
     }
 
@@ -68,7 +68,7 @@ impl Slot {
     pub(crate) fn release_without_dispatch(mut self) {
         if let Some(server) = self.server.take() {
             server.served.fetch_sub(1, Ordering::SeqCst);
-            server.farm.load_log.record_decrease(&server);
+            server.pool.load_log.record_decrease(&server);
         }
     }
 }
@@ -77,7 +77,7 @@ impl Drop for Slot {
     fn drop(&mut self) {
         if let Some(server) = self.server.take() {
             server.served.fetch_sub(1, Ordering::SeqCst);
-            server.farm.dispatch(&server);
+            server.pool.dispatch(&server);
             if server.retired.load(Ordering::SeqCst) {
                 server.report_load();
             }

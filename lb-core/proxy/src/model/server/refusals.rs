@@ -67,10 +67,10 @@ impl Server {
         self.refusals.0.fetch_and(!PENDING, SeqCst);
         if self.refusals.0.fetch_or(REFUSING | PROBED, SeqCst) & PROBED == 0 {
             let server = Arc::clone(self);
-            server.farm.probed_servers.fetch_add(1, SeqCst);
+            server.pool.probed_servers.fetch_add(1, SeqCst);
             task::spawn(async move {
                 server.probe().await;
-                server.farm.probed_servers.fetch_sub(1, SeqCst);
+                server.pool.probed_servers.fetch_sub(1, SeqCst);
             });
         }
     }
@@ -86,55 +86,55 @@ impl Server {
     #[cold]
     fn end_refusal(self: &Arc<Self>) {
         // No check has noticed the restart, so nothing else protects the server from the whole queue.
-        if self.farm.waiting() > 0 {
+        if self.pool.waiting() > 0 {
             self.repeat_slow_start();
         }
         self.clear_refusal();
-        self.farm.dispatch(self);
+        self.pool.dispatch(self);
     }
 
     pub(super) fn clear_refusal(&self) {
         self.refusals.0.fetch_and(!REFUSING, SeqCst);
-        self.farm.last_search.invalidate();
+        self.pool.last_search.invalidate();
     }
 
     /// Passes single requests to the server for as long as it refuses them and others wait.
     async fn probe(self: &Arc<Self>) {
         let mut probed_at = Instant::now();
         loop {
-            tokio::time::sleep(probe_interval(self.farm.probed_servers.load(Relaxed))).await;
+            tokio::time::sleep(probe_interval(self.pool.probed_servers.load(Relaxed))).await;
             // The server has been deleted or replaced, so the waiting requests belong to the others.
             if self.retired.load(Relaxed) {
                 self.refusals.0.fetch_and(!PROBED, SeqCst);
-                self.farm.offer_queue_after_change();
+                self.pool.offer_queue_after_change();
                 return;
             }
-            if !self.refusals.is_refusing() || self.farm.waiting() == 0 {
+            if !self.refusals.is_refusing() || self.pool.waiting() == 0 {
                 break;
             }
             let is_pending = self.refusals.0.fetch_or(PENDING, SeqCst) & PENDING != 0;
             if !is_pending || probed_at.elapsed() >= MAX_PROBE_WAIT {
                 probed_at = Instant::now();
-                let has_probe = self.farm.dispatch_one(self);
+                let has_probe = self.pool.dispatch_one(self);
                 if !has_probe {
                     self.refusals.0.fetch_and(!PENDING, SeqCst);
                 }
             }
             // A backup takes over the queue only when it is offered.
-            self.farm.offer_queue_after_change();
+            self.pool.offer_queue_after_change();
         }
 
         self.refusals.0.store(0, SeqCst);
-        self.farm.last_search.invalidate();
+        self.pool.last_search.invalidate();
         // A request may have been queued since the last test.
-        self.farm.dispatch(self);
-        self.farm.offer_queue_after_change();
+        self.pool.dispatch(self);
+        self.pool.offer_queue_after_change();
     }
 
     /// Returns whether the server would take a request from the backend's queue if it had a free slot. While one server
     /// refuses connections, those of the other tiers and zones do so too.
     pub(super) fn takes_queued_requests(&self) -> bool {
-        let is_needed = || self.farm.probed_servers.load(SeqCst) > 0 && self.is_selectable();
+        let is_needed = || self.pool.probed_servers.load(SeqCst) > 0 && self.is_selectable();
         (self.serves_backend_queue() || is_needed()) && !self.refusals.is_refusing()
     }
 

@@ -113,8 +113,8 @@ impl Server {
         let before = announcer.as_deref().map_or((0, 0), Announcer::in_use);
         let previous = self.weight.swap(weight, Ordering::Relaxed);
         if previous != weight {
-            self.farm.server_changed(self);
-            self.farm.dispatch(self);
+            self.pool.server_changed(self);
+            self.pool.dispatch(self);
             if let Some(announcer) = announcer {
                 announcer.update_availability(before != (0, 0));
             }
@@ -126,6 +126,6 @@ impl Server {
         self.maxconn.store(maxconn, Ordering::Relaxed);
         // A request that is queued too late for `dispatch` must see the new limit.
         fence(Ordering::SeqCst);
-        self.farm.dispatch(self);
+        self.pool.dispatch(self);
     }
 }

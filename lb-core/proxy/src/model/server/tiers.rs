@@ -152,7 +152,7 @@ impl Layout {
     /// Returns `None` if the backend has no tiers, zones or panic threshold.
     pub(crate) fn new(servers: &[Arc<Server>], policy: &Policy) -> Option<Self> {
         let has_tiers = || {
-            servers.first().is_some_and(|server| server.farm.tiers.is_used.load(Relaxed))
+            servers.first().is_some_and(|server| server.pool.tiers.is_used.load(Relaxed))
                 && servers.iter().any(|server| server.is_tiered())
         };
         if policy.panic_threshold == 0 && !has_tiers() {
@@ -224,7 +224,7 @@ impl Server {
         } else if before.is_failing || before.has_left {
             self.administer(ServerState::Ready);
         }
-        self.farm.server_changed(self);
+        self.pool.server_changed(self);
     }
 
     /// Like `set_listing`, for a server that is not yet in its backend.
@@ -237,7 +237,7 @@ impl Server {
     }
 
     pub(super) fn store_listing(&self, listing: &Listing) {
-        self.farm.tiers.is_used.fetch_or(listing.overrides, Relaxed);
+        self.pool.tiers.is_used.fetch_or(listing.overrides, Relaxed);
         self.tier.listing.store((*listing != Listing::default()).then(|| Arc::new(listing.clone())));
     }
 

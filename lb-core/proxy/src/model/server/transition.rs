@@ -197,7 +197,7 @@ impl Server {
         }
 
         // Even the reason for a continued maintenance matters, because it decides whether the server is spare capacity.
-        self.farm.server_changed(self);
+        self.pool.server_changed(self);
         if let Some(announcer) = announcer {
             announcer.update_availability(change.in_use != (0, 0));
         }
@@ -223,7 +223,7 @@ impl Server {
         self.pause_checks();
         self.ejection.store(self.ejection().cleared());
         if change.state == Operational::Stopped {
-            self.farm.server_changed(self);
+            self.pool.server_changed(self);
             change.log(&format!("was DOWN and now enters maintenance{cause}{via}"));
             return;
         }
@@ -256,7 +256,7 @@ impl Server {
             && self.agent.as_ref().is_none_or(|agent| agent.allows_up());
         let tracked_state = self.tracked().map(|tracked| tracked.state());
         if !checks_allow_up || tracked_state == Some(Operational::Stopped) {
-            self.farm.server_changed(self);
+            self.pool.server_changed(self);
         } else if tracked_state == Some(Operational::Stopping) {
             self.enter_state(change.state, Operational::Stopping);
         } else {
@@ -321,7 +321,7 @@ impl Server {
         if earlier_downs == 0 && self.dynamic {
             // A server added at runtime counts as spare capacity until it first goes down. Recompute the health of its
             // tier, for which it now counts as lost capacity.
-            self.farm.server_changed(self);
+            self.pool.server_changed(self);
         }
     }
 
@@ -349,9 +349,9 @@ impl Server {
         if Operational::of(self.operational.load(Relaxed)) != Operational::Starting {
             return;
         }
-        self.farm.advance_slow_starts();
+        self.pool.advance_slow_starts();
         if self.is_warming() {
-            self.farm.dispatch(self);
+            self.pool.dispatch(self);
             return;
         }
 
@@ -418,14 +418,14 @@ impl Server {
     /// servers, if `redistribute` allows it. A draining server keeps its queue, because persistence binds
     /// those requests to it.
     pub(super) fn update_queues(self: &Arc<Self>) -> u32 {
-        self.farm.server_changed(self);
+        self.pool.server_changed(self);
         let requests =
-            if self.is_up_or_in_panic() { self.farm.dispatch(self) } else { self.farm.redistribute(self) };
+            if self.is_up_or_in_panic() { self.pool.dispatch(self) } else { self.pool.redistribute(self) };
 
         // If no active or backup server is left, nothing would ever take the requests in the backend's queue.
         match self.announcer() {
-            Some(announcer) if announcer.in_use() == (0, 0) && !self.farm.is_panicking() => {
-                requests + self.farm.flush_backend_queue()
+            Some(announcer) if announcer.in_use() == (0, 0) && !self.pool.is_panicking() => {
+                requests + self.pool.flush_backend_queue()
             }
             _ => requests,
         }

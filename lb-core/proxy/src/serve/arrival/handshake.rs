@@ -22,13 +22,13 @@ pub(super) fn wrap_in_tls(arrival: Arrival, endpoint: &Endpoint) -> Option<Arriv
     if arrival.plan.is_at_tls_limit() {
         return None;
     }
-    let Arrival { io, deadline, session, plan, frontend, counted, tenure } = arrival;
+    let Arrival { io, deadline, session, plan, frontend, counted, lease_term } = arrival;
     let destination = session.as_ref().and_then(|session| session.dst).map(|address| address.ip());
     let tls = endpoint.session_at(destination).and_then(|ssl| Tls::new(ssl, io));
     match tls {
         Ok(tls) => {
             let io = Io::Tls(Box::new(tls));
-            Some(Arrival { io, deadline, session, plan, frontend, counted, tenure })
+            Some(Arrival { io, deadline, session, plan, frontend, counted, lease_term })
         }
         Err(error) => {
             tracing::warn!(%error, "out of memory for a TLS session");

@@ -41,7 +41,7 @@ pub struct Arrival {
     pub counted: Counted,
     /// Ties the connection to this node's current lease on the destination VIP. The connection may only be
     /// served until this node loses that lease. `None` if the destination is not a VIP.
-    pub tenure: Option<LeaseTerm>,
+    pub lease_term: Option<LeaseTerm>,
 }
 
 thread_local! {
@@ -65,7 +65,7 @@ impl Arrival {
         frontend: Arc<Frontend>,
         io: Io,
         ends: (Option<SocketAddr>, Option<SocketAddr>),
-        tenure: Option<LeaseTerm>,
+        lease_term: Option<LeaseTerm>,
     ) -> Self {
         let counted = Counted::new(&plan, &listener, &frontend);
         let socket = match &io {
@@ -82,7 +82,7 @@ impl Arrival {
                 lb_wire::clock::wall_time(lb_wire::clock::now()),
             )
         });
-        Self { io, deadline: Deadline::default(), session: Some(session), plan, frontend, counted, tenure }
+        Self { io, deadline: Deadline::default(), session: Some(session), plan, frontend, counted, lease_term }
     }
 
     /// Removes a connection that has not been polled from the calling thread. It still counts against the connection

@@ -39,7 +39,7 @@ impl TcpSession {
         if self.exchange.take_failure(None) {
             return Err(NoConnection::RuleFailed);
         }
-        if self.exchange.server.as_ref().is_some_and(|server| server.introduces.is_some()) {
+        if self.exchange.server.as_ref().is_some_and(|server| server.proxy_header.is_some()) {
             // When a PROXY header is configured, the socket delays the last ACK of the TCP handshake, to send
             // it together with the first data. A `mode tcp` client may never send data, so send the ACK now.
             upstream.io.acknowledge();

@@ -189,7 +189,7 @@ impl TcpSession {
             return;
         };
 
-        upstream.tie = None;
+        upstream.kill_handle = None;
         match suspend(relay, context, suspend_reply).await {
             // The node on which the session ends writes its log line.
             Some(()) => self.logged = true,

@@ -19,7 +19,7 @@ pub(super) struct CurrentPool {
 
 impl CurrentPool {
     pub(super) fn find(backend: &Backend, exchange: &Exchange) -> Self {
-        let mut current = Self { pool: Arc::clone(&backend.farm), generation: None };
+        let mut current = Self { pool: Arc::clone(&backend.pool), generation: None };
         current.refresh(backend, exchange);
         current
     }
@@ -35,7 +35,7 @@ impl CurrentPool {
                 return false;
             }
             let Some(successor) = successor(backend, exchange, plan) else { return false };
-            let previous = std::mem::replace(&mut self.pool, Arc::clone(&successor.farm));
+            let previous = std::mem::replace(&mut self.pool, Arc::clone(&successor.pool));
             !Arc::ptr_eq(&previous, &self.pool)
         });
         has_moved.unwrap_or(false)

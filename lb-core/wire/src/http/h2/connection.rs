@@ -100,7 +100,7 @@ pub struct Connection {
     /// Number of times that the connection's task has been polled.
     pub(super) poll_count: u32,
     /// Number of times that another thread has taken over this idle server connection for reuse.
-    moves: u32,
+    takeovers: u32,
     /// Whether the I/O task holds an incomplete frame, in which case no other thread may take the connection over.
     pub is_torn: bool,
     /// IDs of recently reset streams, for which the peer may still have frames in flight.
@@ -193,7 +193,7 @@ impl Connection {
             turns: Turns::default(),
             glitches: 0,
             poll_count: 0,
-            moves: 0,
+            takeovers: 0,
             is_torn: false,
             recently_reset: VecDeque::new(),
             draining: Vec::new(),
@@ -352,8 +352,8 @@ impl Connection {
 
     /// Returns how often another thread has taken over this connection for reuse. An I/O task must stop
     /// when this changes, because it no longer owns the connection.
-    pub fn moves(&self) -> u32 {
-        self.moves
+    pub fn takeovers(&self) -> u32 {
+        self.takeovers
     }
 
     /// Returns whether the connection is idle and usable, so that another thread may take it over.
@@ -364,7 +364,7 @@ impl Connection {
     /// Records that another thread has taken over this idle connection. Wakes the old thread's I/O task so
     /// that it stops.
     pub(super) fn hand_over(&mut self) {
-        self.moves += 1;
+        self.takeovers += 1;
         self.wake_task();
     }
 

@@ -119,7 +119,7 @@ fn libraries(maps: &str) -> String {
 }
 
 fn tasks(call: &Call<'_>) -> Outcome {
-    let replies = call.context.errands.query_all(thread_activity);
+    let replies = call.context.mailboxes.query_all(thread_activity);
     Outcome::Deferred(Box::pin(async move {
         let activities = replies.await;
         let total: u64 = activities.iter().flatten().map(|activity| activity.tasks).sum();

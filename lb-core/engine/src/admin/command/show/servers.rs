@@ -199,7 +199,7 @@ fn line(backend: &Backend, has_forced_id: bool, server: &Server, record: &Server
         u8::from(has_forced_id),
         record.fqdn.as_deref().unwrap_or("-"),
         server.service().unwrap_or("-"),
-        server.way.ssl_state_code().unwrap_or(-i8::from(server.config.no_ssl)),
+        server.transport.ssl_state_code().unwrap_or(-i8::from(server.config.no_ssl)),
     );
 }
 

@@ -107,7 +107,7 @@ fn sess(call: &Call<'_>) -> Outcome {
     let shows_uri = filter.shows_uri;
     let wanted_id = filter.id;
     let is_wanted = move |row: &SessionSummary| wanted_id.is_none_or(|id| row.id == id);
-    let replies = call.context.errands.query_all(move || sessions::list_matching(shows_uri, is_wanted));
+    let replies = call.context.mailboxes.query_all(move || sessions::list_matching(shows_uri, is_wanted));
 
     // A runtime API connection from before a reload lists only the sessions of its own configuration or an older one.
     // In HAProxy it would still reach the old worker, and haproxy-ingress relies on that: it shuts down every session
@@ -159,7 +159,7 @@ fn list(row: &SessionSummary, names: &SessionProxies, out: &mut String) {
         frontend(names),
         names.backend.as_ref().map_or("<NONE>", |backend| &backend.name),
         names.server.as_ref().map_or("<none>", |server| &server.name),
-        row.stage.name(),
+        row.active_plan.name(),
         row.thread + 1,
         row.request,
         format_age(row.age() / 1000),
@@ -178,7 +178,7 @@ fn describe(row: &SessionSummary, names: &SessionProxies, out: &mut String) {
         row.id,
         stamp(row.began_at),
         row.id,
-        row.stage.name(),
+        row.active_plan.name(),
         row.retries,
         row.request,
         format_age(row.age() / 1000),

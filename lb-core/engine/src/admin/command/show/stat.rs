@@ -57,7 +57,7 @@ fn stat(call: &Call<'_>) -> Result<Outcome, String> {
         return Ok(Outcome::Dump(print_resolvers(call.plan, style)));
     }
 
-    let plan = call.context.stage.plan();
+    let plan = call.context.active_plan.plan();
     let walk = match proxy_name {
         Some(name) => Walk::of_proxy(&plan, name),
         None => Walk::new(&plan),

@@ -52,7 +52,7 @@ fn activity(call: &Call<'_>) -> Result<Outcome, String> {
         "" => -1,
         word => word.parse().map_err(|_| "Expects a thread number, 0 or -1.".to_owned())?,
     };
-    let replies = call.context.errands.query_all(thread_activity);
+    let replies = call.context.mailboxes.query_all(thread_activity);
     let current_thread = thread::index() + 1;
 
     Ok(Outcome::Deferred(Box::pin(async move {
@@ -84,7 +84,7 @@ fn activity(call: &Call<'_>) -> Result<Outcome, String> {
 }
 
 fn threads(call: &Call<'_>) -> Outcome {
-    let replies = call.context.errands.query_all(thread_activity);
+    let replies = call.context.mailboxes.query_all(thread_activity);
     let current_thread = thread::index();
     Outcome::Deferred(Box::pin(async move {
         let mut out = String::new();
@@ -103,7 +103,7 @@ fn threads(call: &Call<'_>) -> Outcome {
 }
 
 fn pools(call: &Call<'_>) -> Outcome {
-    let replies = call.context.errands.query_all(thread_activity);
+    let replies = call.context.mailboxes.query_all(thread_activity);
     let size = call.plan.bufsize;
     Outcome::Deferred(Box::pin(async move {
         let activities: Vec<ThreadActivity> = replies.await.into_iter().flatten().collect();

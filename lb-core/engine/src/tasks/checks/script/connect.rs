@@ -1,7 +1,7 @@
 //! Runs the `connect` step of a health check: selects the address, TLS and protocol, and opens the connection.
 //!
 //! A step is *implicit* if lb added it because the rules do not start with one. It then uses the check options of the
-//! `server` line. `server.way` holds the server's transport settings, and `way.speech` its HTTP versions. With
+//! `server` line. `server.transport` holds the server's transport settings, and `way.http_versions` its HTTP versions. With
 //! `check-reuse-pool`, a check can *borrow* an idle traffic connection instead of opening its own.
 
 use super::{CheckTarget, RunningCheck, response_buffer};
@@ -65,8 +65,8 @@ impl RunningCheck<'_> {
     fn may_borrow(&self, connect: &Connect) -> bool {
         let CheckTarget { server, address, port, is_health_check, proxy_header, .. } = &self.target;
         let has_own_target = address.is_some() || port.is_some() || proxy_header.is_some();
-        let has_same_tls = self.tls_connector(connect).is_some() == server.way.encryption().is_some();
-        server.way.speech.gateway.is_none()
+        let has_same_tls = self.tls_connector(connect).is_some() == server.transport.encryption().is_some();
+        server.transport.http_versions.gateway.is_none()
             && *is_health_check
             && self.script.http
             && connect.implicit
@@ -77,7 +77,7 @@ impl RunningCheck<'_> {
     /// Opens a dedicated connection.
     async fn dial(&mut self, step: &Step, connect: &Connect, delays_ack: bool) -> Result<(), Report> {
         let address = self.address(connect);
-        let transport = &self.target.server.way;
+        let transport = &self.target.server.transport;
         if self.script.is_udp {
             let opened = UdpCheck::open(&transport.check_route(address, false));
             self.udp = Some(Box::new(opened.map_err(|error| self.script.not_connected(step, error))?));
@@ -123,7 +123,7 @@ impl RunningCheck<'_> {
             let stream = Stream::carried_by(gateway.open(io, self.target.server, None));
             self.h2 = Some(Box::new(H2Check::borrowed(stream)));
         } else if self.script.http && uses_h2(&io, configured_h2) {
-            self.h2 = Some(Box::new(H2Check::new(io, self.target.server.way.speech.limits)));
+            self.h2 = Some(Box::new(H2Check::new(io, self.target.server.transport.http_versions.limits)));
         } else {
             if let Some(unsent) = &mut self.unsent {
                 unsent.drain(..sent);
@@ -152,21 +152,21 @@ impl RunningCheck<'_> {
         if !inherits || !server.config.is_checked_over_quic() {
             return None;
         }
-        server.way.speech.quic.clone()
+        server.transport.http_versions.quic.clone()
     }
 
     /// Returns whether the check is configured to use HTTP/2, or `None` if that is unspecified. The `connect`
     /// step's setting overrides the `server` line's.
     fn configured_h2(&self, connect: &Connect) -> Option<bool> {
         if connect.h2.is_none() && self.script.http && self.inherits_server_options(connect) {
-            return self.target.server.way.speech.checks;
+            return self.target.server.transport.http_versions.checks;
         }
         connect.h2
     }
 
     /// Returns the protocol that replaces HTTP for a connection, such as FastCGI.
     fn gateway(&self, connect: &Connect) -> Option<Arc<dyn Gateway>> {
-        let versions = &self.target.server.way.speech;
+        let versions = &self.target.server.transport.http_versions;
         if !self.script.http {
             None
         } else if connect.is_fastcgi {
@@ -180,7 +180,7 @@ impl RunningCheck<'_> {
 
     /// Returns the TLS connector for this connection, or `None` for a plaintext check.
     pub(super) fn tls_connector(&self, connect: &Connect) -> Option<Arc<Connector>> {
-        let tls = self.target.server.way.tls.as_ref()?;
+        let tls = self.target.server.transport.tls.as_ref()?;
         let inherits = self.inherits_server_options(connect) && tls.for_checks;
         (connect.ssl || inherits || self.dialer(connect).is_some()).then(|| Arc::clone(tls))
     }

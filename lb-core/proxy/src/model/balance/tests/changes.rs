@@ -409,7 +409,7 @@ fn weights_in_slow_start_expire_without_the_control_thread() {
     let servers = testing::servers(&[1], |line| line.slowstart = Some(Duration::from_secs(160)));
     let balance = Balance::new(&proxy("roundrobin", model::HashType::default()), &servers, None).unwrap();
     let list = Arc::new(ServerList::new(servers.clone()));
-    servers[0].farm.activate(&balance, &list);
+    servers[0].pool.activate(&balance, &list);
 
     let start = clock::now();
     let weight_at = |seconds: u64| {

@@ -142,7 +142,7 @@ fn state(server: &Server, exchange: Option<&Exchange>) -> String {
         ),
         None => (server.weight.load(Relaxed), 0),
     };
-    let backend_sessions = server.farm.sessions();
+    let backend_sessions = server.pool.sessions();
     format!(
         "{}; address={address}; port={port}; name={}/{}; node={}; weight={weight}/{backend_weight}; scur={}/{backend_sessions}; qcur={}",
         health(server),

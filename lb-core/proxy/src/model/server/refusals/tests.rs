@@ -22,7 +22,7 @@ fn backend() -> (Plan, Vec<Arc<Server>>) {
 }
 
 fn queue_requests(server: &Server, count: usize) -> Vec<Waiting> {
-    (0..count).map(|_| server.farm.wait_for_current_server(Priority::default())).collect()
+    (0..count).map(|_| server.pool.wait_for_current_server(Priority::default())).collect()
 }
 
 async fn slot(request: &mut Waiting) -> Slot {
@@ -44,13 +44,13 @@ async fn a_refusing_server_takes_one_request_until_it_accepts() {
     servers[1].set_operational(Operational::Stopped);
     servers[0].record_refusal();
     let mut requests = queue_requests(&servers[0], 3);
-    assert_eq!(servers[0].farm.waiting(), 3);
+    assert_eq!(servers[0].pool.waiting(), 3);
 
     let _probe = slot(&mut requests[0]).await;
-    assert_eq!(servers[0].farm.waiting(), 2);
+    assert_eq!(servers[0].pool.waiting(), 2);
 
     servers[0].record_acceptance();
-    assert_eq!(servers[0].farm.waiting(), 0);
+    assert_eq!(servers[0].pool.waiting(), 0);
 }
 
 #[tokio::test]
@@ -72,7 +72,7 @@ async fn a_backup_takes_the_queue_once_the_refusing_servers_are_down() {
 #[tokio::test]
 async fn the_remembered_search_follows_every_change() {
     let (_plan, servers) = backend();
-    let pool = &servers[0].farm;
+    let pool = &servers[0].pool;
     let mut random = fastrand::Rng::with_seed(1);
     let mut outages = 0;
     for step in 0..5000 {

@@ -13,7 +13,7 @@ const ALGORITHMS: [&str; 6] = ["roundrobin", "leastconn", "first", "random", "ew
 
 fn active_backend(algorithm: &'static str, edit: impl Fn(&mut ServerLine)) -> TestBackend {
     let backend = TestBackend::with_fullconn(algorithm, SERVERS, FULLCONN, edit);
-    backend.servers[0].farm.activate(&backend.balance, &backend.list);
+    backend.servers[0].pool.activate(&backend.balance, &backend.list);
     backend
 }
 
@@ -48,7 +48,7 @@ fn queueing_offers_the_request_to_no_full_server() {
         let _first = backend.wait(None);
 
         // Each offer to a server leaves an entry in this log.
-        let log = &backend.servers[0].farm.load_log;
+        let log = &backend.servers[0].pool.load_log;
         log.subscribe(LoadLog::DECREASES);
         let mut cursor = None;
         assert!(log.lock().read(&mut cursor).is_none());
