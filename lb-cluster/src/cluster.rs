@@ -15,15 +15,11 @@ mod provisional;
 #[cfg(test)]
 mod tests;
 
-use crate::command_replication::CommandReplicator;
 use crate::control::{DriverCommand, DriverFlags, View};
 use crate::management::Management;
-use crate::notify::Sender;
 use crate::raft::{Prepared, PreparedGroup, Settings};
+use crate::replication::commands::CommandReplicator;
 use crate::status::{About, Group, Observer};
-use crate::track::Watch;
-use crate::vip::route::{NodeStatus, RouteAnnouncer, RouteClient};
-use crate::vip::{VipBackend, kernel};
 use crate::{runtime, urgency};
 pub use driver::DriverConfig;
 use driver::{Driver, Parent};
@@ -31,6 +27,10 @@ use lb_consensus::raft::{Error, Node};
 use lb_proxy::base::lease::ListenLeases;
 use lb_proxy::change::Authority;
 use lb_proxy::model::check::ProbePolicy;
+use lb_vip::notify::Sender;
+use lb_vip::route::{NodeStatus, RouteAnnouncer, RouteClient};
+use lb_vip::track::Watch;
+use lb_vip::{VipBackend, kernel};
 use lb_wire::process::Severity;
 use members::MainNode;
 use std::io;

@@ -5,9 +5,9 @@
 
 use crate::counts::Count;
 use crate::state::{Member, NodeId};
-use crate::vip::kernel::InterfaceAddress;
 use lb_consensus::raft::RelayInbox;
 pub use lb_consensus::raft::View;
+use lb_vip::kernel::InterfaceAddress;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use tokio::sync::{Notify, oneshot, watch};

@@ -3,39 +3,32 @@
 //!
 //! The engine ([`lb_engine`]) has no cluster code. The binary passes it
 //! [`Hooks`](lb_engine::engine::Hooks), which this crate implements. Every mutating runtime API
-//! command becomes a [`Change`], a serialisable value that refers to objects by name, and takes
-//! effect only when an [`Authority`] applies it. [`Local`] is the authority of a standalone node
+//! command becomes a `Change`, a serialisable value that refers to objects by name, and takes
+//! effect only when an `Authority` applies it. `Local` is the authority of a standalone node
 //! and applies changes immediately.
 //!
 //! # Code map
 //!
 //! - `cluster`: the cluster thread and its handle, [`Cluster`]. Its `driver` ranks the nodes and performs the I/O for
-//!   the state machines in [`vip`]. `control` has the commands that the thread accepts.
+//!   the state machines in lb-vip. `control` has the commands that the thread accepts.
 //! - [`raft`]: start-up of a Raft node with its services.
 //! - [`health`]: shared health checks.
-//! - [`command_replication`]: runtime API changes, through the Raft log.
-//! - `secret_replication`: certificates, ticket keys and broadcast commands, in memory only.
-//! - [`table_replication`]: stick tables, also outside the Raft log.
-//! - `session_replication`: the session thread, which resets or resumes the TCP connections of a node that has stopped
-//!   serving. Its counterpart in lb-proxy is `lease::failover`.
+//! - [`replication`]: runtime changes, secrets, stick tables and TCP sessions.
 //! - `management`: invitations, pinned keys and queries to other nodes.
 //! - [`status`]: commands, metrics and a section of the statistics page.
 //! - `tests/sim`: the deterministic simulator (`just sim`), with the numbered safety rules.
-//!
-//! The crate re-exports [`state`], [`store`] and [`transport`] from lb-consensus; [`vip`], [`notify`] and [`track`]
-//! from lb-vip; and lb-push as [`files`].
 //!
 //! # Invariants
 //!
 //! Replication:
 //!
-//! - Only `command_replication::applier` applies changes, in log order. The exceptions are `@local` commands, Lua
+//! - Only `replication::commands::applier` applies changes, in log order. The exceptions are `@local` commands, Lua
 //!   scripts and certificates. Replaying the compacted journal has the same result as applying every change.
 //! - The changes of one request are one log entry (`Decision::Batch`), if its size and the members' versions allow.
 //!   Several entries of the journal can therefore have the same log index.
 //! - After a reload, a node applies only the stored changes whose setting was not inherited (`Change::is_inherited`).
 //! - A pushed version of a pattern file overrides the runtime edits of the keys that it changes.
-//!   `command_replication::ended_keys` records them, so that a restart has the same result. A node that has missed a
+//!   `replication::commands::ended_keys` records them, so that a restart has the same result. A node that has missed a
 //!   version copies that record from a peer. Before a version writes a list, the node stores what a start needs to
 //!   finish the load.
 //! - Private keys from runtime API commands never reach the Raft log or a disk.
@@ -61,23 +54,19 @@
 
 #[doc(hidden)]
 pub mod cluster;
-pub mod command_replication;
 #[doc(hidden)]
 pub mod control;
 pub mod health;
 mod management;
 pub mod raft;
-mod secret_replication;
-mod session_replication;
+pub mod replication;
 pub mod status;
-pub mod table_replication;
 
-use lb_consensus::{events, messages, peer_tasks, runtime, simulation};
+use lb_consensus::{
+    counts, events, messages, peer_tasks, runtime, simulation, state, store, transport, urgency,
+};
+use lb_proxy::change::{Applied, Authority, Change};
 
 pub use cluster::Cluster;
 pub use control::View;
 pub use events::{Event, Events};
-pub use lb_consensus::{counts, state, store, transport, urgency};
-pub use lb_proxy::change::{Applied, Authority, Change, Local};
-pub use lb_push as files;
-pub use lb_vip::{notify, track, vip};

@@ -2,7 +2,7 @@
 //! applying every change.
 
 use haproxy_cfg_parser::{Source, SystemWorld, parse};
-use lb_cluster::state::{Entry, Journal, NodeId, Outcome, Proposal, RequestId, is_gone};
+use lb_consensus::state::{Entry, Journal, NodeId, Outcome, Proposal, RequestId, is_gone};
 use lb_engine::compile::compile;
 use lb_proxy::change::{Change, PatternEdit, Requester, VERSION_CONFLICT};
 use lb_proxy::compile::{Options, Plan};

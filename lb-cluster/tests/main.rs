@@ -6,5 +6,6 @@ mod node;
 mod sim;
 mod startup;
 
-use lb_cluster::{cluster, control, health, state, store, table_replication, transport, vip};
+use lb_cluster::{cluster, control, health, replication};
 use lb_consensus::{raft, runtime, simulation};
+use lb_consensus::{state, store, transport};

@@ -44,8 +44,8 @@ pub mod http {
 pub mod module {
     pub use lb_proxy::model::module::{
         ActionBuilder, ActionError, ActionSpec, ApplicationSpec, BuildResult, CommandOutput, CommandSpec,
-        FilterLine, FilterSpec, Host, LocalFuture, Metric, Module, Reading, ServiceSpec, Setup, State, States,
-        Task, TaskSpec, act, action,
+        FilterLine, FilterSpec, Host, LocalFuture, Metric, Module, Reading, ServiceSpec, Setup, State,
+        States, Task, TaskSpec, act, action,
     };
 }
 
@@ -71,7 +71,9 @@ pub mod sample {
 
     /// The interface of converters.
     pub mod converter {
-        pub use lb_proxy::model::sample::converter::{Built, Converter, ConverterSpec, Output, convert, plain};
+        pub use lb_proxy::model::sample::converter::{
+            Built, Converter, ConverterSpec, Output, convert, plain,
+        };
     }
 
     /// The interface of sample fetches.

@@ -1,11 +1,11 @@
 //! The worker's ends of the channels to the privileged helpers of a cluster node.
 
-use lb_cluster::notify::Sender;
-use lb_cluster::track::Watch;
-use lb_cluster::track::policy::GroupPolicy;
-use lb_cluster::vip::agent::Remote;
-use lb_cluster::vip::route::RouteClient;
-use lb_cluster::vip::tie_breaker::RemoteProber;
+use lb_vip::agent::Remote;
+use lb_vip::notify::Sender;
+use lb_vip::route::RouteClient;
+use lb_vip::tie_breaker::RemoteProber;
+use lb_vip::track::Watch;
+use lb_vip::track::policy::GroupPolicy;
 
 /// The cluster node's handles to the helper threads that configure one VIP group and run its `notify`
 /// command.

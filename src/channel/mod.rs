@@ -3,15 +3,15 @@
 //! | Privileged end | The worker can | Messages |
 //! |---|---|---|
 //! | Master | Report that it is ready or stuck, and reply to requests | [`protocol::Message`] |
-//! | Config writer | Read, validate and install a configuration, as far as `shared-config` allows | `lb_cluster::files::writer` |
+//! | Config writer | Read, validate and install a configuration, as far as `shared-config` allows | `lb_push::disk::writer` |
 //! | Broker | Access the files, run the hooks and list the containers that the configuration names | `lb_engine::privileged` |
-//! | VIP agent | Hold the configured VIPs for at most one lease, and relay their connections | `lb_cluster::vip::agent` |
-//! | Session agent | Read, freeze, rebuild and probe TCP connections whose local address is a configured VIP | `lb_cluster::vip::kernel::sessions` |
+//! | VIP agent | Hold the configured VIPs for at most one lease, and relay their connections | `lb_vip::agent` |
+//! | Session agent | Read, freeze, rebuild and probe TCP connections whose local address is a configured VIP | `lb_vip::kernel::sessions` |
 //! | Filter agent | Have its own sockets drop SYNs | `lb_engine::filter_agent` |
-//! | Route agent | Select among the configured routes | `lb_cluster::vip::route` |
-//! | Prober | Trigger probes of the VIPs and the tie-breaker | `lb_cluster::vip::tie_breaker` |
-//! | `notify` and state scripts | Trigger the configured commands | `lb_cluster::notify` |
-//! | Track scripts | Only read their results | `lb_cluster::track` |
+//! | Route agent | Select among the configured routes | `lb_vip::route` |
+//! | Prober | Trigger probes of the VIPs and the tie-breaker | `lb_vip::tie_breaker` |
+//! | `notify` and state scripts | Trigger the configured commands | `lb_vip::notify` |
+//! | Track scripts | Only read their results | `lb_vip::track` |
 //! | Inspector | Read its findings on scripts and VIPs, and have it record whether the node was removed | [`inspection`] |
 
 mod control;

@@ -22,7 +22,7 @@ use crate::sys;
 use crate::sys::signals;
 use crate::sys::signals::Signals;
 use crate::worker::{Host, MemoryFiles, Node, Resources};
-use lb_cluster::{files, urgency};
+use lb_consensus::urgency;
 use lb_engine::listen;
 use lb_proxy::base::lease::filter_agent;
 use lb_proxy::base::privileged::{self, Broker};
@@ -262,7 +262,7 @@ impl Startup {
     }
 
     /// Prepares the cluster node while the process still has its privileges.
-    fn prepare_node(&mut self, writer: Option<files::writer::ConfigWriter>) -> Result<Node, String> {
+    fn prepare_node(&mut self, writer: Option<lb_push::writer::ConfigWriter>) -> Result<Node, String> {
         if self.membership.is_some() {
             // Let the cluster's threads raise their scheduling priority after the privileges are dropped.
             urgency::allow();
@@ -272,10 +272,10 @@ impl Startup {
         let files = prepared.as_ref().and_then(|node| node.settings().table_replicator.files());
 
         let is_writable = self.config.shared_config() != haproxy_cfg_parser::setting::SharedConfig::Off;
-        let mut standalone = files::Standalone::default();
+        let mut standalone = lb_push::Standalone::default();
         match (files, writer) {
             (Some(files), Some(writer)) => files.attach_writer(writer, is_writable),
-            (None, Some(writer)) => standalone = files::Standalone::new(writer, is_writable),
+            (None, Some(writer)) => standalone = lb_push::Standalone::new(writer, is_writable),
             (_, None) => {}
         }
         Ok(Node { prepared, identity, standalone })

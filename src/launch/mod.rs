@@ -33,7 +33,6 @@ use crate::monitor::successor::Successor;
 use crate::sys;
 use crate::worker::inheritance::Inheritance;
 use haproxy_cfg_parser::model::Config;
-use lb_cluster::files;
 use lb_engine::listen::{self, Offered, Sockets};
 use lb_proxy::compile::Plan;
 use lb_wire::process;
@@ -142,7 +141,7 @@ struct Startup {
     helpers: PrivilegedHelpers,
     /// Channel over which the cluster node has a pushed configuration written to disk. The first element is
     /// the node's end; the second is the privileged end that writes the file.
-    config_writer: Option<(files::writer::ConfigWriter, ConfigWriter)>,
+    config_writer: Option<(lb_push::writer::ConfigWriter, ConfigWriter)>,
 }
 
 /// Performs the startup steps that can fail, such as binding the listeners. Prints each detailed error as

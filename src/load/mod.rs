@@ -69,7 +69,7 @@ pub(crate) struct Loaded {
     /// This node's cluster settings; only set at startup.
     pub(crate) membership: Option<Membership>,
     /// Cluster credentials read on a reload, which replace those of the running node.
-    pub(crate) renewed_credentials: Option<lb_cluster::transport::Identity>,
+    pub(crate) renewed_credentials: Option<lb_consensus::transport::Identity>,
     /// Whether the process is a cluster witness, which only votes.
     pub(crate) is_witness: bool,
     /// The text of the configuration files. With it, the master can start this configuration again, whatever is on the
@@ -149,7 +149,7 @@ pub(crate) fn load(
     if options.action == Action::Run
         && let Some(file) = options.files.first()
     {
-        lb_cluster::files::tree::Tree::new(file).recover().map_err(LoadError::Recovery)?;
+        lb_push::disk::tree::Tree::new(file).recover().map_err(LoadError::Recovery)?;
     }
 
     let world = &HostWorld::new(options);

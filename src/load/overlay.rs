@@ -3,8 +3,8 @@
 use super::restricted::{self, Policy};
 use super::{Fact, HostWorld, Machine};
 use haproxy_cfg_parser::{World, WorldWrapper};
-use lb_cluster::files::tree::Tree;
 use lb_proxy::change::deploy::Files;
+use lb_push::disk::tree::Tree;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;

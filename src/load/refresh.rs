@@ -3,7 +3,7 @@
 //! For the configuration and all other files, it reuses the content of the previous load. An operator's unfinished
 //! edit therefore stays inactive, and the worker keeps all runtime changes (`Config::is_refresh`).
 
-use lb_cluster::files::config_file::LoadedFile;
+use lb_push::disk::config_file::LoadedFile;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -18,12 +18,12 @@ use crate::cli::transcript::Transcript;
 use crate::{load, sys};
 use haproxy_cfg_parser::model::Config;
 use haproxy_cfg_parser::statements;
-use lb_cluster::files::tree::Tree;
 use lb_engine::engine::Yielding;
 use lb_engine::listen::{self, SocketFiles, Sockets};
 use lb_proxy::base::pattern::ListCache;
 use lb_proxy::change::deploy::{self, FilesVerdict};
 use lb_proxy::compile::{Plan, PlanUse};
+use lb_push::disk::tree::Tree;
 use parking_lot::Mutex;
 use std::sync::Arc;
 

@@ -8,7 +8,7 @@ use crate::load::reload::{Reloader, run_yielding};
 use crate::load::{HostWorld, LoadKind, Loaded, ReloadError, cluster, limits, restricted};
 use haproxy_cfg_parser::model::{Cluster, Config};
 use lb_cluster::status::Observer;
-use lb_cluster::transport::Identity;
+use lb_consensus::transport::Identity;
 use lb_engine::engine::Engine;
 use lb_engine::listen::{self, Sockets};
 use lb_engine::stats;

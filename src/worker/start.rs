@@ -10,15 +10,15 @@ use crate::cli::version;
 use crate::load::reload::Reloader;
 use crate::load::{affinity, cluster, limits};
 use haproxy_cfg_parser::model::Config;
+use lb_cluster::Cluster;
 use lb_cluster::raft::Prepared;
-use lb_cluster::transport::Identity;
-use lb_cluster::vip::{DefaultVipBackend, VipBackend};
-use lb_cluster::{Cluster, files};
+use lb_consensus::transport::Identity;
 use lb_engine::engine::{Engine, Hooks};
 use lb_engine::listen::{ClientHold, Sockets};
 use lb_engine::stats;
 use lb_proxy::compile::Plan;
 use lb_proxy::model::check;
+use lb_vip::{DefaultVipBackend, VipBackend};
 use lb_wire::clock;
 use lb_wire::process::{self, Facts};
 use std::sync::{Arc, Mutex};
@@ -44,7 +44,7 @@ pub(crate) struct Resources {
 pub(crate) struct Node {
     pub(crate) prepared: Option<Prepared>,
     pub(crate) identity: Option<Identity>,
-    pub(crate) standalone: files::Standalone,
+    pub(crate) standalone: lb_push::Standalone,
 }
 
 /// Where the privileged operations of a worker run.

@@ -4,8 +4,9 @@
 //! *store* (`lb cluster store`) replaces only single files, such as a certificate or a list of banned addresses.
 
 use super::register::{Register, Trial};
-use super::writer::Order;
-use super::{MIN_UP, WATCH, interim};
+use super::{MIN_UP, WATCH};
+use crate::deploy::interim;
+use crate::disk::writer::Order;
 use crate::merge::Difference;
 use crate::runtime::{now, since, sleep};
 use async_trait::async_trait;
@@ -155,7 +156,7 @@ async fn push(deployer: SharedDeployer, mut args: Vec<String>) -> CommandResult 
 async fn dry_run(deployer: &SharedDeployer, change: Deployment) -> Result<String, DeployError> {
     if change.base.is_some() {
         let current = deployer.read(Selection::None).await?.version;
-        super::store::check_base(&change, current)?;
+        crate::deploy::store::check_base(&change, current)?;
     }
     let sent_files =
         Vec::from_iter(change.files.values().flatten().map(|content| DataFile::of(content).hash));
@@ -362,7 +363,7 @@ async fn history(deployer: SharedDeployer, args: Vec<String>) -> CommandResult {
         // `lb cluster rollback` requests this warning: a rollback would leave the latest store in force.
         "caveat" => {
             let Register { trial, history, .. } = deployer.versions().await;
-            let note = crate::rollback::note_on_stores(&history, None, &Deployment::default());
+            let note = crate::deploy::rollback::note_on_stores(&history, None, &Deployment::default());
             Ok(if trial.is_none() { note } else { String::new() })
         }
         other => {

@@ -6,13 +6,13 @@
 //! In a *round*, a node sends the current revision of its ledger to every peer, and each peer responds with its own.
 //! A starting node counts as outdated until its first round is done.
 //!
-//!
-//! The nodes exchange their [ledgers](crate::ledger) directly, and only when one starts or changes. They cannot use the
+//! The nodes exchange their [ledgers](crate::freshness::ledger) directly, and only when one starts or changes. They cannot use the
 //! Raft log: the survivor of a pair cannot commit, and a node that has just started has not received the log.
 
+pub(crate) mod ledger;
+
 use super::Files;
-use super::ledger::{Cause, Hashes, LagSummary, Ledger, SectionStates};
-use super::writer::Order;
+use crate::disk::writer::Order;
 use crate::messages::config::{ConfigRequest, ConfigResponse};
 use crate::raft::{Node, Status};
 use crate::runtime::{now, since, sleep};
@@ -20,6 +20,7 @@ use crate::state::{Member, NodeId, Sections};
 use crate::transport;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use lb_wire::process::Severity;
+use ledger::{Cause, Hashes, LagSummary, Ledger, SectionStates};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

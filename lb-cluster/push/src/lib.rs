@@ -15,22 +15,13 @@
 //!
 //! # Code map
 //!
-//! - `register` records the digest of the current version in the Raft log.
-//! - `step` compares that record with a node's file on disk to choose the node's next action, and `follow` takes it.
-//! - [`config_file`] and [`writer`] write the file and trigger the reload, in the privileged process.
-//! - `push` coordinates the validation and the commit, on the node that received the command.
+//! - `register` records the digest of the current version in the Raft log, and `history` lists the recent versions.
+//! - `merge` decides the content of every file, without I/O.
+//! - [`disk`] writes the files and triggers the reload, in the privileged process.
+//! - `deploy` builds, distributes and loads a version.
 //! - `trial` decides, on the leader, whether to keep the version or roll it back. Without a quorum, each
 //!   node can still roll back its own file.
-//! - `traffic` selects the sections that a change can affect, with their ports, routes and clients. lb-engine's `judge`
-//!   compares the outcomes of their requests with those before the push.
-//! - `history` lists the recent versions, and `archive` keeps their contents for `lb cluster rollback`.
-//! - `compose` and `rollback` build a version, and `abridge` leaves out what all nodes have.
-//! - `renewals` adds the nodes' newer certificates and CRLs to a push, and `tls_checks` validates those of a store.
-//!   `tls_paths` finds the purposes for which a configuration reads such files.
-//! - `merge` decides the content of every file, without I/O. Only `tree` writes one.
-//! - `install` loads a version, and `lists` keeps the runtime commands on top of it.
-//! - `witness` passes the `cluster` section on to the witnesses.
-//! - `freshness` and its `ledger` detect files that are older than a peer's, also without pushes.
+//! - `freshness` detects files that are older than a peer's, also without pushes.
 //! - `standalone` runs the same steps without a cluster.
 //!
 //! # Design
@@ -54,79 +45,57 @@
 //!   whether a certificate is a server's. Any other file that both sides have changed is merged by key, or is a conflict.
 //! - **Private keys from runtime API commands never reach a disk.** On a single node, `tls_edits` keeps them in memory.
 
-mod abridge;
-mod archive;
-mod availability;
-#[doc(hidden)]
 pub mod commands;
-mod compose;
-pub mod config_file;
-mod follow;
+mod deploy;
+pub mod disk;
 mod freshness;
 mod history;
-mod install;
-mod interim;
-mod ledger;
-mod lists;
 mod merge;
 mod names;
-mod older_nodes;
-mod push;
 mod register;
-mod renewals;
-mod rollback;
-mod staging;
 mod standalone;
-mod step;
-mod store;
-mod tls_checks;
-mod tls_edits;
-mod tls_paths;
-mod traffic;
-#[doc(hidden)]
-pub mod tree;
 mod trial;
-mod witness;
-pub mod writer;
 
 pub use crate::messages::config::Digest;
 #[doc(hidden)]
-pub use lists::{ChangedKeys, LoadNotice, VersionLoad, assign, keys_of};
+pub use deploy::lists::{ChangedKeys, LoadNotice, VersionLoad, assign, keys_of};
+pub(crate) use deploy::push::PushRequest;
+#[doc(hidden)]
+pub use deploy::push::{AS_VERSION, INTERRUPTED, TRIAL_EXTRA_TIME};
+pub use deploy::push::{DONE, WATCH};
+pub use deploy::step::{FileStatus, InstallRecord};
+#[doc(hidden)]
+pub use disk::tls_paths::tls_paths;
 #[doc(hidden)]
 pub use merge::tls_commands::TlsCommandState;
 #[doc(hidden)]
 pub use merge::tls_files::{TlsFile, TlsFiles};
 #[doc(hidden)]
 pub use merge::version::mark_in_place;
-pub(crate) use push::PushRequest;
-#[doc(hidden)]
-pub use push::{AS_VERSION, INTERRUPTED, TRIAL_EXTRA_TIME};
-pub use push::{DONE, WATCH};
 pub use register::Register;
 #[doc(hidden)]
 pub use standalone::Standalone;
-pub use step::{FileStatus, InstallRecord};
-#[doc(hidden)]
-pub use tls_paths::tls_paths;
 
 use crate::events::Events;
 use crate::messages::config::{CHUNK_SIZE, ConfigRequest, ConfigResponse, TrialStatus};
 use crate::raft::{Node, Replica, View};
 use crate::runtime::now;
-use availability::Availability;
+use deploy::staging::{Candidate, InstallResults, StagingArea, Text};
+use deploy::{follow, push};
+use disk::writer::{ConfigWriter, Failure, Order, Report};
 use lb_consensus::{events, messages, raft, runtime, state, transport};
 use lb_proxy::change::deploy::{DeployError, Selection};
 use lb_proxy::change::{ActivePlan, Authority};
 use lb_proxy::compile::Plan;
 use parking_lot::{Mutex, MutexGuard};
 use register::Trial;
-use staging::{Candidate, InstallResults, StagingArea, Text};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
-use writer::{ConfigWriter, Failure, Order, Report};
+use trial::availability::Availability;
+use trial::traffic;
 
 /// Default minimum percentage of each backend's servers that must stay up while a pushed configuration is
 /// monitored, or else it is rolled back.

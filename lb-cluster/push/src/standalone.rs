@@ -7,18 +7,19 @@
 //! A file takes the place of the Raft log. It is written before each step, so that a new worker, or a process that
 //! starts after a crash, continues the trial.
 
-use super::compose::Composed;
-use super::lists::VersionLoad;
 use super::register::{Register, Trial, Version};
-use super::rollback::{note_on_stores, note_on_undone};
-use super::staging::{InstallResults, RestoreNotes};
-use super::store::check_base;
-use super::tls_edits::TlsEdits;
-use super::traffic::is_baseline_complete;
 use super::trial::{TrialMonitor, Verdict};
-use super::writer::{ConfigWriter, Failure, Order};
-use super::{AS_VERSION, DONE, Digest, FileStatus, Files, INTERRUPTED, commands, follow};
+use super::{AS_VERSION, DONE, Digest, FileStatus, Files, INTERRUPTED, commands};
+use crate::deploy::compose::Composed;
+use crate::deploy::follow;
+use crate::deploy::lists::VersionLoad;
+use crate::deploy::rollback::{note_on_stores, note_on_undone};
+use crate::deploy::staging::{InstallResults, RestoreNotes};
+use crate::deploy::store::check_base;
+use crate::deploy::tls_edits::TlsEdits;
+use crate::disk::writer::{ConfigWriter, Failure, Order};
 use crate::runtime::{now, since, sleep};
+use crate::trial::traffic::is_baseline_complete;
 use async_trait::async_trait;
 use lb_engine::admin::management;
 use lb_engine::extension::{CommandResult, Extension};
@@ -216,7 +217,7 @@ impl Standalone {
             }
             Some(Verdict::Keep) => {
                 let reports = [(None, self.files.traffic_report(number))];
-                let register = register.settled_with(&super::traffic::findings(trial, reports));
+                let register = register.settled_with(&crate::trial::traffic::findings(trial, reports));
                 self.save_state(&register).await?;
                 Ok(Accepted { version: number, report: format!("{DONE} {number} runs.\n{}", register.notes) })
             }
@@ -461,7 +462,7 @@ impl Authority for Standalone {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::writer::{Report, answer, pair, receive};
+    use crate::disk::writer::{Report, answer, pair, receive};
 
     #[tokio::test]
     async fn a_replaced_worker_reports_only_a_rollback_that_it_has_saved() {

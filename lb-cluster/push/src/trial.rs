@@ -1,5 +1,11 @@
 //! Decides whether to keep or roll back a pushed configuration after its trial period. The leader makes
 //! this decision, so a push completes even if the node that started it fails.
+//!
+//! `traffic` selects the sections that a change can affect, with their ports, routes and clients. lb-engine's `judge`
+//! compares the outcomes of their requests with those before the push.
+
+pub(crate) mod availability;
+pub(crate) mod traffic;
 
 use super::register::Trial;
 use crate::messages::config::TrialStatus;

@@ -7,8 +7,8 @@
 //! voter. No peer confirms its lease, and it may have been restored from a backup that predates the other nodes. It
 //! therefore gives up the VIPs if it receives a *signal*, the frame by which another lb announces that it holds them.
 
-use crate::vip::Moment;
-use crate::vip::pair::{PROBES_PER_SWEEP, Probe, ProbeEvent};
+use lb_vip::Moment;
+use lb_vip::pair::{PROBES_PER_SWEEP, Probe, ProbeEvent};
 use std::time::Duration;
 
 /// Number of unanswered probes that end a conflict. They query every VIP twice. They also take longer than a failover,

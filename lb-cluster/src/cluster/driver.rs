@@ -41,14 +41,14 @@ use super::members;
 use crate::control::{DriverCommand, View};
 use crate::runtime::{self, Tasks, now, since};
 use crate::state::{Decision, LeaseTerm, NodeId};
-use crate::vip::pair::Pair;
-use crate::vip::{Holder, Lease, VipCommand, VipStatus};
-use crate::{command_replication, files, health, secret_replication, table_replication};
+use crate::{health, replication};
 use alone::ServeAloneState;
 use catch_up::Acquisition;
 use grace::Grace;
 use handover::OutgoingHandover;
 use lb_consensus::raft::{Node, Role, Status};
+use lb_vip::pair::Pair;
+use lb_vip::{Holder, Lease, VipCommand, VipStatus};
 use lb_wire::process::Severity;
 use pause_recovery::PauseRecovery;
 use ranking::Ranking;
@@ -126,7 +126,7 @@ pub(super) struct Driver {
     /// Number of followers that acknowledged this leader within the election timeout.
     reachable_followers: usize,
     /// Progress of the runtime API changes on this node.
-    commands: Option<Arc<command_replication::SharedState>>,
+    commands: Option<Arc<replication::commands::SharedState>>,
     /// Background tasks: replication, proposals and handover requests.
     tasks: Tasks,
     reported: ReportedState,
@@ -140,7 +140,7 @@ fn spawn_services(node: &Arc<Node>, config: &mut DriverConfig) -> Tasks {
     let mut tasks = Tasks::new();
     let node = || Arc::clone(node);
     if let Some(requests) = config.requests.take() {
-        tasks.spawn(command_replication::serve(node(), requests));
+        tasks.spawn(replication::commands::serve(node(), requests));
     }
     let readmitting_node = node();
     tasks.spawn(async move { readmitting_node.readmit_nodes().await });
@@ -150,13 +150,13 @@ fn spawn_services(node: &Arc<Node>, config: &mut DriverConfig) -> Tasks {
         tasks.spawn(members::reconcile(node(), Arc::clone(&parent.node)));
     }
     if let Some(secrets) = config.replication.secrets() {
-        tasks.spawn(secret_replication::run(node(), secrets.clone(), view()));
+        tasks.spawn(replication::records::run(node(), secrets.clone(), view()));
     }
     if let Some(files) = config.replication.files() {
-        tasks.spawn(files::run(node(), files.clone(), view()));
+        tasks.spawn(lb_push::run(node(), files.clone(), view()));
     }
     if config.replication.is_enabled() {
-        tasks.spawn(table_replication::run(node(), config.replication.clone(), view()));
+        tasks.spawn(replication::tables::run(node(), config.replication.clone(), view()));
     }
     tasks
 }

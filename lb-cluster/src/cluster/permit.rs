@@ -6,8 +6,8 @@
 //! `intent` announces that its sender is about to take them.
 
 use crate::control::ServeAloneError;
-use crate::vip::Moment;
-use crate::vip::pair::{HolderPacing, PROBE_INTERVAL, PROBES_PER_SWEEP, Probe, ProbeEvent};
+use lb_vip::Moment;
+use lb_vip::pair::{HolderPacing, PROBE_INTERVAL, PROBES_PER_SWEEP, Probe, ProbeEvent};
 use std::time::Duration;
 
 /// Number of probes that must go unanswered. They query every VIP at least twice.

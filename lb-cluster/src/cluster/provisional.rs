@@ -3,8 +3,8 @@
 //! The chosen node still probes for other holders, as with `cluster serve-alone`. These rules add what ARP cannot
 //! tell: the peers' health, and the holder of a VIP that is on no interface.
 
-use crate::vip::Moment;
 use lb_consensus::raft::{Rank, SelfReport};
+use lb_vip::Moment;
 use std::cmp::Reverse;
 use std::time::Duration;
 

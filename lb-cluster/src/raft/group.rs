@@ -13,8 +13,8 @@
 use super::Settings;
 use crate::events::Events;
 use crate::health::Health;
+use crate::replication::tables::TableReplicator;
 use crate::store::{Directory, Store, Writer};
-use crate::table_replication::TableReplicator;
 use crate::transport::ServiceRegistry;
 use lb_consensus::raft::{Error, Node, NodeSetup, Replica, Service, listen_on_shared_port};
 use std::net::IpAddr;

@@ -6,9 +6,9 @@ use super::{Group, PreparedGroup};
 use crate::counts::Counts;
 use crate::events::Events;
 use crate::health::Health;
+use crate::replication::tables::TableReplicator;
 use crate::state::{Member, NodeId};
 use crate::store::{Directory, Fact, Store, Writer};
-use crate::table_replication::TableReplicator;
 use crate::transport::{Identity, ServiceRegistry};
 use lb_consensus::raft::{Contacts, Error, Node, NodeSettings, NodeSetup, Replica, Service, listen_on};
 use lb_wire::process::Severity;
@@ -72,7 +72,10 @@ impl Settings {
             preferred: self.preferred.clone(),
             events: self.events.clone(),
             counts: Arc::clone(&self.counts),
-            services: Arc::new(Handlers { health: self.health.clone(), tables: self.table_replicator.clone() }),
+            services: Arc::new(Handlers {
+                health: self.health.clone(),
+                tables: self.table_replicator.clone(),
+            }),
         }
     }
 }

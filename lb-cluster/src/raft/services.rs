@@ -6,7 +6,7 @@ use crate::messages::config::{ConfigRequest, ConfigResponse};
 use crate::messages::health::Frame;
 use crate::messages::secrets::SyncMessage;
 use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
-use crate::table_replication::TableReplicator;
+use crate::replication::tables::TableReplicator;
 use async_trait::async_trait;
 use lb_consensus::raft::Services;
 use lb_proxy::compile::Plan;

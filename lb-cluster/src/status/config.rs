@@ -2,8 +2,8 @@
 
 use super::command::json;
 use super::{CommandError, Observer};
-use crate::files::Files;
 use crate::state::{Difference, How};
+use lb_push::Files;
 use serde::Serialize;
 use std::fmt::Write;
 

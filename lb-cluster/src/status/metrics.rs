@@ -91,7 +91,9 @@ fn member_metrics(report: &Report, leader: Option<&str>) -> Vec<Metric> {
         .nodes
         .iter()
         .filter(|node| report.role == role_name::LEADER || Some(node.name.as_str()) == leader)
-        .filter_map(|node| Some((vec![("node", node.name.clone())], Reading::Number(seconds(node.last_contact_ms?)))));
+        .filter_map(|node| {
+            Some((vec![("node", node.name.clone())], Reading::Number(seconds(node.last_contact_ms?))))
+        });
     let maintenance = report
         .nodes
         .iter()

@@ -26,12 +26,12 @@ pub(crate) use restart::restart_flag_name;
 use crate::control::{DriverCommand, DriverFlags, View};
 use crate::counts::Counts;
 use crate::events::{Event, Events};
-use crate::files::Files;
 use crate::health::Health;
 use crate::state::NodeId;
 use lb_consensus::raft::{Contacts, Replica};
 use lb_engine::extension::{Extension, Panel};
 use lb_proxy::model::module::Metric;
+use lb_push::Files;
 use lb_wire::process::Severity;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ pub struct Observer {
     /// Flags that the main cluster's event loop sets, such as whether this node is still catching up.
     pub(crate) flags: Arc<DriverFlags>,
     /// The state of the `routed` and `anycast` addresses.
-    pub(crate) routes: crate::vip::route::RouteStatus,
+    pub(crate) routes: lb_vip::route::RouteStatus,
 }
 
 /// A group of VIPs with its own holder.
@@ -71,7 +71,7 @@ impl Observer {
     /// Replaces the VIPs of a cluster that has one group, all on interfaces. The privileged helpers receive the
     /// list separately.
     #[doc(hidden)]
-    pub fn set_vips(&self, vips: Vec<crate::vip::kernel::InterfaceAddress>) {
+    pub fn set_vips(&self, vips: Vec<lb_vip::kernel::InterfaceAddress>) {
         self.flags.reloaded_vips.send_replace(vips);
     }
 
@@ -159,7 +159,7 @@ impl Observer {
         let for_metrics = self.clone();
         let for_panels = self.clone();
         let mut commands = command::all(self);
-        commands.extend(crate::files::commands::all(Arc::new(self.files.clone())));
+        commands.extend(lb_push::commands::all(Arc::new(self.files.clone())));
         Extension {
             commands,
             metrics: Some(Box::new(move || for_metrics.metrics())),

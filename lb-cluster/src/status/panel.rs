@@ -31,7 +31,9 @@ pub(super) fn panel(report: &Report, observer: &Observer) -> Panel {
             Some(false) => RowStatus::Bad,
             None => RowStatus::Unknown,
         };
-        let last_contact_ms = node.last_contact_ms.map_or_else(|| "-".to_owned(), |last_contact_ms| format!("{last_contact_ms} ms ago"));
+        let last_contact_ms = node
+            .last_contact_ms
+            .map_or_else(|| "-".to_owned(), |last_contact_ms| format!("{last_contact_ms} ms ago"));
         let held = report.addresses.iter().filter(|address| address.holder.as_ref() == Some(&node.name));
         let held: Vec<_> = held.map(|address| address.ip.to_string()).collect();
         let holds = if report.is_spread {

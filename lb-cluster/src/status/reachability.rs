@@ -3,9 +3,9 @@
 use super::metrics::{bool_value, gauge, unlabelled};
 use super::report::{Node, millis};
 use super::{Observer, Report};
-use crate::vip::Lease;
 use lb_consensus::raft::Reach;
 use lb_proxy::model::module::{Metric, Reading};
+use lb_vip::Lease;
 
 /// Adds this node's own observations to `report`. Raft tracks contact only between the leader and its followers.
 pub(super) fn add_observations(report: &mut Report, observer: &Observer) {

@@ -9,9 +9,9 @@ use crate::raft::Role;
 use crate::vip::kernel::{Connection, VipLocation};
 use crate::vip::pair::Prober;
 use crate::vip::{DefaultVipBackend, Lease, VipBackend, VipStatus};
-use lb_cluster::track::policy::GroupPolicy;
 use lb_consensus::raft::Defects;
 use lb_proxy::base::lease::ListenLease;
+use lb_vip::track::policy::GroupPolicy;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 

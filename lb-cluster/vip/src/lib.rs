@@ -1,7 +1,13 @@
 //! Virtual IP addresses (VIPs) for lb's cluster: the state machines that hold them, the privileged agents that
 //! configure the kernel, and the operator's scripts.
 //!
-//! lb-cluster re-exports the public interface. Everything else here may change in any release.
+//! At any instant, only the leader holds the VIPs, and only while its lease is valid. The
+//! one exception is a two-node cluster in pair mode (`pair`), where a node may hold them without a quorum.
+//!
+//! A voter that receives a message from the leader promises not to elect another leader for E, the maximum
+//! election timeout. So if a quorum acknowledges a message sent at time A, no other leader can exist before
+//! A + E. The lease ends earlier than that, and therefore before another leader can take the VIPs. The margin
+//! covers clock drift, and the short delay before the packet filter blocks VIP traffic.
 //!
 //! # Terms
 //!
@@ -14,25 +20,60 @@
 //!
 //! | Modules | Contents |
 //! |---|---|
-//! | `vip::{holder, handover, pair}` | State machines without I/O: the lease, planned moves, and two nodes without a quorum. |
-//! | `vip::{agent, route, tie_breaker}` | The privileged threads, and their clients in the worker. |
-//! | `vip::kernel` | Addresses, routes, ARP and nftables. The *guard* drops a VIP's packets without a lease, and the *relay* forwards those of a previous holder's connections. |
-//! | `vip::kernel::sessions` | The privileged agent that rebuilds the sockets of another node's sessions. |
+//! | `holder`, `handover`, `pair` | State machines without I/O: the lease, planned moves, and two nodes without a quorum. |
+//! | `agent`, `route`, `tie_breaker` | The privileged threads, and their clients in the worker. |
+//! | `kernel` | Addresses, routes, ARP and nftables. The *guard* drops a VIP's packets without a lease, and the *relay* forwards those of a previous holder's connections. |
+//! | `kernel::sessions` | The privileged agent that rebuilds the sockets of another node's sessions. |
 //! | `track`, `notify` | The operator's scripts. |
 //!
 //! # Invariants
 //!
-//! - Behind the guard, the listen lease outlasts the VIP lease by up to `vip::MAX_PAUSE`, so connections survive a gap.
-//! - Work that grows with the number of VIPs runs in `vip::kernel::placement`, so that it cannot delay a renewal.
-//! - Renewing a lease needs no nftables transaction (`vip::kernel::guard::renewal`). Frequent transactions would starve
+//! - Behind the guard, the listen lease outlasts the VIP lease by up to `MAX_PAUSE`, so connections survive a gap.
+//! - Work that grows with the number of VIPs runs in `kernel::placement`, so that it cannot delay a renewal.
+//! - Renewing a lease needs no nftables transaction (`kernel::guard::renewal`). Frequent transactions would starve
 //!   other firewall tools.
 //! - Every nftables rule loads as `nft list ruleset` prints it, and a restored copy admits nothing.
-//!   `vip::kernel::guard::rules` lists the forms to avoid.
+//!   `kernel::guard::rules` lists the forms to avoid.
 //! - On a kernel without the egress hook, only a check of the lease fences announcements.
 
+pub mod agent;
+mod announce;
+mod backend;
+mod drain;
+mod handle;
+#[doc(hidden)]
+pub mod handover;
+mod holder;
+mod interface;
+pub mod kernel;
+mod lease;
 pub mod notify;
+#[doc(hidden)]
+pub mod pair;
+mod preference;
+#[doc(hidden)]
+pub mod route;
 mod sys;
+#[doc(hidden)]
+pub mod tie_breaker;
 pub mod track;
-pub mod vip;
+
+pub use announce::Announcer;
+pub use backend::DefaultVipBackend;
+#[doc(hidden)]
+pub use handle::{BackendHandle, VipCommand};
+#[doc(hidden)]
+pub use holder::MAX_PAUSE;
+pub use holder::{Action, Holder, Inputs, Reason};
+pub use interface::{SessionParts, VipBackend, VipStatus};
+pub use lease::Lease;
+pub use preference::{Peer, Preference};
 
 use lb_consensus::{events, messages, runtime, simulation, state, transport, urgency};
+use std::time::Duration;
+
+/// Reading of a node's monotonic clock, as an offset from an arbitrary origin.
+pub type Moment = Duration;
+
+#[cfg(test)]
+mod tests;

@@ -1,7 +1,7 @@
 //! Runs a compiled configuration: the threads, the listeners, the runtime API, the statistics and the background tasks.
 //!
-//! Programs that embed lb use this crate through `lb_core`, and its own paths may change in any release. It depends on no
-//! feature module, and reaches them only through the hooks of `lb_proxy::model::module::Module`.
+//! This crate depends on no feature module, and reaches them
+//! only through the hooks of `lb_proxy::model::module::Module`.
 //!
 //! # Code map
 //!
@@ -15,12 +15,13 @@
 //! | `status` | Samples the counters, and lists the problems that tasks and modules report. |
 //! | `judge` | Decides without I/O whether service was lost, for the status and for the trial of a push. |
 //! | `syslog` | Relays for `log-forward` sections, and writes the `backing-file` of rings. |
-//! | `tasks`, `ocsp_update` | Health checks, DNS, the peers protocol, mail, log delivery and OCSP renewal. |
+//! | `checks`, `dns`, `peers` | Health checks, DNS resolution and the peers protocol. Their results go into lb-proxy's types. |
+//! | `tasks`, `ocsp_update` | Mail, log delivery, slow start and OCSP renewal. |
 //!
 //! # Threads
 //!
 //! - Each of the `nbthread` traffic threads has its own listening sockets and a single-threaded runtime.
-//! - The control thread runs `tasks`, and the background tasks of modules and Lua scripts.
+//! - The control thread runs the last two rows, and the background tasks of modules and Lua scripts.
 //! - The management thread serves the HTTP API, taps and queries between nodes.
 //! - The status thread samples the counters, so that the watchdog never waits for a lock that a stuck thread holds.
 //!
@@ -33,7 +34,9 @@
 
 mod activity;
 pub mod admin;
+mod checks;
 pub mod compile;
+mod dns;
 pub mod engine;
 pub mod extension;
 mod hold;
@@ -41,6 +44,7 @@ mod hold;
 pub mod judge;
 pub mod listen;
 mod ocsp_update;
+mod peers;
 pub mod stats;
 #[doc(hidden)]
 pub mod status;

@@ -1,13 +1,9 @@
 //! lb's request path: rules, samples, load balancing, stick tables and the HTTP and TCP proxy loops, with
 //! the compiler that builds them from a configuration.
 //!
-//! Programs that embed lb use these modules through `lb_core`, which re-exports them. Hidden items exist
-//! only for lb's other crates and may change in any release.
-//!
 //! # Code map
 //!
-//! Each of these source modules is a layer, and uses only those below it. lb's own crates import from them
-//! directly. `released` maps them to the paths for other programs, and keeps the former names of renamed items.
+//! Each of these source modules is a layer, and uses only those below it.
 //!
 //! | Layer | Contents |
 //! |---|---|

@@ -91,4 +91,3 @@ fn failure_of_one_traffic_thread_stops_the_engine() {
     engine.wait();
     assert!(engine.is_finished());
 }
-

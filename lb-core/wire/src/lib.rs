@@ -44,6 +44,8 @@ pub mod file;
 pub mod http;
 pub mod net;
 pub mod process;
+#[doc(hidden)]
+pub mod protocol_counters;
 pub mod proxy_protocol;
 pub mod rdp;
 pub mod sessions;
@@ -52,7 +54,5 @@ pub mod sys;
 pub mod text;
 pub mod thread;
 pub mod tls_hello;
-#[doc(hidden)]
-pub mod protocol_counters;
 #[doc(hidden)]
 pub mod tuning;

@@ -3,9 +3,9 @@
 use crate::load::cluster::Network;
 use crate::sys::reason;
 use haproxy_cfg_parser::model::{Address, Config, Host};
-use lb_cluster::vip::kernel::InterfaceAddress;
-use lb_cluster::vip::pair::{PROBE_INTERVAL, PROBES_PER_SWEEP, Probe, ProbeEvent, Prober};
-use lb_cluster::vip::tie_breaker;
+use lb_vip::kernel::InterfaceAddress;
+use lb_vip::pair::{PROBE_INTERVAL, PROBES_PER_SWEEP, Probe, ProbeEvent, Prober};
+use lb_vip::tie_breaker;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
 use std::io;

@@ -14,11 +14,11 @@ use crate::commands::ctl::escape;
 use crate::commands::errors::wrong_usage;
 use crate::load::cluster::{enrollment, host, kept};
 use haproxy_cfg_parser::model::Holding;
-use lb_cluster::files::tree::{Tree, write_private};
-use lb_cluster::state::Member;
-use lb_cluster::transport::Error;
-use lb_cluster::transport::join::{Enrollment, Token, redeem_as};
+use lb_consensus::state::Member;
+use lb_consensus::transport::Error;
+use lb_consensus::transport::join::{Enrollment, Token, redeem_as};
 use lb_proxy::change::deploy::{Bundle, Stored, is_file_name};
+use lb_push::disk::tree::{Tree, write_private};
 use lexopt::prelude::*;
 use serde::{Deserialize, Serialize};
 use std::io::{IsTerminal, stdin, stdout};
@@ -244,7 +244,7 @@ fn install(tree: &Tree, mut bundle: Bundle) -> Result<(), String> {
         bundle.files.iter().filter_map(|(name, content)| Some((tree.path_of(name), content.as_ref()?)));
     for (path, content) in files.chain([(tree.path.clone(), &bundle.config)]) {
         if let Some(before) = std::fs::read(&path).ok().filter(|before| before != content) {
-            write_private(&lb_cluster::files::tree::hidden(&path, "before-join"), &before)?;
+            write_private(&lb_push::disk::tree::hidden(&path, "before-join"), &before)?;
         }
     }
     tree.replace(&bundle, &Default::default())?;

@@ -2,7 +2,7 @@
 
 use crate::cli::Fallible;
 use crate::commands::errors::wrong_usage;
-use lb_cluster::transport::keygen::Authority;
+use lb_consensus::transport::keygen::Authority;
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};

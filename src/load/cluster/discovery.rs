@@ -9,7 +9,7 @@ use super::{enrollment, host};
 use crate::load::{Fact, Machine};
 use haproxy_cfg_parser::model::{Cluster, Config, Holding, Node};
 use haproxy_cfg_parser::{Finding, Severity};
-use lb_cluster::files::tree::write_private;
+use lb_push::disk::tree::write_private;
 use lb_wire::process::hostname;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;

@@ -6,8 +6,8 @@
 use crate::sys::reason;
 use haproxy_cfg_parser::World;
 use haproxy_cfg_parser::model::{Config, Node};
-use lb_cluster::files::tree::write_private;
-use lb_cluster::transport::join::Enrollment;
+use lb_consensus::transport::join::Enrollment;
+use lb_push::disk::tree::write_private;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};

@@ -10,7 +10,7 @@ use crate::load::{ClusterChangeError, Fact, Machine};
 use crate::sys::reason;
 use haproxy_cfg_parser::model::{Config, Statement};
 use haproxy_cfg_parser::{Finding, Severity, Source, World, parse, raw};
-use lb_cluster::files::tree::{hidden, write_private};
+use lb_push::disk::tree::{hidden, write_private};
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -1,8 +1,8 @@
 //! Resolves the scripts of the `cluster` section: their accounts, and the VIP groups to which they apply.
 
 use haproxy_cfg_parser::model::{Cluster, ClusterOptions, GroupState, Scoped, ScriptUser};
-use lb_cluster::notify::{State, StateScript};
-use lb_cluster::track::{Account, Script};
+use lb_vip::notify::{State, StateScript};
+use lb_vip::track::{Account, Script};
 use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

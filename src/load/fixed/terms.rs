@@ -3,8 +3,8 @@
 
 use crate::load::ClusterChangeError;
 use haproxy_cfg_parser::model::{Cluster, ClusterOptions, Config, Global, Guard, Holding, Trust};
-use lb_cluster::files::Digest;
-use lb_cluster::transport::Credentials;
+use lb_consensus::transport::Credentials;
+use lb_push::Digest;
 use lb_wire::process::hostname;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -168,7 +168,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use haproxy_cfg_parser::{Source, SystemWorld, parse};
-    use lb_cluster::transport::keygen::Authority;
+    use lb_consensus::transport::keygen::Authority;
 
     const SECTION: &str = "
         global

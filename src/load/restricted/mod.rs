@@ -13,11 +13,11 @@ mod lines;
 
 use super::Fact;
 use haproxy_cfg_parser::model::{Config, Statement, Trust};
-use lb_cluster::files::tree::Tree;
-use lb_cluster::files::{TlsFile, TlsFiles, tls_paths};
 use lb_proxy::base::privileged::Operation;
 use lb_proxy::change::deploy::{Files, outside_path};
 use lb_proxy::compile::Plan;
+use lb_push::disk::tree::Tree;
+use lb_push::{TlsFile, TlsFiles, tls_paths};
 use lines::PrivilegedLines;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;

@@ -4,10 +4,10 @@
 use super::ConfigWriter;
 use crate::cli::Options;
 use crate::load::{HostWorld, restricted};
-use lb_cluster::files::MAX_TEXT;
-use lb_cluster::files::config_file::ConfigFile;
-use lb_cluster::transport::join::MAX_FILES_SIZE;
+use lb_consensus::transport::join::MAX_FILES_SIZE;
 use lb_proxy::change::deploy::{DataFile, Files, STORAGE, Selection, Stored, is_file_name, outside_path};
+use lb_push::MAX_TEXT;
+use lb_push::disk::config_file::ConfigFile;
 use std::collections::BTreeSet;
 
 impl ConfigWriter {

@@ -4,8 +4,8 @@
 use crate::cli::Options;
 use crate::load::{HostWorld, SavedFile};
 use haproxy_cfg_parser::{Source, World};
-use lb_cluster::files::writer::{Failure, Order, Report};
 use lb_proxy::change::deploy::Bundle;
+use lb_push::disk::writer::{Failure, Order, Report};
 
 /// Returns the configuration that `order` validates or loads.
 pub(super) fn pushed_config(order: &Order) -> Option<Vec<u8>> {

@@ -4,7 +4,7 @@ use crate::channel::inspection::{Findings, Inspection, MembershipStatus};
 use crate::cli::Options;
 use crate::load::HostWorld;
 use crate::load::cluster::{Discovered, Membership, Program, enrollment};
-use lb_cluster::vip::kernel::{InterfaceAddress, static_addresses};
+use lb_vip::kernel::{InterfaceAddress, static_addresses};
 use lb_wire::channel::Channel;
 use lb_wire::process::{Severity, report};
 use parking_lot::Mutex;

@@ -3,9 +3,9 @@
 use super::inspector::InspectedVips;
 use crate::load::cluster::first_group_vips;
 use haproxy_cfg_parser::model::Config;
-use lb_cluster::vip::agent::VipUpdates;
-use lb_cluster::vip::kernel::InterfaceAddress;
-use lb_cluster::vip::kernel::sessions::AllowedVips;
+use lb_vip::agent::VipUpdates;
+use lb_vip::kernel::InterfaceAddress;
+use lb_vip::kernel::sessions::AllowedVips;
 use parking_lot::Mutex;
 use std::sync::Arc;
 

@@ -45,10 +45,10 @@ const CRATES: &[(&str, &[&str])] = &[
             "management",
             "status",
             "raft",
-            "command_replication",
-            "table_replication",
-            "secret_replication",
-            "session_replication",
+            "replication replication::commands",
+            "replication::tables",
+            "replication::records",
+            "replication::sessions",
             "health",
             "control",
         ],
@@ -58,23 +58,28 @@ const CRATES: &[(&str, &[&str])] = &[
         &[
             "standalone",
             "commands",
-            // The steps of a deployment, which all extend `Files`.
-            "abridge compose follow install interim lists older_nodes push renewals rollback staging store tls_checks \
-             tls_edits witness",
-            "freshness traffic",
-            "writer",
+            "deploy",
+            "freshness trial::traffic",
+            "disk disk::writer",
             // The privileged process runs the layers from here on.
-            "config_file",
-            "archive",
-            "tree",
+            "disk::config_file",
+            "disk::archive",
+            "disk::tree",
             // These perform no I/O.
-            "step trial",
+            "deploy::step trial",
             "history register",
-            "tls_paths",
-            "availability ledger merge names",
+            "disk::tls_paths",
+            "trial::availability freshness::ledger merge names",
         ],
     ),
-    ("lb-cluster/vip", &["vip", "track notify", "sys"]),
+    (
+        "lb-cluster/vip",
+        &[
+            "agent announce backend drain handle handover holder interface kernel lease pair preference route tie_breaker",
+            "track notify",
+            "sys",
+        ],
+    ),
     (
         "lb-cluster/consensus",
         &[
@@ -104,22 +109,13 @@ const CRATES: &[(&str, &[&str])] = &[
             "listen stats::page stats::prometheus",
             "admin extension hold status",
             "compile",
-            "stats activity judge ocsp_update syslog tasks",
+            "stats activity checks dns judge ocsp_update peers syslog tasks",
             "sys",
         ],
     ),
     (
         "lb-core/proxy",
-        &[
-            "transfer",
-            "testing change",
-            "compile",
-            "serve",
-            "builtin",
-            "upstream",
-            "model",
-            "base",
-        ],
+        &["transfer", "testing change", "compile", "serve", "builtin", "upstream", "model", "base"],
     ),
 ];
 

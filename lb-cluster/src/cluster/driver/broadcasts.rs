@@ -4,7 +4,7 @@
 //! It acquires the VIPs only once it has fetched them from its peers, or has emptied its caches instead.
 
 use super::Driver;
-use crate::vip::{Inputs, Lease};
+use lb_vip::{Inputs, Lease};
 
 impl Driver {
     /// Withholds a new lease from `inputs` until this node has the other nodes' commands or has emptied its caches.

@@ -13,9 +13,9 @@ use super::Driver;
 use super::pair::only_peer;
 use crate::runtime::since;
 use crate::state::NodeId;
-use crate::vip::Inputs;
-use crate::vip::Moment;
 use lb_consensus::raft::Status;
+use lb_vip::Inputs;
+use lb_vip::Moment;
 use lb_wire::backoff::Backoff;
 use std::time::Duration;
 

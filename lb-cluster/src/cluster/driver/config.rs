@@ -1,18 +1,18 @@
 //! Settings of a `Driver`.
 
 use super::super::members::MainNode;
-use crate::command_replication::{RequestQueue, SharedState};
 use crate::control::{DriverFlags, View};
 use crate::counts::Counts;
 use crate::events::Events;
 use crate::health::Health;
-use crate::notify::Sender;
 use crate::raft::Settings;
-use crate::session_replication;
-use crate::table_replication::TableReplicator;
+use crate::replication;
+use crate::replication::commands::{RequestQueue, SharedState};
+use crate::replication::tables::TableReplicator;
 use crate::transport::Identity;
-use crate::vip::{BackendHandle, Preference, VipBackend, VipCommand};
 use lb_consensus::raft::Replica;
+use lb_vip::notify::Sender;
+use lb_vip::{BackendHandle, Preference, VipBackend, VipCommand};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -62,7 +62,7 @@ pub struct DriverConfig {
     pub(super) vip_label: String,
     /// The main cluster, if this driver manages an additional VIP group that has its own Raft log.
     pub(super) parent: Option<Parent>,
-    pub(super) sessions: Option<session_replication::Prepared>,
+    pub(super) sessions: Option<replication::sessions::Prepared>,
     /// Whether a worker that this one has replaced still has connections, whose drain the node continues.
     pub(super) inherits_drain: bool,
 }
@@ -83,7 +83,7 @@ impl DriverConfig {
         let mut backend = BackendHandle::new(backend);
         let is_pair = backend.prober().is_some_and(|prober| prober.is_pair()).into();
         Self {
-            sessions: backend.take_sessions().map(session_replication::Prepared::new),
+            sessions: backend.take_sessions().map(replication::sessions::Prepared::new),
             witness: settings.me.witness,
             name: settings.me.name.clone(),
             is_senior: senior == Some(&settings.me),

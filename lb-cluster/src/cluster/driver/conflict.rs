@@ -13,9 +13,9 @@ use super::pair::describe_claim;
 use super::{Driver, is_warning_due};
 use crate::cluster::conflict::{Conflict, Stage};
 use crate::runtime::now;
-use crate::vip::pair::{Pair, Probe};
-use crate::vip::{Inputs, Moment};
 use lb_consensus::raft::Status;
+use lb_vip::pair::{Pair, Probe};
+use lb_vip::{Inputs, Moment};
 use lb_wire::process::Severity;
 use std::time::Duration;
 

@@ -11,8 +11,8 @@
 use super::Driver;
 use crate::runtime::now;
 use crate::state::LeaseTerm;
-use crate::vip::{MAX_PAUSE, VipCommand};
 use lb_consensus::raft::Status;
+use lb_vip::{MAX_PAUSE, VipCommand};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 

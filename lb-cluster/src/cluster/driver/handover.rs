@@ -1,4 +1,4 @@
-//! Moves the VIPs to another node without breaking connections, by executing the actions of `vip::handover`.
+//! Moves the VIPs to another node without breaking connections, by executing the actions of `lb_vip::handover`.
 //!
 //! 1. *Preparation*: this node confirms that the *successor* can be elected, and requests that it *relay* the packets
 //!    of established connections back to this node's MAC address.
@@ -14,10 +14,10 @@ use super::{Driver, is_warning_due};
 use crate::runtime::{self, now, since, sleep, timeout};
 use crate::state::NodeId;
 use crate::transport::Error;
-use crate::vip::VipCommand;
-use crate::vip::handover::{Action, Cause, Handover, Inputs, Preparation, Takeover};
-use crate::vip::kernel::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
 use lb_consensus::raft::{HandoverMessage, Line, Node, Status};
+use lb_vip::VipCommand;
+use lb_vip::handover::{Action, Cause, Handover, Inputs, Preparation, Takeover};
+use lb_vip::kernel::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
 use lb_wire::process::Severity;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;

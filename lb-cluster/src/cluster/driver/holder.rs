@@ -1,4 +1,4 @@
-//! Collects the inputs of the VIP state machine (`vip::holder`) and executes its actions.
+//! Collects the inputs of the VIP state machine (`lb_vip::holder`) and executes its actions.
 //!
 //! The leader serves the VIPs during a *lease*, which a quorum renews by acknowledging its heartbeats. The *guard* is
 //! the packet filter that admits VIP traffic only during the lease. When this node releases the VIPs, its established
@@ -11,13 +11,13 @@
 
 use super::Driver;
 use super::succession::Transfer;
-use crate::notify::Notice;
+use crate::replication::tables::TableReplicator;
 use crate::runtime::{since, timeout};
 use crate::state::{Decision, LeaseTerm, NodeId};
-use crate::table_replication::TableReplicator;
-use crate::vip::handover::Cause;
-use crate::vip::{Action, Inputs, Lease, Moment, Reason, VipCommand, VipStatus};
 use lb_consensus::raft::{Rank, Role, Status};
+use lb_vip::handover::Cause;
+use lb_vip::notify::Notice;
+use lb_vip::{Action, Inputs, Lease, Moment, Reason, VipCommand, VipStatus};
 use lb_wire::process::Severity;
 use std::sync::Weak;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Connects the failover logic for two-node clusters (`vip::pair`) to Raft and to the prober.
+//! Connects the failover logic for two-node clusters (`lb_vip::pair`) to Raft and to the prober.
 //!
 //! Two nodes (a *pair*) lose their quorum when one fails. The other may then serve the VIPs *alone*, if it reaches the
 //! *tie-breaker*, usually the gateway, and no other host responds for a VIP. The *prober* sends those pings and ARP or
@@ -6,9 +6,9 @@
 
 use super::Driver;
 use crate::state::NodeId;
-use crate::vip::pair::{Findings, Hindrance, Situation};
-use crate::vip::{Moment, VipCommand, pair};
 use lb_consensus::raft::{Rank, Status};
+use lb_vip::pair::{Findings, Hindrance, Situation};
+use lb_vip::{Moment, VipCommand, pair};
 use lb_wire::process::Severity;
 use std::sync::atomic::Ordering;
 

@@ -10,7 +10,7 @@
 //! closed their sockets here first, because the successor may already be serving them.
 //!
 //! The guard also stays closed until this node has caught up, because the cluster may have banned a client meanwhile.
-//! If that takes longer than `vip::MAX_PAUSE`, the connections are reset.
+//! If that takes longer than `lb_vip::MAX_PAUSE`, the connections are reset.
 
 use super::Driver;
 use super::catch_up::CatchUp;

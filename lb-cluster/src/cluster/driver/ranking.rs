@@ -13,13 +13,13 @@ mod scripts;
 
 use super::Driver;
 use crate::control::DriverFlags;
-use crate::notify::Progress;
 use crate::runtime::{now, since};
 use crate::state::NodeId;
-use crate::vip::handover::{Cause, Request};
-use crate::vip::{Peer, VipStatus};
 use lapses::Lapses;
 use lb_consensus::raft::{Defects, Fitness, PeerReport, Rank, Replica, Seat, SelfReport, Status};
+use lb_vip::handover::{Cause, Request};
+use lb_vip::notify::Progress;
+use lb_vip::{Peer, VipStatus};
 use lb_wire::backoff::Backoff;
 use lb_wire::process::Severity;
 use scripts::{PeerCall, ScriptState};

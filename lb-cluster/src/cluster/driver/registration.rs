@@ -13,8 +13,8 @@
 
 use crate::runtime::sleep;
 use crate::transport::Error;
-use crate::vip::kernel::{Connection, VipLocation};
 use lb_consensus::raft::{ConnectionUpdate, HandoverMessage, Line};
+use lb_vip::kernel::{Connection, VipLocation};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -16,10 +16,10 @@
 use super::Driver;
 use crate::runtime::{now, since};
 use crate::status::restart_flag_name;
-use crate::vip::VipCommand;
-use crate::vip::kernel::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
 use lb_consensus::raft::HandoverMessage;
 use lb_consensus::raft::Status;
+use lb_vip::VipCommand;
+use lb_vip::kernel::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
 use lb_wire::process::Severity;
 use std::collections::HashSet;
 use std::sync::Arc;

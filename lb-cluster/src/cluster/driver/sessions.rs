@@ -1,4 +1,4 @@
-//! The cluster thread's side of [`crate::session_replication`], which moves TCP sessions between nodes.
+//! The cluster thread's side of [`crate::replication::sessions`], which moves TCP sessions between nodes.
 //!
 //! The session thread resumes the sessions, but only this thread controls where their packets go, by commands to the
 //! privileged *VIP agent*. This module therefore does two things:
@@ -10,10 +10,10 @@
 
 use super::ranking::is_candidate;
 use super::{Driver, DriverConfig};
+use crate::replication::sessions::{Handle, Reroute, RerouteRequest, Role, report_failure};
 use crate::runtime::{now, run_blocking, since};
-use crate::session_replication::{Handle, Reroute, RerouteRequest, Role, report_failure};
-use crate::vip::{VipCommand, VipStatus, kernel};
 use lb_consensus::raft::{Node, Status};
+use lb_vip::{VipCommand, VipStatus, kernel};
 use lb_wire::process::Severity;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 use super::Driver;
 use crate::runtime::{now, since};
 use crate::state::NodeId;
-use crate::vip::Preference;
 use lb_consensus::raft::{DEFAULT_ELECTION_TIMEOUT, Rank, Role, Status};
+use lb_vip::Preference;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -12,8 +12,8 @@
 
 use super::Driver;
 use crate::runtime::{Interval, now, since};
-use crate::vip::{Inputs, Lease, VipCommand};
 use lb_consensus::raft::{DEFAULT_ELECTION_TIMEOUT, Role, Status};
+use lb_vip::{Inputs, Lease, VipCommand};
 use std::time::{Duration, Instant};
 
 /// Tick interval while a VIP transition may be in progress.

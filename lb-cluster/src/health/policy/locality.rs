@@ -6,10 +6,10 @@
 //! Mistaking a server for local only costs extra checks, while the opposite mistake lets one node mark another's server
 //! down. A check therefore counts as local if any of its addresses is.
 
-use crate::vip::kernel::internal_bridges;
 use lb_proxy::compile::Plan;
 use lb_proxy::model::check::script::Action;
 use lb_proxy::model::check::{CheckSpec, Method};
+use lb_vip::kernel::internal_bridges;
 use lb_wire::net::ServerAddress;
 use std::collections::{HashMap, HashSet};
 use std::io;

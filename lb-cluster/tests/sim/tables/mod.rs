@@ -24,7 +24,7 @@ use super::executor::{self, Time};
 use super::machine::Machine;
 use super::world::MS;
 use super::{Sim, base, with};
-use crate::table_replication::TableReplicator;
+use crate::replication::tables::TableReplicator;
 pub(super) use phases::check;
 pub(super) use replica::Replica;
 use replica::{KEY_COUNT, KEYS, Operation, References};

@@ -120,8 +120,12 @@ pub fn start(context: &Context, options: Options) -> super::command::Deferred<mp
         read.run(&active_plan.plan())?;
 
         let (output, receiver) = mpsc::channel(1);
-        let stream =
-            TapStream { active_plan, output, remaining: read.max_traces.into(), deadline: Instant::now() + time };
+        let stream = TapStream {
+            active_plan,
+            output,
+            remaining: read.max_traces.into(),
+            deadline: Instant::now() + time,
+        };
         tokio::spawn(async move {
             if is_local && nodes.len() > 1 {
                 let note =

@@ -52,7 +52,12 @@ impl Host for EngineHost {
         let by = Requester { socket: requester.into(), ..Requester::default() };
         Box::pin(async move {
             authority
-                .propose(&active_plan, Change::Patterns { list: map, edit }, &by, Instant::now() + COMMIT_TIMEOUT)
+                .propose(
+                    &active_plan,
+                    Change::Patterns { list: map, edit },
+                    &by,
+                    Instant::now() + COMMIT_TIMEOUT,
+                )
                 .await
         })
     }

@@ -299,8 +299,10 @@ impl Engine {
     /// includes secrets and must never reach a disk.
     #[doc(hidden)]
     pub fn export_state(&self) -> Vec<u8> {
-        let state =
-            self.shared.active_plan.with(|plan| State::capture(plan, &self.shared.admin.authority.export_state()));
+        let state = self
+            .shared
+            .active_plan
+            .with(|plan| State::capture(plan, &self.shared.admin.authority.export_state()));
         state.encode(&self.plan())
     }
 

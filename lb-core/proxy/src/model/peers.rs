@@ -130,7 +130,8 @@ impl Section {
     /// false with TLS, because the certificate files may have changed.
     pub(crate) fn has_same_settings(&self, other: &Self) -> bool {
         let encrypted = |section: &Self| {
-            section.endpoint.is_some() || section.peers.iter().any(|peer| peer.transport.encryption().is_some())
+            section.endpoint.is_some()
+                || section.peers.iter().any(|peer| peer.transport.encryption().is_some())
         };
         let same_tables = self.tables.len() == other.tables.len()
             && self.tables.iter().zip(&other.tables).all(|(one, other)| Arc::ptr_eq(one, other));

@@ -195,7 +195,7 @@ fn take_over(server: &Arc<Server>, exchange: &Exchange) -> Option<Stream> {
         sharing: Sharing::All,
         client: None,
         last_user: exchange.session.number,
-        takeovers: connection.lock().address_changes(),
+        takeovers: connection.lock().takeovers(),
     };
     with_pool(server, |all| all.push(pooled));
     let stream = connection.open();
@@ -308,7 +308,7 @@ struct Driver {
 
 impl Driver {
     fn new(connection: Shared, server: Arc<Server>) -> Self {
-        let takeovers = connection.lock().address_changes();
+        let takeovers = connection.lock().takeovers();
         let ping = server.transport().idle_ping.map(IdlePing::new);
         Self {
             io: H2Io::new(connection),
@@ -336,7 +336,7 @@ impl Driver {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         {
             let mut connection = self.io.connection.lock();
-            if connection.address_changes() != self.takeovers {
+            if connection.takeovers() != self.takeovers {
                 return Poll::Ready(());
             }
             connection.drive(cx.waker());
@@ -429,7 +429,7 @@ impl Drop for Driver {
             self.server.idle.fetch_sub(1, Relaxed);
         }
         let mut connection = self.io.connection.lock();
-        let is_taken_over = connection.address_changes() != self.takeovers;
+        let is_taken_over = connection.takeovers() != self.takeovers;
         if is_taken_over {
             // Another thread has taken over the connection. Wake that thread's task, because the socket's
             // read waker may still point to the task that is ending here.

@@ -82,7 +82,8 @@ impl Detached {
             // Move the connection into a guard for the round trip, and take it back afterwards to disarm the guard.
             let sent_at = clock::now();
             let mut in_flight = InFlight { upstream: None, exchange: &mut self.exchange, sent_at };
-            let upstream = in_flight.upstream.insert(Upstream { kill_handle: None, io, in_use, slot, reused });
+            let upstream =
+                in_flight.upstream.insert(Upstream { kill_handle: None, io, in_use, slot, reused });
             let result = round_trip(&mut upstream.io, in_flight.exchange, body, trailers, &reader).await;
             let Upstream { io: link, in_use, slot, .. } = in_flight.upstream.take().ok_or(Failure::Closed)?;
             drop(in_flight);

@@ -9,12 +9,12 @@ use crate::load::HostWorld;
 use crate::load::restricted::Protected;
 use crate::sys::reason;
 use haproxy_cfg_parser::{Source, World, WorldWrapper, parse, statements};
-use lb_cluster::files::MAX_TEXT;
-use lb_cluster::files::tree::Tree;
 use lb_engine::compile;
 use lb_proxy::change::deploy::{
     Bundle, DataFile, Files, MAX_FILES, ORIGINS, Stored, data_files, is_file_name, outside_path,
 };
+use lb_push::MAX_TEXT;
+use lb_push::disk::tree::Tree;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;
@@ -173,7 +173,7 @@ pub(super) fn mark_edited_in_place(bundle: &mut Bundle, source: &Path, node: &St
     let is_own = |name: &&String| is_in_place || !source.join(name).exists();
     let names: BTreeSet<String> = bundle.files.keys().filter(is_own).cloned().collect();
     if !names.is_empty() {
-        lb_cluster::files::mark_in_place(&mut bundle.files, &names);
+        lb_push::mark_in_place(&mut bundle.files, &names);
     }
     if is_too_large(bundle) {
         bundle.files.remove(ORIGINS);

@@ -4,7 +4,7 @@
 
 use super::PushOutcome;
 use crate::commands::client::connect;
-use lb_cluster::files::{DONE, TRIAL_EXTRA_TIME};
+use lb_push::{DONE, TRIAL_EXTRA_TIME};
 use serde::Deserialize;
 use std::io::Write;
 use std::time::{Duration, Instant};

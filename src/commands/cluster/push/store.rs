@@ -5,8 +5,8 @@ use super::{Inventory, Operation, PushArgs, author_option, digests, finish, subm
 use crate::commands::errors::wrong_usage;
 use crate::sys::reason;
 use haproxy_cfg_parser::raw;
-use lb_cluster::files::tree::Tree;
 use lb_proxy::change::deploy::{Bundle, data_files, is_pem, locate};
+use lb_push::disk::tree::Tree;
 use std::path::PathBuf;
 
 pub(crate) const USAGE: &str = "\

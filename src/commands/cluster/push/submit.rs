@@ -6,8 +6,8 @@ use super::{PushOutcome, explain, follow};
 use crate::cli::message::note;
 use crate::commands::client::{self, Target};
 use crate::sys::reason;
-use lb_cluster::files::{AS_VERSION, DONE, INTERRUPTED, WATCH};
 use lb_proxy::change::deploy::DeployError;
+use lb_push::{AS_VERSION, DONE, INTERRUPTED, WATCH};
 use std::io::{Read, Write};
 
 /// How a node of 0.4 refuses the option `json`.

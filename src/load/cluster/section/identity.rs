@@ -7,7 +7,7 @@ use crate::load::cluster::enrollment;
 use crate::sys::reason;
 use haproxy_cfg_parser::model::{Cluster, Config, Trust};
 use haproxy_cfg_parser::{Finding, Severity, World};
-use lb_cluster::transport::{Credentials, Identity};
+use lb_consensus::transport::{Credentials, Identity};
 use std::path::Path;
 
 /// Number of days before its expiry at which the node certificate triggers a warning.

@@ -16,19 +16,19 @@ use haproxy_cfg_parser::model::{
 };
 use haproxy_cfg_parser::{Finding, Severity, World};
 use lb_cluster::Events;
-use lb_cluster::counts::Counts;
 use lb_cluster::health::Health;
-use lb_cluster::notify::{Command, Verification};
 use lb_cluster::raft::{Group, Settings};
-use lb_cluster::state::Member;
-use lb_cluster::table_replication::TableReplicator;
-use lb_cluster::track::policy::PolicySettings;
-use lb_cluster::track::{Account, Script};
-use lb_cluster::transport::Identity;
-use lb_cluster::vip::Lease;
-use lb_cluster::vip::kernel::{GuardKind, InterfaceAddress, VipOptions, VirtualRoute};
-use lb_cluster::vip::route::RouteSettings;
+use lb_cluster::replication::tables::TableReplicator;
+use lb_consensus::counts::Counts;
+use lb_consensus::state::Member;
+use lb_consensus::transport::Identity;
 use lb_proxy::compile::Vip;
+use lb_vip::Lease;
+use lb_vip::kernel::{GuardKind, InterfaceAddress, VipOptions, VirtualRoute};
+use lb_vip::notify::{Command, Verification};
+use lb_vip::route::RouteSettings;
+use lb_vip::track::policy::PolicySettings;
+use lb_vip::track::{Account, Script};
 use lb_wire::process::hostname;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -460,7 +460,7 @@ mod tests {
 
     use super::*;
     use haproxy_cfg_parser::{Source, SystemWorld, parse};
-    use lb_cluster::transport::keygen::Authority;
+    use lb_consensus::transport::keygen::Authority;
     use std::path::Path;
 
     /// Reads a cluster section with the extra `lines` as node `lb1`. Returns whether that

@@ -5,10 +5,10 @@
 use super::{Membership, vip_options};
 use crate::sys::reason;
 use lb_cluster::raft::{Error, Prepared};
-use lb_cluster::vip::kernel::sessions::{AllowedVips, SessionAgent};
-use lb_cluster::vip::kernel::{GuardKind, Linux};
-use lb_cluster::vip::route::{self, RouteAgent, RouteClient};
-use lb_cluster::vip::tie_breaker::{ProbeService, ProbeSettings, RemoteProber};
+use lb_vip::kernel::sessions::{AllowedVips, SessionAgent};
+use lb_vip::kernel::{GuardKind, Linux};
+use lb_vip::route::{self, RouteAgent, RouteClient};
+use lb_vip::tie_breaker::{ProbeService, ProbeSettings, RemoteProber};
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 
@@ -146,7 +146,7 @@ impl Membership {
         let cluster = settings.cluster.clone();
         let describe = |error: Error| {
             let advice = match &error {
-                Error::Store(lb_cluster::store::Error::Locked { .. }) => {
+                Error::Store(lb_consensus::store::Error::Locked { .. }) => {
                     " Each node needs its own 'data-dir'."
                 }
                 _ => "",

@@ -6,7 +6,7 @@
 
 use super::Driver;
 use crate::runtime::{now, run_blocking, since, sleep};
-use crate::vip::kernel::{RelayCheck, RelayVerdict};
+use lb_vip::kernel::{RelayCheck, RelayVerdict};
 use lb_wire::process::Severity;
 use std::collections::BTreeSet;
 use std::net::IpAddr;

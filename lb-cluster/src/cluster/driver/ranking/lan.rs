@@ -4,8 +4,8 @@
 //! Failing this check lowers its rank, which moves the VIPs to a better node.
 
 use super::{Driver, is_candidate};
-use crate::vip::pair::LanRole;
 use lb_consensus::raft::{Rank, Role, Status};
+use lb_vip::pair::LanRole;
 use lb_wire::process::Severity;
 
 const PROBLEM: &str = "lan-cut-off";

@@ -6,8 +6,8 @@
 
 use super::Driver;
 use crate::runtime::now;
-use crate::vip::Lease;
 use lb_consensus::raft::{DEFAULT_ELECTION_TIMEOUT, Status};
+use lb_vip::Lease;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 

@@ -9,11 +9,11 @@
 //! The holder then repeats its call.
 
 use super::Driver;
-use crate::notify::{Notice, Observation, Progress, RunnerEvent};
 use crate::runtime::{now, since};
 use crate::state::LeaseTerm;
-use crate::vip::Moment;
 use lb_consensus::raft::{Rank, Status};
+use lb_vip::Moment;
+use lb_vip::notify::{Notice, Observation, Progress, RunnerEvent};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

@@ -73,7 +73,8 @@ impl Session<'_> {
             }
             let mut hooks =
                 lb_proxy::model::module::all().iter().filter_map(|module| module.scripted.as_ref());
-            if let Some(command) = hooks.find_map(|hooks| (hooks.command)(&self.context.active_plan.plan(), words))
+            if let Some(command) =
+                hooks.find_map(|hooks| (hooks.command)(&self.context.active_plan.plan(), words))
             {
                 self.run_script(command, out, stream).await?;
                 return Ok(false);

@@ -143,7 +143,10 @@ async fn extension_writes_need_cluster_write() {
     for may_write_cluster in [true, false] {
         let refused = run_line(&context, may_write_cluster, "@local thing stop").await;
         assert_eq!(refused, "'@local' cannot be used with 'thing stop', which always changes all nodes.\n\n");
-        assert_eq!(run_line(&context, may_write_cluster, "@local thing look;thing look").await, "done\n\ndone\n\n");
+        assert_eq!(
+            run_line(&context, may_write_cluster, "@local thing look;thing look").await,
+            "done\n\ndone\n\n"
+        );
     }
 }
 

@@ -83,7 +83,8 @@ impl ReservedStream {
         let options = &connection.server.transport;
         let mut settings = H2HandshakeSettings::new();
         settings.max_streams = options.http_versions.limits.streams as usize;
-        settings.stream_window_size = Some(options.http_versions.limits.window.clamp(MIN_STREAM_WINDOW, MAX_WINDOW));
+        settings.stream_window_size =
+            Some(options.http_versions.limits.window.clamp(MIN_STREAM_WINDOW, MAX_WINDOW));
         settings.connection_window_size = Some(MAX_WINDOW);
         settings.ping_interval = options.idle_ping;
 

@@ -49,7 +49,8 @@ impl Lifetime {
             return self.ping(state, max_interval.min(MAX_PING_INTERVAL), now);
         }
         if let Some(until) = self.keep_idle(state, now).filter(|until| now < *until) {
-            let interval = self.server.transport.idle_ping.map_or(max_interval, |time| time.min(max_interval));
+            let interval =
+                self.server.transport.idle_ping.map_or(max_interval, |time| time.min(max_interval));
             return until.min(self.ping(state, interval, now));
         }
 
@@ -69,7 +70,11 @@ impl Lifetime {
         let server = &self.server;
         let is_stopping = matches!(phase(), Phase::Draining | Phase::Stopped);
         // With `strict-maxconn`, other threads could not close this connection to make room for a new one.
-        if state.is_draining || is_stopping || server.transport.has_strict_maxconn || server.retired.load(Relaxed) {
+        if state.is_draining
+            || is_stopping
+            || server.transport.has_strict_maxconn
+            || server.retired.load(Relaxed)
+        {
             return None;
         }
         // Do not keep a connection to a server that is down: after a restart, it would ignore the packets.

@@ -47,7 +47,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
             if exchange.service.is_some() && exchange.server.is_none() {
                 return None;
             }
-            let is_quic = exchange.server.as_ref().is_some_and(|server| server.transport.http_versions.quic.is_some());
+            let is_quic =
+                exchange.server.as_ref().is_some_and(|server| server.transport.http_versions.quic.is_some());
             let connection = &exchange.server_connection;
             let major = if is_quic {
                 3

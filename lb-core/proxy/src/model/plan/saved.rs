@@ -47,7 +47,8 @@ impl Overrides {
     /// Reads the settings of `server` that commands have changed, except for `line_hash`.
     fn of(server: &Server) -> Self {
         let target = |probe: Option<&Probe>| probe.map(|probe| probe.target().clone()).unwrap_or_default();
-        let is_configured_with_ssl = server.transport.tls.as_ref().is_some_and(|tls| tls.ssl_state_code() == 1);
+        let is_configured_with_ssl =
+            server.transport.tls.as_ref().is_some_and(|tls| tls.ssl_state_code() == 1);
         let has_ssl = server.transport.encryption().is_some();
         Self {
             line_hash: 0,

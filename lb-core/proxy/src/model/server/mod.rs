@@ -373,7 +373,9 @@ impl Server {
     /// reuse. That is the case if the connection sends a PROXY header, if its source or destination address
     /// depends on the client, or if a name such as its SNI is computed per request.
     pub fn restricts_reuse(&self) -> bool {
-        self.receives_client_identity() || self.depends_on_client_destination() || self.transport.has_dynamic_name()
+        self.receives_client_identity()
+            || self.depends_on_client_destination()
+            || self.transport.has_dynamic_name()
     }
 
     /// Returns whether connections to this server carry the client's identity, in a PROXY header or as

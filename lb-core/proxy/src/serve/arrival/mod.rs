@@ -82,7 +82,15 @@ impl Arrival {
                 lb_wire::clock::wall_time(lb_wire::clock::now()),
             )
         });
-        Self { io, deadline: Deadline::default(), session: Some(session), plan, frontend, counted, lease_term }
+        Self {
+            io,
+            deadline: Deadline::default(),
+            session: Some(session),
+            plan,
+            frontend,
+            counted,
+            lease_term,
+        }
     }
 
     /// Removes a connection that has not been polled from the calling thread. It still counts against the connection

@@ -137,8 +137,9 @@ impl PrivatePool {
         };
         let idle = &mut self.0.lock().idle;
         while let Some(index) = idle.iter().rposition(is_match) {
-            let PrivateEntry { connection: Private { mut io, address_changes, .. }, has_connection_auth, .. } =
-                idle.remove(index);
+            let PrivateEntry {
+                connection: Private { mut io, address_changes, .. }, has_connection_auth, ..
+            } = idle.remove(index);
             // Drop the connection if the server's address has changed, or if the server has closed it or sent data.
             if address_changes == server.address_changes() && io.is_quiet() {
                 return Some((io, has_connection_auth));

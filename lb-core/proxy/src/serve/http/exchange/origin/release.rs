@@ -165,7 +165,8 @@ impl Run<'_> {
             }
             let limit =
                 self.exchange.frontend.extras.as_ref().and_then(|extras| extras.max_private_connections);
-            let connection = Private { server: Arc::clone(server), io, address_changes: in_use.address_changes() };
+            let connection =
+                Private { server: Arc::clone(server), io, address_changes: in_use.address_changes() };
             let private = self.client.private.get_or_insert_default();
             private.put(connection, self.has_connection_auth, reuse_key.unwrap_or_default(), limit);
         } else {

@@ -1,0 +1,583 @@
+//! Task on every node that validates pushed configurations, and installs or rolls them back as the Raft log
+//! dictates.
+//!
+//! The [`Register`] in the log names three versions: the accepted one (`kept`), the one on trial (`trial`), and the
+//! last one that was rolled back (`undone`). Whenever it changes, this task compares it with the version on this node's
+//! disk, downloads the right content from a peer, and has the privileged process load that. A node that was down
+//! catches up in the same way.
+
+use super::staging::{Candidate, RestoreNotes, Text};
+use super::step::{self, FileStatus, Step};
+use super::witness;
+use crate::disk::writer::{Failure, Order, Report};
+use crate::messages::config::{CheckResult, ConfigRequest, ConfigResponse, Digest};
+use crate::raft::{Line, Node, Replica, Role, View};
+use crate::register::{Register, Trial, Version};
+use crate::runtime::{now, sleep, timeout};
+use crate::{Files, MAX_TEXT};
+use lb_proxy::change::deploy::{Bundle, Selection};
+use lb_wire::backoff::Backoff;
+use lb_wire::process::Severity;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// Timeout for a request to another node.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay before a failed attempt to bring the local configuration in line with the cluster's is retried.
+const STEP_RETRY_DELAY: Duration = Duration::from_secs(3);
+/// Delay before a failed fetch of the configuration is retried.
+const FETCH_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Debounce delay after a commit, so that one pass handles a burst of log entries.
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(20);
+/// Delays between attempts to reach the accepted version, after one has failed.
+const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
+/// Time in which a node that has restarted for a version must rejoin the cluster, plus `REJOIN_ELECTIONS` election
+/// timeouts.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
+const REJOIN_ELECTIONS: u32 = 3;
+const VERSION_MISMATCH_PROBLEM: &str = "other-version";
+
+/// The reason why a node cannot confirm that it has applied the whole Raft log.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CatchUpError {
+    /// The leader did not confirm a read index, for this reason.
+    #[error("{0}")]
+    NoReadIndex(String),
+    #[error("this node lags behind the leader")]
+    Lagging,
+}
+
+/// The reason why a configuration could not be downloaded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FetchError {
+    #[error("the file is too large ({0} bytes)")]
+    TooLarge(usize),
+    #[error("the source node is not a known member yet")]
+    UnknownSource,
+    #[error("the source node no longer has the file")]
+    Missing,
+    #[error(transparent)]
+    Transport(#[from] crate::transport::Error),
+}
+
+/// Validates, installs and rolls back configurations until the future is dropped.
+pub(crate) async fn follow(node: &Node, files: &Files, me: &str, view: watch::Receiver<Option<View>>) {
+    let Some(replica) = files.replica() else { return };
+    rejoin_or_restore(node, files, view).await;
+
+    let mut commits = replica.places();
+    let mut follower = Follower { node, files, me, replica, last_logged: None };
+    // The revision of the register for which there is nothing more to do, except a retry at `retry_at`.
+    let mut reconciled: Option<Register> = None;
+    let mut retry_at: Option<Instant> = None;
+    loop {
+        if let Some(candidate) = files.next_candidate() {
+            files.start_baseline();
+            let checked = validate_candidate(node, files, &candidate).await;
+            files.staging().set_result(candidate.push, checked);
+            continue;
+        }
+
+        let register = files.local_register();
+        let is_retry = retry_at.is_some_and(|at| now() >= at);
+        if is_retry || reconciled.as_ref() != Some(&register) {
+            reconciled = None;
+            retry_at = None;
+            match follower.reconcile(&register, is_retry).await {
+                Progress::Done => {
+                    files.set_lacks_version(false);
+                    files.0.events.resolve(VERSION_MISMATCH_PROBLEM, "");
+                    reconciled = Some(register);
+                }
+                Progress::CheckAgain => continue,
+                Progress::RetryLater => {}
+                Progress::Stuck(text) => {
+                    files.set_lacks_version(true);
+                    files.0.events.raise(VERSION_MISMATCH_PROBLEM, "", text);
+                    retry_at = Some(now() + files.next_retry_delay());
+                    reconciled = Some(register);
+                }
+            }
+        }
+
+        let delay = retry_at.map_or(STEP_RETRY_DELAY, |at| at.saturating_duration_since(now()));
+        tokio::select! {
+            biased;
+            () = files.0.wake.notified() => {}
+            Ok(()) = commits.changed() => sleep(DEBOUNCE_DELAY).await,
+            () = sleep(delay), if reconciled.is_none() || retry_at.is_some() => {}
+        }
+    }
+}
+
+/// Waits for this node to rejoin the cluster after it has restarted with a new version. If it does not rejoin in time,
+/// restores the previous files: the version may have cut the node off, so that the cluster's rollback cannot reach it.
+async fn rejoin_or_restore(node: &Node, files: &Files, mut view: watch::Receiver<Option<View>>) {
+    let restarted_for = files.staging().results.restarted_for.take();
+    // After a crash, only the stored log shows that the installed version was still on trial.
+    let on_trial = || files.register().trial.map(|trial| trial.version.number);
+    let Some(number) = restarted_for.or_else(on_trial) else { return };
+    let is_installed = async || {
+        inspect_file(files).await.is_ok_and(|file| file.installed_version() == number && !file.is_edited())
+    };
+    if !is_installed().await {
+        return;
+    }
+    files.report_inherited_notes(number).await;
+
+    let limit = REJOIN_TIMEOUT + node.timing(Role::Follower).election_timeout * REJOIN_ELECTIONS;
+    let rejoined =
+        async { view.wait_for(|view| view.as_ref().is_some_and(|view| view.quorum)).await.is_ok() };
+    if timeout(limit, rejoined).await.is_ok() {
+        return;
+    }
+    // The file may have been edited during the wait.
+    if !is_installed().await {
+        return;
+    }
+
+    let reason = format!("the node did not rejoin the cluster within {} s", limit.as_secs());
+    let text =
+        format!("restoring the files from before configuration version {number}, with which {reason}.");
+    files.0.events.record(Severity::Alert, text);
+    files.staging().results.failed = Some((number, format!("With that version, {reason}.")));
+    if let Err(Failure { text: error, .. }) = files.restore().await {
+        let text =
+            format!("cannot roll back configuration version {number} on this node: {}", error.trim_end());
+        files.0.events.record(Severity::Alert, text);
+    }
+}
+
+/// Result of one attempt to update this node's configuration file to the cluster's version.
+enum Progress {
+    /// Nothing more to do until the cluster commits a change to its list of configuration versions.
+    Done,
+    /// The configuration file may still be out of date. Check again immediately.
+    CheckAgain,
+    /// Updating the configuration file failed. Retry after a delay.
+    RetryLater,
+    /// The node cannot reach the accepted version at present. Report this text, and retry with back-off.
+    Stuck(String),
+}
+
+/// Returns [`Progress::Stuck`] for the accepted version `number`.
+fn stuck(number: u64, reason: &str) -> Progress {
+    Progress::Stuck(format!(
+        "this node does not run the accepted configuration version {number}, so it holds VIPs only if no current node \
+         can; it tries again at intervals. {}",
+        reason.split_whitespace().collect::<Vec<_>>().join(" ")
+    ))
+}
+
+/// Keeps this node's files in line with the register, the replicated record of which version the nodes must run.
+struct Follower<'a> {
+    node: &'a Node,
+    files: &'a Files,
+    me: &'a str,
+    replica: &'a Replica,
+    /// Last message logged, to suppress repeats.
+    last_logged: Option<String>,
+}
+
+impl Follower<'_> {
+    /// Installs or rolls back a configuration version, if needed. A version that has failed to load is attempted again
+    /// only if `is_retry` is set.
+    async fn reconcile(&mut self, register: &Register, is_retry: bool) -> Progress {
+        let files = self.files;
+        let accepted = register.accepted_number();
+        // Lower this node's rank for holding VIPs at once, because reading the file's status can take a while.
+        if files.version() < accepted {
+            files.set_lacks_version(true);
+        }
+
+        let file_status = match inspect_file(files).await {
+            Ok(file_status) => file_status,
+            Err(error) => {
+                self.log_once(
+                    Severity::Warning,
+                    format!("cannot read this node's configuration file: {error}."),
+                );
+                return Progress::RetryLater;
+            }
+        };
+        let installed = file_status.installed_version();
+        files.record_installed(installed, register);
+
+        // Skip the version that has failed to load, unless it is the accepted one and its retry is due.
+        let failed = files.last_failure();
+        let skipped = match failed {
+            Some((number, _)) if !(is_retry && number == accepted) => Some(number),
+            _ => None,
+        };
+        let step = if files.0.is_witness {
+            step::next_for_witness(register, self.me, &file_status, skipped)
+        } else {
+            step::next(register, self.me, &file_status, skipped)
+        };
+        // A node also counts as outdated while it repeatedly fails to leave a rolled-back version.
+        files.set_lacks_version(installed < accepted || (is_retry && step == Step::Restore));
+        if step == Step::Idle {
+            return match failed {
+                Some((_, reason)) if installed < accepted => stuck(accepted, &reason),
+                _ => Progress::Done,
+            };
+        }
+
+        // A restarted node replays old Raft log entries, which may name an outdated configuration version.
+        // Apply all committed entries before changing the configuration file. A rollback of the installed
+        // version needs no quorum, because version numbers are never reused.
+        let is_rolled_back = step == Step::Restore
+            && register.undone.as_ref().is_some_and(|undone| undone.number == installed);
+        if !is_rolled_back {
+            let Ok(()) = catch_up(self.node, self.replica).await else { return Progress::RetryLater };
+        }
+        if files.local_register() != *register {
+            return Progress::CheckAgain;
+        }
+
+        match step {
+            Step::Idle => Progress::Done,
+            Step::Edited(version) => self.install_over_edit(&version, &file_status, accepted).await,
+            Step::Restore => self.restore(register, installed).await,
+            Step::Install(version) => self.install(&version).await,
+        }
+    }
+
+    /// Installs `version` only if it includes the manual edit of this node's configuration file.
+    async fn install_over_edit(
+        &mut self,
+        version: &Version,
+        file_status: &FileStatus,
+        accepted: u64,
+    ) -> Progress {
+        if let Some(text) = fetch_version(self.node, self.files, version).await
+            && includes_local_edits(self.files, text).await
+        {
+            return self.install(version).await;
+        }
+
+        let path = &file_status.path;
+        let text = format!(
+            "{path} was edited locally, so this node does not install configuration version {}; push \
+             that file, or undo the edit and push again.",
+            version.number
+        );
+        self.log_once(Severity::Warning, text);
+        if file_status.installed_version() < accepted {
+            return stuck(accepted, &format!("{path} was edited locally; push that file, or undo the edit."));
+        }
+        Progress::Done
+    }
+
+    /// Restores the previous configuration file, because the cluster has rolled back the installed `version`.
+    async fn restore(&mut self, register: &Register, version: u64) -> Progress {
+        let notes = match self.files.restore().await {
+            Ok(notes) => notes,
+            Err(error) => {
+                let text = format!("cannot roll back configuration version {version} on this node: {error}.");
+                self.log_once(Severity::Alert, text);
+                return stuck(register.accepted_number(), &error.cause);
+            }
+        };
+
+        // The server availability from before the trial is no longer needed.
+        self.files.staging().results.before = None;
+        let reason = register.undone.as_ref().map_or("", |undone| &undone.why);
+        let text = format!("rolled back configuration version {version} on this node: {reason}");
+        self.log_once(Severity::Warning, text);
+        for note in notes.lines() {
+            self.log_once(Severity::Warning, note.to_owned());
+        }
+        self.files.staging().restored = RestoreNotes { version, notes };
+        Progress::CheckAgain
+    }
+
+    /// Fetches `version`, writes it to this node's configuration file and loads it.
+    async fn install(&mut self, version: &Version) -> Progress {
+        let files = self.files;
+        let number = version.number;
+        let is_accepted = files.register().kept.is_some_and(|kept| kept.number == number);
+
+        // The content is `None` if no node can supply it, and an error if a witness cannot derive its own file from it.
+        let content = if files.0.is_witness {
+            witness::obtain(self.node, files, version).await
+        } else {
+            fetch_version(self.node, files, version).await.map(Ok)
+        };
+        let Some(content) = content else { return self.report_unavailable(number, is_accepted) };
+
+        let (baseline, observations) = match self.trial_of(number) {
+            Some(trial) => super::push::gather_baseline(self.node, files, self.me, trial).await,
+            None => Default::default(),
+        };
+        files.save_baseline(number, baseline);
+        files.supplement_baseline(observations);
+
+        // If the version needs a new worker, this task ends before the response.
+        files.begin_install(number, is_accepted);
+        let result = match content {
+            Ok(text) if files.0.is_witness => {
+                files.call_writer(Order::Install(number, text.to_vec())).await.map(drop)
+            }
+            Ok(text) => files.install(version, text.to_vec(), files.version()).await,
+            Err(error) => Err(Failure::from(error.to_string())),
+        };
+        files.end_install(number, &result);
+
+        match result {
+            Ok(()) => {
+                if let Some(trial) = self.trial_of(number) {
+                    files.watch_traffic(&trial);
+                }
+                let text = format!("loaded configuration version {number}, pushed via {}.", version.asked);
+                self.log_once(Severity::Notice, text);
+            }
+            Err(failure) => {
+                let text = format!(
+                    "cannot load configuration version {number}, keeping the running configuration: {}",
+                    failure.text.trim_end()
+                );
+                self.log_once(Severity::Alert, text);
+            }
+        }
+        Progress::CheckAgain
+    }
+
+    /// Handles a version whose content no reachable node could supply.
+    fn report_unavailable(&mut self, number: u64, is_accepted: bool) -> Progress {
+        if is_accepted {
+            return stuck(number, "No reachable node has that version; start one, or push again.");
+        }
+        // That is normal for a witness, which gets a version only from a node that has loaded it.
+        if !self.files.0.is_witness {
+            let text = format!(
+                "no reachable node has configuration version {number}; this node keeps its current configuration."
+            );
+            self.log_once(Severity::Warning, text);
+        }
+        Progress::RetryLater
+    }
+
+    /// Returns the running trial of version `number`, unless this node is a witness and so has no traffic to watch.
+    fn trial_of(&self, number: u64) -> Option<Trial> {
+        if self.files.0.is_witness {
+            return None;
+        }
+        self.files.register().trial.filter(|trial| trial.version.number == number)
+    }
+
+    fn log_once(&mut self, severity: Severity, text: String) {
+        if self.last_logged.as_ref() != Some(&text) {
+            self.files.0.events.record(severity, text.clone());
+            self.last_logged = Some(text);
+        }
+    }
+}
+
+/// Waits until this node has applied everything committed before the call. Fails on timeout or without a
+/// quorum.
+pub(crate) async fn catch_up(node: &Node, replica: &Replica) -> Result<(), CatchUpError> {
+    let deadline = now() + REQUEST_TIMEOUT;
+    let read_index = node.read_index(deadline).await.map_err(CatchUpError::NoReadIndex)?;
+    while replica.look(|_, applied| applied) < read_index {
+        if now() >= deadline {
+            return Err(CatchUpError::Lagging);
+        }
+        sleep(DEBOUNCE_DELAY).await;
+    }
+    Ok(())
+}
+
+pub(crate) async fn inspect_file(files: &Files) -> Result<FileStatus, Failure> {
+    match files.call_writer(Order::Look).await? {
+        Report::Standing(file_status) => Ok(file_status),
+        _ => Err(Failure::unexpected_response()),
+    }
+}
+
+/// Fetches a pushed configuration and validates it on this node.
+async fn validate_candidate(node: &Node, files: &Files, candidate: &Candidate) -> CheckResult {
+    let refused = |reason: String| CheckResult { refused: Some(reason), ..CheckResult::default() };
+    let file_status = match inspect_file(files).await {
+        Ok(file_status) => file_status,
+        Err(failure) => return refused(failure.text),
+    };
+
+    let Candidate { digest, length, from, .. } = candidate;
+    let deadline = now() + REQUEST_TIMEOUT;
+    let text = loop {
+        match fetch(node, files, Some(from), digest, *length).await {
+            Ok(text) => break text,
+            // Retry until the deadline: a node that has just joined may not have received the cluster
+            // membership yet, so it has no peer to fetch from.
+            Err(_) if now() < deadline => sleep(FETCH_RETRY_DELAY).await,
+            Err(reason) => return refused(format!("cannot fetch the configuration from {from}: {reason}")),
+        }
+    };
+
+    let version = file_status.installed_version();
+    let edited = find_lost_edit(node, files, candidate, &file_status, &text).await;
+    match files.call_writer(Order::Check(text.to_vec())).await {
+        Ok(Report::Done(warnings)) => CheckResult { refused: None, warnings, version, edited },
+        Ok(_) => refused(Failure::unexpected_response().text),
+        Err(failure) => refused(failure.text),
+    }
+}
+
+/// Returns the path of a file in which installing `text` would discard a local change.
+async fn find_lost_edit(
+    node: &Node,
+    files: &Files,
+    candidate: &Candidate,
+    file_status: &FileStatus,
+    text: &Text,
+) -> Option<String> {
+    if file_status.loses(&candidate.digest) && !includes_local_edits(files, Arc::clone(text)).await {
+        return Some(file_status.path.clone());
+    }
+    if let Ok(Report::Done(path)) = files.call_writer(Order::Conflicts(text.to_vec())).await
+        && !path.is_empty()
+    {
+        return Some(path);
+    }
+
+    // Releases before 0.5 push files without merging the changes that other writers have made to them.
+    let from = &candidate.from;
+    if !is_before_0_5(node, from).await {
+        return None;
+    }
+    let name = files.find_lost_change(text).await?;
+    // The sender prints this text in place of a path, and proceeds only with 'force'.
+    Some(format!(
+        "{from} runs a version of lb that would discard the changes of others, so push through an upgraded \
+         node. {name}"
+    ))
+}
+
+/// Returns whether the peer `name` runs a release before 0.5, by sending it a harmless query that those refuse.
+async fn is_before_0_5(node: &Node, name: &str) -> bool {
+    let status = node.status();
+    let me = status.node;
+    let seat = status.seats.into_iter().find(|seat| seat.node != me && seat.member.name == name);
+    let Some(seat) = seat else { return false };
+    let mut line = node.line(seat.node, seat.member);
+    let response = line.send_config_request(ConfigRequest::RolledBack(0), REQUEST_TIMEOUT).await;
+    matches!(response, Err(crate::transport::Error::Refused(_)))
+}
+
+async fn fetch_version(node: &Node, files: &Files, version: &Version) -> Option<Text> {
+    fetch(node, files, None, &version.digest, version.length).await.ok()
+}
+
+/// Returns a configuration from the local cache or file, or downloads it from a peer. The error is
+/// that of the last peer tried.
+pub(crate) async fn fetch(
+    node: &Node,
+    files: &Files,
+    from: Option<&str>,
+    digest: &Digest,
+    length: usize,
+) -> Result<Text, FetchError> {
+    if length > MAX_TEXT {
+        return Err(FetchError::TooLarge(length));
+    }
+    if let Some(text) = files.text(digest).await {
+        return Ok(text);
+    }
+
+    let status = node.status();
+    let mut others = status.seats;
+    others.retain(|seat| {
+        seat.node != status.node && !seat.member.witness && from.is_none_or(|from| seat.member.name == from)
+    });
+
+    let mut last_error = FetchError::UnknownSource;
+    for seat in others {
+        match download(node.line(seat.node, seat.member), digest, length).await {
+            Ok(bytes) if bytes.len() == length && Digest::of(&bytes) == *digest => {
+                let text = Arc::new(bytes);
+                files.staging().cache(digest.clone(), Arc::clone(&text));
+                return Ok(text);
+            }
+            Ok(_) => {}
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
+}
+
+/// Requests chunks of a configuration from one peer until `length` bytes have arrived.
+async fn download(mut line: Line, digest: &Digest, length: usize) -> Result<Vec<u8>, FetchError> {
+    let mut bytes = Vec::new();
+    while bytes.len() < length {
+        let request = ConfigRequest::Piece(digest.clone(), bytes.len());
+        match line.send_config_request(request, REQUEST_TIMEOUT).await? {
+            ConfigResponse::Piece(Some(chunk)) if !chunk.is_empty() => bytes.extend_from_slice(&chunk),
+            _ => return Err(FetchError::Missing),
+        }
+    }
+    Ok(bytes)
+}
+
+impl Files {
+    fn next_candidate(&self) -> Option<Candidate> {
+        self.staging().next()
+    }
+
+    /// Records the version that is on the disk, and the last one whose trial has ended.
+    fn record_installed(&self, installed: u64, register: &Register) {
+        let mut staging = self.staging();
+        staging.version = installed;
+        staging.last_finished_trial = register.accepted_number().max(register.rolled_back_number());
+    }
+
+    /// Returns the last version that this node failed to load, with the cause.
+    fn last_failure(&self) -> Option<(u64, String)> {
+        let results = &self.staging().results;
+        let (number, text) = results.failed.clone()?;
+        Some((number, results.cause.clone().unwrap_or(text)))
+    }
+
+    fn begin_install(&self, number: u64, is_accepted: bool) {
+        let results = &mut self.staging().results;
+        results.loading = Some(number);
+        results.cause = None;
+        results.is_catching_up = is_accepted;
+        if results.failed.as_ref().is_none_or(|(failed, _)| *failed != number) {
+            results.retry_delay = Duration::ZERO;
+        }
+    }
+
+    fn end_install(&self, number: u64, result: &Result<(), Failure>) {
+        let mut staging = self.staging();
+        staging.results.loading = None;
+        // After a failed load, the next reload would otherwise treat these lists as pushed.
+        staging.results.lists.clear();
+        staging.results.is_catching_up = false;
+
+        match result {
+            Ok(()) => {
+                staging.version = number;
+                staging.results.failed.take_if(|(failed, _)| *failed == number);
+            }
+            Err(failure) => {
+                staging.results.cause = Some(failure.cause.clone());
+                staging.results.failed = Some((number, failure.text.clone()));
+            }
+        }
+    }
+
+    fn next_retry_delay(&self) -> Duration {
+        let results = &mut self.staging().results;
+        results.retry_delay = RETRY_DELAYS.after(results.retry_delay);
+        results.retry_delay
+    }
+}
+
+/// Returns whether the configuration in the encoded version `text` equals the configuration file on this node's disk.
+async fn includes_local_edits(files: &Files, text: Text) -> bool {
+    let Ok(own) = files.fetch(Selection::None).await else { return false };
+    let compare = async move { Bundle::decode(&text).is_ok_and(|pushed| pushed.config == own.bundle.config) };
+    lb_engine::admin::management::run(compare).await.unwrap_or(false)
+}

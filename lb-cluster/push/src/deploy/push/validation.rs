@@ -1,0 +1,257 @@
+//! Validation of a pushed configuration by the nodes, and the report of their results to the operator.
+
+use super::endpoint::{Endpoint, Endpoints, REQUEST_TIMEOUT, send_request};
+use super::{POLL_INTERVAL, PUSH_DISABLED_MESSAGE, join_names};
+use crate::disk::writer::{Order, Report};
+use crate::messages::config::{CheckResult, ConfigRequest, ConfigResponse};
+use crate::runtime::{now, sleep};
+use crate::{Files, transport};
+use futures_util::future::join_all;
+use haproxy_cfg_parser::PID_SUFFIX;
+use std::fmt::Write;
+use std::time::{Duration, Instant};
+
+/// Maximum time for a node to validate a configuration.
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time that a busy node is given to apply the outcome of the previous push.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Result of requesting validation from one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Validation {
+    Checked(CheckResult),
+    Busy,
+    Disabled,
+    /// The node runs a version of lb that does not support pushes.
+    Unsupported,
+    /// The node is unreachable, for the given reason.
+    Unreachable(String),
+}
+
+impl Validation {
+    /// Returns whether the push conflicts with another push or with a local edit.
+    pub(super) fn is_conflict(&self) -> bool {
+        match self {
+            Self::Checked(result) => result.edited.is_some(),
+            Self::Busy => true,
+            _ => false,
+        }
+    }
+}
+
+/// Validates the configuration on all nodes. Also returns the time from which they all sample their traffic.
+///
+/// The first reachable node is reserved before the others. Simultaneous pushes could otherwise each reserve some of
+/// the nodes, and all fail.
+pub(super) async fn validate_on_all(
+    files: &Files,
+    me: &str,
+    endpoints: &mut [(String, Endpoint)],
+    request: &ConfigRequest,
+) -> (Vec<(String, Validation)>, Instant) {
+    // Contact the nodes one by one until one is reserved, which `poll` reports as `None`.
+    let mut validations = Vec::new();
+    for (name, endpoint) in endpoints.iter_mut() {
+        match poll(files, me, endpoint, request, PollUntil::Reserved).await {
+            None => break,
+            Some(Validation::Busy) => return (vec![(name.clone(), Validation::Busy)], now()),
+            Some(validation) => validations.push((name.clone(), validation)),
+        }
+    }
+
+    // Poll the reserved node and the remaining ones in parallel.
+    let sampling_start = now();
+    let mut rest = Vec::new();
+    for (name, endpoint) in endpoints.iter_mut().skip(validations.len()) {
+        rest.push(async move {
+            Some((name.clone(), poll(files, me, endpoint, request, PollUntil::Validated).await?))
+        });
+    }
+    validations.extend(join_all(rest).await.into_iter().flatten());
+    (validations, sampling_start)
+}
+
+/// Validates the configuration `text` on the `witnesses` if it changes the VIP groups. A group is served only once
+/// every member runs it, so a witness that cannot take the change rejects it.
+pub(super) async fn validate_on_witnesses(
+    files: &Files,
+    me: &str,
+    witnesses: Endpoints,
+    text: &[u8],
+) -> Vec<(String, Validation)> {
+    let refusal =
+        |reason: String| Validation::Checked(CheckResult { refused: Some(reason), ..CheckResult::default() });
+    if witnesses.is_empty() {
+        return Vec::new();
+    }
+
+    // The privileged process returns the lines that a witness needs, but only if the VIP groups change.
+    let lines = match files.call_writer(Order::Regrouping(text.to_vec())).await {
+        Ok(Report::Text(lines)) => lines,
+        Ok(_) => return Vec::new(),
+        Err(failure) => return vec![(me.to_owned(), refusal(failure.text))],
+    };
+
+    let mut validations = Vec::new();
+    for (name, mut endpoint) in witnesses {
+        let reason = match send_request(files, me, &mut endpoint, ConfigRequest::CheckLines(lines.clone()))
+            .await
+        {
+            Ok(ConfigResponse::Checked(checked)) => {
+                validations.push((name, Validation::Checked(checked)));
+                continue;
+            }
+            Ok(_) => {
+                "accepts no pushes. Add 'shared-config restricted' to its 'cluster' section and restart it"
+                    .to_owned()
+            }
+            Err(transport::Error::Refused(_)) => {
+                "runs a version of lb that cannot follow. Upgrade it".to_owned()
+            }
+            Err(error) => format!("does not answer ({error}). Start it"),
+        };
+        let reason =
+            format!("The file changes the VIP groups, but this witness {reason}, or edit every node's file.");
+        validations.push((name, refusal(reason)));
+    }
+    validations
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PollUntil {
+    Reserved,
+    Validated,
+}
+
+/// Polls a node until it has validated the configuration, declined, or timed out. With [`PollUntil::Reserved`], returns
+/// `None` as soon as the node is reserved for this push and has begun to validate.
+async fn poll(
+    files: &Files,
+    me: &str,
+    endpoint: &mut Endpoint,
+    request: &ConfigRequest,
+    until: PollUntil,
+) -> Option<Validation> {
+    let deadline = now() + VALIDATION_TIMEOUT;
+    let busy_deadline = now() + BUSY_TIMEOUT;
+    let revision = files.register().turn();
+    // A busy node may just not have applied the end of the previous push yet. However, a new revision of the register
+    // means that a concurrent push has won, so waiting longer cannot help.
+    let may_be_lagging = || now() < busy_deadline && files.register().turn() == revision;
+
+    let mut last_request_failed = false;
+    loop {
+        match send_request(files, me, endpoint, request.clone()).await {
+            Ok(ConfigResponse::Checked(checked)) => return Some(Validation::Checked(checked)),
+            Ok(ConfigResponse::Busy) if !may_be_lagging() => return Some(Validation::Busy),
+            Ok(ConfigResponse::Closed) => return Some(Validation::Disabled),
+            Ok(ConfigResponse::Wait) if until == PollUntil::Reserved => return None,
+            Ok(_) => last_request_failed = false,
+            Err(transport::Error::Refused(_)) => return Some(classify_refusal(endpoint).await),
+            // Retry once: the first error may come from a stale connection.
+            Err(error) if last_request_failed => {
+                return Some(Validation::Unreachable(error.to_string()));
+            }
+            Err(_) => last_request_failed = true,
+        }
+
+        if now() >= deadline {
+            return Some(Validation::Unreachable("validation timed out after two minutes".to_owned()));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Determines why a node refused a validation request. Either its lb version does not support pushes, or it
+/// has lost its data and has a new node ID. A node with a new ID refuses all requests until an operator
+/// re-adds it.
+async fn classify_refusal(endpoint: &mut Endpoint) -> Validation {
+    if let Endpoint::Remote(line) = endpoint
+        && !line.is_reachable(REQUEST_TIMEOUT).await
+    {
+        return Validation::Unreachable(
+            "its node ID has changed: add it again with 'lb cluster invite' or 'cluster add-node'".to_owned(),
+        );
+    }
+    Validation::Unsupported
+}
+
+/// Lists each node that objects to the configuration, with its reason. Returns `None` if none does.
+pub(super) fn format_objections(validations: &[(String, Validation)], force: bool) -> Option<String> {
+    let mut out = String::new();
+    let refusals = validations.iter().filter_map(|(name, validation)| match validation {
+        Validation::Checked(CheckResult { refused: Some(reason), .. }) => Some((name, reason.as_str())),
+        _ => None,
+    });
+    for (nodes, reason) in group_by_message(refusals) {
+        // Writing to a string cannot fail.
+        let _ = writeln!(out, "{} rejected the file:\n{}", join_names(&nodes), reason.trim_end());
+    }
+
+    for (name, validation) in validations {
+        let _ = match validation {
+            Validation::Checked(CheckResult { edited: Some(path), refused: None, version, .. }) if !force => {
+                writeln!(
+                    out,
+                    "{name}: {path} was edited locally since version {version}; push that file or undo the edit. \
+                     To discard local changes instead, use 'force'."
+                )
+            }
+            Validation::Busy => {
+                writeln!(out, "{name} is busy with another push; try again when it has finished.")
+            }
+            Validation::Disabled => writeln!(out, "{name}: {PUSH_DISABLED_MESSAGE}"),
+            Validation::Unsupported => {
+                writeln!(out, "{name} runs a version of lb that does not support pushes; upgrade it first.")
+            }
+            Validation::Checked(_) | Validation::Unreachable(_) => Ok(()),
+        };
+    }
+    if out.is_empty() { None } else { Some(out + "Nothing was changed.") }
+}
+
+/// Removes a prefix such as `[WARNING] (1234) : `, whose PID differs between nodes.
+fn strip_log_prefix(line: &str) -> &str {
+    match line.split_once(PID_SUFFIX) {
+        Some((_, message)) if line.starts_with('[') => message,
+        _ => line,
+    }
+}
+
+/// Groups nodes by identical message, ignoring log prefixes.
+fn group_by_message<'a>(
+    messages: impl Iterator<Item = (&'a String, &'a str)>,
+) -> Vec<(Vec<String>, &'a str)> {
+    let is_same =
+        |one: &str, other: &str| one.lines().map(strip_log_prefix).eq(other.lines().map(strip_log_prefix));
+    let mut groups: Vec<(Vec<String>, &str)> = Vec::new();
+    for (name, text) in messages {
+        match groups.iter_mut().find(|(_, known)| is_same(known, text)) {
+            Some((names, _)) => names.push(name.clone()),
+            None => groups.push((vec![name.clone()], text)),
+        }
+    }
+    groups
+}
+
+/// Formats the unreachable nodes and the validation warnings for the operator.
+pub(super) fn format_warnings(validations: &[(String, Validation)]) -> String {
+    let mut out = String::new();
+    for (name, validation) in validations {
+        if let Validation::Unreachable(reason) = validation {
+            let _ =
+                writeln!(out, "{name} is unreachable ({reason}); it will install the file when it rejoins.");
+        }
+    }
+
+    let warnings = validations.iter().filter_map(|(name, validation)| match validation {
+        Validation::Checked(checked) if !checked.warnings.is_empty() => {
+            Some((name, checked.warnings.as_str()))
+        }
+        _ => None,
+    });
+    for (nodes, warnings) in group_by_message(warnings) {
+        let _ = writeln!(out, "{} reported warnings:\n{}", join_names(&nodes), warnings.trim_end());
+    }
+    out
+}

@@ -1,0 +1,12 @@
+//! The files of a node. Except for the worker's end of `writer`, this code runs as root.
+//!
+//! - [`writer`] receives the worker's orders, and [`config_file`] carries them out.
+//! - [`tree`] is the only module that writes a version's files.
+//! - `archive` keeps the contents of recent versions for `lb cluster rollback`.
+//! - `tls_paths` finds the purposes for which a configuration reads certificates and CRLs.
+
+pub(crate) mod archive;
+pub mod config_file;
+pub(crate) mod tls_paths;
+pub mod tree;
+pub mod writer;

@@ -1,0 +1,131 @@
+//! Server availability per backend, compared before and after a configuration change. Servers
+//! without checks or in maintenance are ignored.
+
+use lb_proxy::base::check::Outcome;
+use lb_proxy::compile::Plan;
+use lb_proxy::model::check::Probe;
+use lb_proxy::model::server::Server;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The number of servers that are up, by backend name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Availability(BTreeMap<String, ServerCount>);
+
+/// A new worker inherits this type as the JSON array `[up, total]`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+struct ServerCount {
+    up: usize,
+    total: usize,
+}
+
+impl Serialize for ServerCount {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (self.up, self.total).serialize(serializer)
+    }
+}
+
+impl ServerCount {
+    /// Returns whether a smaller share of the servers is up than in `other`.
+    fn is_below(self, other: Self) -> bool {
+        self.up * other.total < other.up * self.total
+    }
+}
+
+fn is_checked(server: &Server) -> bool {
+    server.check.is_some() || server.agent.is_some() || server.tracked().is_some()
+}
+
+/// Returns whether the server's last check has passed, and only `rise` keeps it down, as after a start with `init-state`.
+fn is_rising(server: &Server) -> bool {
+    let passes = |check: &Probe| !check.allows_up() && check.last().outcome == Outcome::Passed;
+    server.check.as_deref().is_some_and(passes) && server.agent.as_deref().is_none_or(Probe::allows_up)
+}
+
+impl Availability {
+    /// Counts the servers that are currently up, or on their way up, in each backend.
+    pub fn read(plan: &Plan) -> Self {
+        let mut counts = BTreeMap::new();
+        for backend in plan.backends.snapshot().iter() {
+            let servers = backend.servers.load();
+            let mut count = ServerCount::default();
+            for server in servers.iter().filter(|server| is_checked(server) && !server.in_maintenance()) {
+                count.total += 1;
+                if server.up() || is_rising(server) {
+                    count.up += 1;
+                }
+            }
+            counts.insert(backend.name.clone(), count);
+        }
+        Self(counts)
+    }
+
+    pub fn retain(&mut self, keep: impl Fn(&str) -> bool) {
+        self.0.retain(|backend, _| keep(backend));
+    }
+
+    /// Returns a message about the first backend whose availability has regressed. That means its percentage of servers
+    /// up is below `min_up` and also lower than in `before`. Without `before`, every backend is compared with 100%.
+    pub fn find_regression(&self, before: Option<&Self>, min_up: u8) -> Option<String> {
+        let minimum = ServerCount { up: usize::from(min_up), total: 100 };
+        for (backend, count) in &self.0 {
+            let ServerCount { up, total } = *count;
+            let earlier = before.and_then(|before| before.0.get(backend)).filter(|earlier| earlier.total > 0);
+            let expected = match earlier {
+                Some(earlier) => *earlier,
+                // By default, a backend with new checks needs only one server. The others may be down by design, as
+                // database replicas are.
+                None if before.is_some() && min_up == crate::MIN_UP => ServerCount { up: 1, total },
+                None => ServerCount { up: total, total },
+            };
+
+            if count.is_below(minimum) && count.is_below(expected) {
+                let mut message = format!("of backend {backend}, {up} of {total} servers are up");
+                if let Some(earlier) = earlier {
+                    message += &format!("; before, {} of {} were", earlier.up, earlier.total);
+                }
+                return Some(message);
+            }
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn levels(all: &[(&str, usize, usize)]) -> Availability {
+        Availability(
+            all.iter().map(|&(name, up, total)| (name.to_owned(), ServerCount { up, total })).collect(),
+        )
+    }
+
+    #[test]
+    fn counts_keep_their_released_form() {
+        let json = r#"{"a":[1,2]}"#;
+        let counts = levels(&[("a", 1, 2)]);
+        assert_eq!(serde_json::to_string(&counts).ok().as_deref(), Some(json));
+        assert_eq!(serde_json::from_str::<Availability>(json).ok(), Some(counts));
+    }
+
+    #[test]
+    fn only_reduced_availability_is_a_regression() {
+        let before = levels(&[("a", 4, 4), ("b", 1, 4), ("c", 0, 0)]);
+        let regression = |now: &[(&str, usize, usize)]| levels(now).find_regression(Some(&before), 50);
+        assert_eq!(regression(&[("a", 2, 4), ("b", 1, 4), ("c", 0, 0)]), None);
+        // Backend `b` goes from 25% to 33% of its servers up. That is below 50%, but it is not a
+        // regression.
+        assert_eq!(regression(&[("b", 1, 3)]), None);
+        let text = "of backend a, 1 of 4 servers are up; before, 4 of 4 were";
+        assert_eq!(regression(&[("a", 1, 4)]).as_deref(), Some(text));
+        assert!(regression(&[("b", 0, 4)]).is_some());
+        for unknown in ["c", "d"] {
+            let text = format!("of backend {unknown}, 0 of 2 servers are up");
+            assert_eq!(regression(&[(unknown, 0, 2)]), Some(text));
+            assert_eq!(regression(&[(unknown, 1, 3)]), None);
+        }
+        assert!(levels(&[("d", 2, 3)]).find_regression(Some(&before), 100).is_some());
+        assert_eq!(levels(&[("a", 0, 4)]).find_regression(Some(&before), 0), None);
+    }
+}

@@ -1,0 +1,308 @@
+//! Sending side of stick table replication: collects local updates and delivers them to each peer.
+//!
+//! A peer that is new, or has lost updates, gets a *full sync* of all entries. So do all peers when one starts or goes,
+//! because its last updates may have reached only some of them.
+
+use super::access::AccessGuard;
+use super::outbox::Outbox;
+use super::peers::Run;
+use super::{Inner, TableReplicator};
+use crate::control::View;
+use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
+use crate::peer_tasks::PeerTasks;
+use crate::runtime::{now, sleep};
+use crate::state::NodeId;
+use lb_consensus::raft::{Error, Line, Node};
+use lb_proxy::base::table::{Batch, FullSync, SyncFormat, Tables};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Minimum interval between two batches of table updates. The first update after a pause is sent at once.
+const BATCH_INTERVAL: Duration = Duration::from_millis(10);
+/// Interval between keepalives to a peer. Also used for polling the membership and for retrying an
+/// unreachable peer.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between membership polls until this node has joined a cluster.
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Minimum pause after a failed request.
+const MIN_RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// Timeout for a peer's response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Replicates stick tables until the future is dropped.
+///
+/// Each iteration follows the membership, and queues the next batch for the peers' tasks.
+pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watch::Receiver<Option<View>>) {
+    let Some(inner) = &replicator.inner else { return };
+    let me = node.status().node;
+    inner.peers.lock().set_me(me);
+    let mut senders: PeerTasks<Arc<Outbox>> = PeerTasks::default();
+    let mut poll_at = now();
+    loop {
+        let Some(tables) = inner.tables() else {
+            senders.clear();
+            tokio::select! {
+                biased;
+                () = inner.wakeup.notified() => {}
+                () = sleep(KEEPALIVE_INTERVAL) => {}
+            }
+            continue;
+        };
+
+        if now() >= poll_at || inner.peers.lock().has_changed() {
+            let status = view.borrow().as_ref().map(|view| view.status.clone());
+            let is_member = status.iter().flat_map(|status| &status.seats).any(|seat| seat.node == me);
+            poll_at = now() + if is_member { KEEPALIVE_INTERVAL } else { JOIN_POLL_INTERVAL };
+            let others = status.map(|status| status.proxy_peers()).unwrap_or_default();
+            inner.peers.lock().expire(|peer| others.contains_key(&peer), now());
+            senders.update(&others, |id, member| {
+                let outbox = Arc::<Outbox>::default();
+                let line = node.line(id, member.clone());
+                (Arc::clone(&outbox), sync_peer(line, me, Arc::clone(inner), outbox))
+            });
+        }
+
+        let until_renewal = tables.start_renewals();
+        let mut local_updates = tables.counted();
+        if queue_batch(inner, &tables, &senders).await {
+            sleep(BATCH_INTERVAL).await;
+            continue;
+        }
+        tokio::select! {
+            biased;
+            () = inner.wakeup.notified() => {}
+            Ok(()) = local_updates.changed() => {}
+            Some(_) = senders.join_next() => {}
+            () = sleep(poll_at.saturating_duration_since(now()).min(until_renewal)) => {}
+        }
+    }
+}
+
+/// Queues the local changes for all peers. Returns whether there were any.
+async fn queue_batch(inner: &Inner, tables: &Arc<Tables>, senders: &PeerTasks<Arc<Outbox>>) -> bool {
+    let access = inner.access.acquire().await;
+    discount_connections(inner, &access, tables).await;
+
+    // Read the peers' probes first. An answer promises all changes that were made before its probe arrived.
+    let needs_full_sync = inner.peers.lock().take_change();
+    let outboxes: Vec<_> =
+        senders.iter().map(|(peer, outbox)| (outbox, inner.peers.lock().progress_for(peer))).collect();
+    let has_legacy_peers = outboxes.iter().any(|(_, progress)| progress.run.is_legacy);
+
+    let batch = next_batch(&access, tables, has_legacy_peers).await;
+    let messages: Vec<_> = batch.messages.into_iter().map(Arc::new).collect();
+    let legacy_messages: Vec<_> = batch.legacy_messages.into_iter().map(Arc::new).collect();
+    for (outbox, progress) in outboxes {
+        outbox.put(if progress.run.is_legacy { &legacy_messages } else { &messages }, progress);
+        if needs_full_sync {
+            outbox.request_full_sync();
+        }
+    }
+    !messages.is_empty()
+}
+
+/// Removes from the tables the connections of the peers that have gone.
+pub(super) async fn discount_connections(inner: &Inner, access: &AccessGuard, tables: &Arc<Tables>) {
+    let discounted = inner.peers.lock().take_discounted();
+    for peer in discounted {
+        access.run(tables, move |tables| tables.discount_connections(peer.0)).await;
+    }
+}
+
+/// Encodes the local changes since the previous batch.
+pub(super) async fn next_batch(access: &AccessGuard, tables: &Arc<Tables>, has_legacy_peers: bool) -> Batch {
+    if !tables.has_updates() {
+        return Batch::default();
+    }
+    access.run(tables, move |tables| tables.encode_batch(has_legacy_peers)).await
+}
+
+/// Encodes the next message of a full sync. Returns `None` once the sync is complete.
+pub(super) async fn next_sync_message(
+    access: &AccessGuard,
+    tables: &Arc<Tables>,
+    cursor: &mut FullSync,
+    format: SyncFormat,
+) -> Option<Vec<u8>> {
+    let mut position = std::mem::take(cursor);
+    let encode = move |tables: &Tables| (tables.encode_sync(&mut position, format), position);
+    let (message, advanced) = access.run(tables, encode).await;
+    *cursor = advanced;
+    message
+}
+
+/// The full syncs that one peer is due.
+#[derive(Default)]
+struct FullSyncs {
+    /// The run of the peer for which they are encoded.
+    run: Run,
+    /// Whether that run has completed one.
+    has_completed: bool,
+    /// The remaining passes over the tables in the current full sync. Empty if there is none.
+    passes: VecDeque<SyncFormat>,
+    cursor: FullSync,
+    /// Whether a full sync must start, after the current one.
+    is_requested: bool,
+}
+
+impl FullSyncs {
+    fn is_due(&self) -> bool {
+        self.is_requested || !self.passes.is_empty()
+    }
+
+    /// Abandons the current full sync, and requests a new one.
+    fn restart(&mut self) {
+        self.passes.clear();
+        self.cursor = FullSync::default();
+        self.is_requested = true;
+    }
+
+    fn set_run(&mut self, run: Run) {
+        if run != self.run {
+            self.run = run;
+            self.has_completed = false;
+            self.restart();
+        }
+    }
+
+    /// Adds the next message for `peer` to `updates`, if a full sync is due.
+    async fn advance(
+        &mut self,
+        access: &AccessGuard,
+        tables: &Arc<Tables>,
+        peer: NodeId,
+        updates: &mut TableUpdates,
+    ) {
+        let is_first = self.passes.is_empty();
+        if is_first && std::mem::take(&mut self.is_requested) {
+            self.passes = match (self.run.is_legacy, self.has_completed) {
+                (false, _) => [SyncFormat::Current].into(),
+                (true, false) => [SyncFormat::LegacyRestore(peer.0), SyncFormat::Legacy].into(),
+                (true, true) => [SyncFormat::Legacy].into(),
+            };
+        }
+
+        let Some(&format) = self.passes.front() else { return };
+        if let Some(message) = next_sync_message(access, tables, &mut self.cursor, format).await {
+            updates.messages.push(message);
+        } else {
+            self.cursor = FullSync::default();
+            self.passes.pop_front();
+        }
+        self.has_completed |= self.passes.is_empty();
+        updates.full_sync_flags = Some((is_first, self.passes.is_empty()));
+    }
+}
+
+/// Returns the next requests for `peer`: its queued updates, followed by the next part of a full sync if one is due.
+async fn next_requests(
+    inner: &Inner,
+    tables: &Arc<Tables>,
+    outbox: &Outbox,
+    syncs: &mut FullSyncs,
+    me: NodeId,
+    peer: NodeId,
+) -> Vec<TableUpdatesWithAck> {
+    // Wait for a batch that is being encoded, so that a full sync cannot overtake its older counts.
+    let access = inner.access.acquire().await;
+    let taken = outbox.take();
+    syncs.set_run(taken.progress.run);
+    syncs.is_requested |= taken.needs_full_sync;
+
+    let new_updates =
+        |messages| TableUpdates { from: me, run_id: inner.incarnation, full_sync_flags: None, messages };
+    let mut requests = Vec::new();
+    let mut updates = new_updates(taken.messages);
+    // The sync must not wait for a round without updates, which a busy table never has.
+    if taken.is_complete && syncs.is_due() {
+        if !updates.messages.is_empty() {
+            let updates = std::mem::replace(&mut updates, new_updates(Vec::new()));
+            requests.push(TableUpdatesWithAck { updates, sequence: 0, acknowledged: (0, 0) });
+        }
+        syncs.advance(&access, tables, peer, &mut updates).await;
+    }
+    drop(access);
+
+    let progress = taken.progress;
+    let has_sent_all = taken.is_complete && !syncs.is_due();
+    let acknowledged =
+        if has_sent_all { (progress.run.incarnation, progress.answered_probe) } else { (0, 0) };
+    // A probe follows the updates before it, so that its answer confirms those too.
+    let sequence = if taken.is_complete { progress.probe } else { 0 };
+    requests.push(TableUpdatesWithAck { updates, sequence, acknowledged });
+    for request in &mut requests {
+        request.updates.messages.push(Tables::clock_message(tables.clock_time()));
+    }
+    requests
+}
+
+/// Sends `requests` in order. Returns whether the peer needs a full sync after the last one.
+async fn send_all(line: &mut Line, requests: Vec<TableUpdatesWithAck>) -> Result<bool, Error> {
+    let mut needs_full_sync = false;
+    for request in requests {
+        needs_full_sync = line.send_table_updates(request, REQUEST_TIMEOUT).await?;
+    }
+    Ok(needs_full_sync)
+}
+
+/// Sends a full sync to one peer, then incremental updates.
+async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Outbox>) {
+    let mut syncs = FullSyncs { is_requested: true, ..FullSyncs::default() };
+    loop {
+        let Some(tables) = inner.tables() else {
+            sleep(KEEPALIVE_INTERVAL).await;
+            continue;
+        };
+
+        let requests = next_requests(&inner, &tables, &outbox, &mut syncs, me, line.to()).await;
+        match send_all(&mut line, requests).await {
+            Ok(needs_full_sync) => syncs.is_requested |= needs_full_sync && !syncs.is_due(),
+            Err(error) => {
+                tracing::debug!("cluster: {error}");
+                sleep(MIN_RETRY_PAUSE).await;
+                tokio::select! {
+                    biased;
+                    () = outbox.wait_for_progress() => {}
+                    () = sleep(KEEPALIVE_INTERVAL) => {}
+                }
+                outbox.clear();
+                syncs.restart();
+            }
+        }
+
+        if !syncs.is_due() && outbox.is_empty() {
+            tokio::select! {
+                biased;
+                () = outbox.wait_for_work() => {}
+                () = sleep(KEEPALIVE_INTERVAL) => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::replication::tables::peers::Progress;
+    use crate::replication::tables::tests::tables_with_count;
+
+    #[tokio::test]
+    async fn full_sync_completes_although_every_round_has_updates() {
+        let (tables, _entry) = tables_with_count(1);
+        let replicator = TableReplicator::of(Arc::clone(&tables), 0);
+        let inner = replicator.inner.as_ref().unwrap();
+        let outbox = Outbox::default();
+        let mut syncs = FullSyncs { is_requested: true, ..FullSyncs::default() };
+
+        let mut all_flags = Vec::new();
+        for _ in 0..3 {
+            outbox.put(&[Arc::new(vec![1])], Progress::default());
+            let requests = next_requests(inner, &tables, &outbox, &mut syncs, NodeId(1), NodeId(2)).await;
+            all_flags.extend(requests.iter().map(|request| request.updates.full_sync_flags));
+        }
+        assert_eq!(all_flags, [None, Some((true, false)), None, Some((false, true)), None]);
+    }
+}

@@ -1,0 +1,180 @@
+//! The interface between the state machines and the network.
+
+use crate::kernel::{Connection, InterfaceAddress, VipLocation};
+use crate::pair::Prober;
+use crate::track::policy::GroupPolicy;
+use lb_consensus::raft::Defects;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+/// Performs the network operations on the VIPs, such as adding, announcing and removing them. Calls take
+/// effect in order and do not block. Their results are reported later, by the `sense` method.
+///
+/// The methods keep their released names. The cluster calls them through `VipCommand`, whose names are more descriptive.
+pub trait VipBackend: Send {
+    /// Installs the VIP packet filter. It blocks all VIP traffic until the `guard` method opens it.
+    fn rebuild(&mut self);
+    /// Lets VIP traffic through the packet filter (the guard) until `until`.
+    fn guard(&mut self, until: Instant);
+    /// Closes the guard (the VIP packet filter), blocking VIP traffic, and resets the connections.
+    fn close(&mut self);
+    /// Like [`Self::close`], but keeps the connections until the next `close`, in case the guard opens again.
+    /// Requires [`Self::spares`].
+    #[doc(hidden)]
+    fn pause(&mut self) {
+        self.close();
+    }
+    /// Adds the VIPs to their interfaces or refreshes their lifetime.
+    fn address(&mut self);
+    /// Removes the VIPs from their interfaces.
+    fn remove(&mut self);
+    /// Announces the VIPs by gratuitous ARP or neighbour advertisement.
+    fn announce(&mut self);
+    /// Returns the backend's current status.
+    fn sense(&mut self) -> VipStatus;
+    /// Returns why the last [`Self::sense`] reported this node as unfit, if the backend can tell.
+    #[doc(hidden)]
+    fn defects(&self) -> Defects {
+        Defects::default()
+    }
+    /// Returns whether this node has yet to reach one of the proxy's backends, as after its start or a cut.
+    #[doc(hidden)]
+    fn is_unverified(&self) -> bool {
+        false
+    }
+    /// Starts a check of whether this node can serve traffic. A later `sense` reports the result.
+    fn look(&mut self) {}
+    /// Advances a graceful drain requested `_since` ago, and returns true once the VIPs may be
+    /// released.
+    fn may_leave(&mut self, _since: Duration) -> bool {
+        true
+    }
+    /// Returns whether established connections to the VIPs can continue on this node after another node has
+    /// taken over the VIPs.
+    fn spares(&self) -> bool {
+        false
+    }
+    /// Returns each VIP with the MAC address of its interface, or an empty list if unknown.
+    fn places(&mut self) -> Vec<VipLocation> {
+        Vec::new()
+    }
+    /// Releases the VIPs but keeps their established connections until `_until`. Call again to
+    /// extend the time.
+    fn drain(&mut self, _until: Instant) {}
+    /// Routes the new connections of programs on this node to the new holder, for the rest of the drain.
+    #[doc(hidden)]
+    fn divert(&mut self) {}
+    /// Keeps the kernel from resetting unknown connections to the VIPs, until the session agent holds their packets.
+    #[doc(hidden)]
+    fn mute_resets(&mut self) {}
+    /// Starts or stops suppressing the resets of unknown connections to the VIPs, which a paused node may still have.
+    #[doc(hidden)]
+    fn set_sparing(&mut self, _is_sparing: bool) {}
+    /// Routes these connections of programs on this node to the new holder, which continues them.
+    #[doc(hidden)]
+    fn disown(&mut self, _connections: &[Connection]) {}
+    /// Takes what the session thread needs, if the group has a session agent.
+    #[doc(hidden)]
+    fn take_sessions(&mut self) -> Option<SessionParts> {
+        None
+    }
+    /// Returns the VIPs whose connections can be relayed to this node.
+    #[doc(hidden)]
+    fn relayed_vips(&self) -> BTreeSet<IpAddr> {
+        BTreeSet::new()
+    }
+    /// Makes each client connection to the VIPs close after its next response.
+    fn part(&mut self) {}
+    /// Stops (`true`) or resumes accepting new connections on the VIPs. Established ones continue.
+    fn refuse(&mut self, _refuses: bool) {}
+    /// Returns the number of open connections to the VIPs.
+    fn running(&self) -> usize {
+        0
+    }
+    /// Returns a closure that lists the VIP connections, to be run on another thread.
+    fn lister(&self) -> Box<dyn FnOnce() -> Vec<Connection> + Send> {
+        Box::new(Vec::new)
+    }
+    /// Starts forwarding packets to the previous VIP holder if they belong to connections that are not open
+    /// on this node. `_places` gives that holder's MAC address for each VIP.
+    fn relay(&mut self, _places: &[VipLocation]) {}
+    /// Registers connections that are still served by the previous VIP holder, so that their packets are
+    /// relayed to it.
+    fn name(&mut self, _connections: &[Connection]) {}
+    /// Marks the list of connections relayed to the previous VIP holder as complete. Packets of all other
+    /// connections are then delivered locally.
+    fn settle(&mut self) {}
+    /// Stops relaying packets to the previous VIP holder whose MAC addresses are in `_places`. An empty list
+    /// stops relaying to all previous holders.
+    fn relay_no_more(&mut self, _places: &[VipLocation]) {}
+    /// Starts forwarding the packets of the connections in `_added` to the node that serves them,
+    /// identified by its MAC addresses in `_places`. Stops forwarding those of the connections in `_ended`.
+    /// If both are empty, starts forwarding to the QUIC sockets in `_places`.
+    #[doc(hidden)]
+    fn route(&mut self, _places: &[VipLocation], _added: &[Connection], _ended: &[Connection]) {}
+    /// Returns whether this node can hold the VIPs as a last resort, when no node is healthy. This can be
+    /// true even if [`Self::sense`] reports the node as unhealthy.
+    #[doc(hidden)]
+    fn is_degraded(&self) -> bool {
+        false
+    }
+    /// Returns whether updates to the list of relayed connections are still queued. Each call to the `sense`
+    /// method applies more of them.
+    #[doc(hidden)]
+    fn has_relay_backlog(&self) -> bool {
+        false
+    }
+    /// Returns whether the last call to the `relay` method has yet to take effect.
+    #[doc(hidden)]
+    fn is_starting_relay(&self) -> bool {
+        false
+    }
+    /// Stores the encoded message with which the VIP agent reports this process's exit to the peers.
+    #[doc(hidden)]
+    fn set_farewell(&mut self, _farewell: &[u8]) {}
+    /// Replaces the list of the VIPs that drain, after a reload has changed those of the VIP agent.
+    #[doc(hidden)]
+    fn set_vips(&mut self, _vips: &[InterfaceAddress]) {}
+    /// Returns the group's own scripts and preemption delay.
+    #[doc(hidden)]
+    fn policy(&mut self) -> Option<&mut GroupPolicy> {
+        None
+    }
+    /// Returns the object that probes the tie-breaker address and the VIPs. Only a two-node cluster (pair
+    /// mode) has one.
+    #[doc(hidden)]
+    fn prober(&mut self) -> Option<&mut dyn Prober> {
+        None
+    }
+}
+
+/// The resources of a VIP group's session thread.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct SessionParts {
+    pub lease: lb_proxy::base::lease::ListenLease,
+    /// The channel to the session agent.
+    pub agent: std::os::fd::OwnedFd,
+    pub traffic_threads: usize,
+}
+
+/// Status reported by a VIP backend.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct VipStatus {
+    /// Whether the VIP packet filter (the guard) is installed and the last command to it succeeded.
+    pub guarded: bool,
+    /// Whether all commands sent to the VIP backend have taken effect. Only then is VIP traffic certain to
+    /// be blocked after a `close`.
+    pub settled: bool,
+    /// Whether this node can serve traffic on the VIPs.
+    pub fit: bool,
+    /// Whether a network event since the last status poll requires the VIPs to be announced again by
+    /// gratuitous ARP or neighbour advertisement.
+    pub stirred: bool,
+    /// Number of times another host claimed a VIP that this node held.
+    pub claims: u64,
+    /// Number of times that the backend stopped serving the VIPs because a lease renewal was applied too
+    /// late, for example after a process pause.
+    pub fenced: u64,
+}
