@@ -47,6 +47,7 @@
 //! - Only `setting` reads the keywords in the model's `others` fields, so a misspelt name does not compile.
 //! - Messages that HAProxy also prints keep its wording, including its misspellings.
 //! - The names of the types, fields and variants in `model` feed the pinned hashes, so they must not change.
+#![warn(missing_docs)]
 
 mod check;
 mod context;

@@ -65,7 +65,6 @@ pub mod status;
 use lb_consensus::{
     counts, events, messages, peer_tasks, runtime, simulation, state, store, transport, urgency,
 };
-use lb_proxy::change::{Applied, Authority, Change};
 
 pub use cluster::Cluster;
 pub use control::View;

@@ -3,11 +3,11 @@
 
 use crate::state::Member;
 use crate::transport::{Credentials, Identity};
-use crate::vip::DefaultVipBackend;
 use lb_cluster::Cluster;
 use lb_cluster::raft::{Error, Prepared, Settings};
 use lb_harness::{loopback, wait};
 use lb_proxy::base::lease::ListenLease;
+use lb_vip::DefaultVipBackend;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::thread::sleep;

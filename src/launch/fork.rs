@@ -262,7 +262,7 @@ impl Startup {
     }
 
     /// Prepares the cluster node while the process still has its privileges.
-    fn prepare_node(&mut self, writer: Option<lb_push::writer::ConfigWriter>) -> Result<Node, String> {
+    fn prepare_node(&mut self, writer: Option<lb_push::disk::writer::ConfigWriter>) -> Result<Node, String> {
         if self.membership.is_some() {
             // Let the cluster's threads raise their scheduling priority after the privileges are dropped.
             urgency::allow();

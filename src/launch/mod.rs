@@ -141,7 +141,7 @@ struct Startup {
     helpers: PrivilegedHelpers,
     /// Channel over which the cluster node has a pushed configuration written to disk. The first element is
     /// the node's end; the second is the privileged end that writes the file.
-    config_writer: Option<(lb_push::writer::ConfigWriter, ConfigWriter)>,
+    config_writer: Option<(lb_push::disk::writer::ConfigWriter, ConfigWriter)>,
 }
 
 /// Performs the startup steps that can fail, such as binding the listeners. Prints each detailed error as

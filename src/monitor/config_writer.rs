@@ -29,7 +29,7 @@ use lb_proxy::change::deploy::{Bundle, is_file_name};
 use lb_push::disk::config_file::{ConfigFile, InstallOptions, Written};
 use lb_push::disk::tree::{Tree, write_private};
 use lb_push::disk::writer::{self, Failure, Order, Report};
-use lb_push::{Digest, Standing};
+use lb_push::{Digest, FileStatus};
 use shared_lines::Section;
 use startup_check::StartupCheck;
 use std::collections::BTreeSet;
@@ -53,7 +53,7 @@ pub(crate) struct ConfigWriter {
     validated_digest: Option<Digest>,
     /// Set while a rollback has restored the files but failed to load them. The newer version still runs, so its
     /// status is reported instead of that of the files.
-    status_before_rollback: Option<Standing>,
+    status_before_rollback: Option<FileStatus>,
     ledger_path: std::path::PathBuf,
     /// This node's name in the cluster, which rehearsals need.
     node: Option<String>,
@@ -560,9 +560,13 @@ mod tests {
         assert!(perform(Order::Install(1, b"bad".to_vec())).is_err(), "an install is validated");
         perform(Order::Install(1, b"second".to_vec())).unwrap();
         assert!(perform(Order::Restore).is_err());
-        assert!(matches!(perform(Order::Look), Ok(Report::Standing(standing)) if standing.version().0 == 1));
+        assert!(
+            matches!(perform(Order::Look), Ok(Report::Standing(standing)) if standing.version().0 == 1)
+        );
         fs::write(&path, "repaired").unwrap();
         perform(Order::Restore).unwrap();
-        assert!(matches!(perform(Order::Look), Ok(Report::Standing(standing)) if standing.version().0 == 0));
+        assert!(
+            matches!(perform(Order::Look), Ok(Report::Standing(standing)) if standing.version().0 == 0)
+        );
     }
 }

@@ -6,12 +6,12 @@ use super::executor::Time;
 use super::world::MS;
 use super::{Sim, base, executor, machine, pause, rule, with};
 use crate::raft::Role;
-use crate::vip::kernel::{Connection, VipLocation};
-use crate::vip::pair::Prober;
-use crate::vip::{DefaultVipBackend, Lease, VipBackend, VipStatus};
 use lb_consensus::raft::Defects;
 use lb_proxy::base::lease::ListenLease;
+use lb_vip::kernel::{Connection, VipLocation};
+use lb_vip::pair::Prober;
 use lb_vip::track::policy::GroupPolicy;
+use lb_vip::{DefaultVipBackend, Lease, VipBackend, VipStatus};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 

@@ -5,9 +5,9 @@
 use super::executor::Time;
 use super::world::{MAX_GUARD_OVERRUN, MS};
 use super::{pause, rule, with};
-use crate::vip::agent::{Report, VipAgent, report, run_iteration};
-use crate::vip::kernel::{Connection, Kernel, KernelEvents, VipLocation};
-use crate::vip::{Lease, Moment};
+use lb_vip::agent::{Report, VipAgent, report, run_iteration};
+use lb_vip::kernel::{Connection, Kernel, KernelEvents, VipLocation};
+use lb_vip::{Lease, Moment};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;

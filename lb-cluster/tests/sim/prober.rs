@@ -3,7 +3,7 @@
 //! affect probes.
 
 use super::with;
-use crate::vip::pair::{Probe, ProbeEvent, Prober};
+use lb_vip::pair::{Probe, ProbeEvent, Prober};
 
 /// Simulates one machine's probes of the `tie-breaker` address and the VIPs in a two-node cluster.
 #[derive(Debug)]

@@ -72,10 +72,10 @@ impl Sample {
 }
 
 impl Totals {
-    /// Reads the counters, with the latencies of the histogram `active_plan`.
-    pub(super) fn of(counters: &PerThread<ProxyCounters>, active_plan: usize) -> Self {
+    /// Reads the counters, with the latencies of the histogram `stage`.
+    pub(super) fn of(counters: &PerThread<ProxyCounters>, stage: usize) -> Self {
         let (latencies, micros) =
-            Latency::total(counters.iter().filter_map(|thread| thread.latency.get()), active_plan);
+            Latency::total(counters.iter().filter_map(|thread| thread.latency.get()), stage);
         let mut sum = Self { responses: latencies.iter().sum(), micros, ..Self::default() };
         for thread in counters.iter() {
             sum.sessions += thread.sess_tot.get();

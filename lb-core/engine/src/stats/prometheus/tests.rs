@@ -176,8 +176,8 @@ fn no_server_histograms_omits_nothing_else() {
     let reduced = scrape("no-server-histograms");
     let kept = types(&reduced);
     let omitted: Vec<&str> = types(&full).into_keys().filter(|name| !kept.contains_key(name)).collect();
-    let expected = ["connect", "queue", "response", "total"]
-        .map(|active_plan| format!("lb_server_{active_plan}_time_seconds"));
+    let expected =
+        ["connect", "queue", "response", "total"].map(|stage| format!("lb_server_{stage}_time_seconds"));
     assert_eq!(omitted, expected);
 }
 

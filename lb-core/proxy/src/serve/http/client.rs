@@ -196,7 +196,7 @@ pub fn spawn(arrival: Arrival) {
 pub async fn run(arrival: Box<Arrival>) {
     let phase_watch = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
     let Some(arrival) = admit_boxed(arrival).await else { return };
-    let Arrival { io, deadline, session: Some(session), plan, counted, lease_term: lease_term, .. } =
+    let Arrival { io, deadline, session: Some(session), plan, counted, lease_term, .. } =
         Arrival::unbox(arrival)
     else {
         return;
