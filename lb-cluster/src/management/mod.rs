@@ -250,7 +250,7 @@ impl Management {
 async fn query_description(link: &mut ManagerLink) -> Result<Description, NoAnswer> {
     let answer = call::<Description>(link, &Message::Describe, ANSWER_TIMEOUT).await;
     answer.map_err(|error| match error {
-        QueryError::Unsupported => NoAnswer::Unsupported,
+        QueryError::TooOld => NoAnswer::TooOld,
         QueryError::Failed(_) if link.is_slow() => NoAnswer::Slow,
         QueryError::Failed(_) => NoAnswer::Unreachable,
     })

@@ -42,8 +42,8 @@ pub(crate) enum NoAnswer {
     Unreachable,
     /// The node's port accepts connections, but the response was late.
     Slow,
-    /// The node runs an older version.
-    Unsupported,
+    /// The node is refused for its version of lb.
+    TooOld,
 }
 
 /// The problems that a node has detected in itself or its peers. Sent between nodes with postcard.
@@ -101,10 +101,13 @@ struct Node {
     /// Whether its port accepts connections, but its response was late.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_slow: bool,
+    /// Whether the node is refused for its version of lb.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_too_old: bool,
     maintenance: bool,
     /// The sections in which its configuration differs from the reporting node's.
     differences: Vec<String>,
-    /// `None` if the node is down or runs an older version.
+    /// `None` if the node has not responded.
     report: Option<Description>,
     #[serde(skip)]
     findings: Findings,
@@ -154,7 +157,7 @@ impl Overview {
         let vips = report.addresses.iter().map(|vip| {
             let holds = |node: &&Node| match &node.report {
                 Some(description) => description.holds.contains(&vip.ip),
-                None => (node.is_up || node.is_heard) && vip.holder.as_ref() == Some(&node.name),
+                None => node.is_heard && vip.holder.as_ref() == Some(&node.name),
             };
             Vip { address: vip.ip, holder: nodes.iter().find(holds).map(|node| node.name.clone()) }
         });
@@ -342,8 +345,9 @@ impl Node {
         answer: Result<(Description, Findings), NoAnswer>,
         differences: &[Difference],
     ) -> Self {
-        let is_up = !matches!(answer, Err(NoAnswer::Unreachable | NoAnswer::Slow));
+        let is_up = answer.is_ok();
         let is_slow = matches!(answer, Err(NoAnswer::Slow));
+        let is_too_old = matches!(answer, Err(NoAnswer::TooOld));
         let (description, findings) = match answer {
             Ok((description, findings)) => (Some(description), findings),
             Err(_) => (None, Findings::default()),
@@ -371,6 +375,7 @@ impl Node {
             is_up,
             is_heard: !is_up && (is_recent || super::reachability::is_one_way(observer, &member.name)),
             is_slow,
+            is_too_old,
             maintenance: member.maintenance,
             differences: sections,
             report: description,
@@ -380,7 +385,9 @@ impl Node {
 
     /// Returns the text of the `STATE` column.
     fn state(&self) -> &'static str {
-        if self.is_slow && self.is_heard {
+        if self.is_too_old {
+            "too old"
+        } else if self.is_slow && self.is_heard {
             "slow"
         } else if !self.is_up && self.is_heard {
             "one-way"
@@ -401,9 +408,7 @@ impl Node {
     }
 
     fn version(&self) -> &str {
-        self.report
-            .as_ref()
-            .map_or(if self.is_up { "older" } else { "-" }, |description| &description.version)
+        self.report.as_ref().map_or("-", |description| &description.version)
     }
 
     /// Returns whether the node is up, healthy and not in maintenance.
@@ -420,6 +425,10 @@ impl Node {
     /// Returns the warnings about this node. `silence` is the time in milliseconds since its last contact with
     /// `reporter`.
     fn warnings(&self, reporter: &str, silence: Option<u64>) -> Vec<Problem> {
+        // The reporting node has raised a problem of its own, with the remedy.
+        if self.is_too_old {
+            return Vec::new();
+        }
         let name = &self.name;
         let warning = |code, text: String| Problem::warning(code, name, text);
         if self.is_slow && self.is_heard {
@@ -583,6 +592,7 @@ mod tests {
                 is_up: false,
                 is_heard,
                 is_slow,
+                is_too_old: false,
                 maintenance: false,
                 differences: Vec::new(),
                 report: None,

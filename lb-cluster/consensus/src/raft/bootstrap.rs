@@ -6,6 +6,7 @@
 //! With `bootstrap auto`, each attempt also collects the peers' reports on their ability to hold the VIPs.
 
 use super::network::{NodeInfo, Request, Response, send_request};
+use super::reachability::{TOO_OLD_PROBLEM, report_version};
 use super::{Error, Node, Raft, SelfReport};
 use crate::events::Events;
 use crate::runtime::sleep;
@@ -144,8 +145,14 @@ pub(super) async fn bootstrap_cluster(
         let all_responded = infos.len() == links.len();
         infos.insert(0, (caller.me.clone(), me.clone()));
 
+        for (_, link) in &links {
+            report_version(link, &warning.events);
+        }
+
         let check = check_preconditions(&infos);
-        if matches!(check, BootstrapCheck::ClusterExists(_)) {
+        // A peer that is too old cannot be queried, and may be in a cluster that holds the VIPs.
+        let has_refused_peer = links.iter().any(|(_, link)| link.is_peer_too_old());
+        if has_refused_peer || matches!(check, BootstrapCheck::ClusterExists(_)) {
             has_found_cluster.store(true, Ordering::Relaxed);
             times_cluster_found = times_cluster_found.saturating_add(1);
         }
@@ -171,6 +178,9 @@ pub(super) async fn bootstrap_cluster(
     }
 
     warning.resolve();
+    for (member, _) in &links {
+        warning.events.resolve(TOO_OLD_PROBLEM, &member.name);
+    }
     if let Some(founding) = &founding {
         *founding.lock() = Founding::Undecided;
     }

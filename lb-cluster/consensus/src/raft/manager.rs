@@ -44,7 +44,8 @@ impl ManagerLink {
         self.is_slow = matches!(response, Err(transport::Error::Late(_))) && self.link.was_connected();
         match response {
             Ok(Response::Managed(result)) => result.map_err(QueryError::Failed),
-            Ok(_) | Err(transport::Error::Refused(_)) => Err(QueryError::Unsupported),
+            Ok(_) => Err(QueryError::Failed("unexpected response type".to_owned())),
+            Err(transport::Error::TooOld) => Err(QueryError::TooOld),
             Err(error) => Err(QueryError::Failed(error.to_string())),
         }
     }

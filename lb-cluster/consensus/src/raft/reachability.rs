@@ -12,7 +12,7 @@ use crate::events::Events;
 use crate::peer_tasks::PeerTasks;
 use crate::runtime::{now, since, sleep_coarse};
 use crate::state::{Member, NodeId};
-use crate::transport::{Caller, Error, Link};
+use crate::transport::{Caller, Error, Link, Version};
 use lb_wire::process::Severity;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -26,6 +26,9 @@ const MIN_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 const UNREACHABLE_CHECKS: u32 = 2;
 /// Number of consecutive checks in which one protocol must fail before that is reported.
 const PROTOCOL_BLOCKED_CHECKS: u32 = 4;
+
+/// Code of the problem that [`report_version`] raises.
+pub(super) const TOO_OLD_PROBLEM: &str = "too-old";
 
 /// Runs one watcher per peer, following the membership.
 pub(super) async fn watch_peers(
@@ -67,6 +70,21 @@ pub(super) async fn watch_peers(
     }
 }
 
+/// Raises a problem while the peer of `link` is refused for its version, and otherwise resolves it.
+pub(super) fn report_version(link: &Link, events: &Events) {
+    let name = &link.peer().name;
+    if link.is_peer_too_old() {
+        let oldest = Version::OLDEST_PEER;
+        let text = format!(
+            "{name} is refused, because it runs a version of lb before {oldest}. Upgrade all nodes to {oldest} \
+             first, or stop them all and then start this version."
+        );
+        events.raise(TOO_OLD_PROBLEM, name, text);
+    } else {
+        events.resolve(TOO_OLD_PROBLEM, name);
+    }
+}
+
 /// A series of checks with the same result.
 struct Streak {
     reach: Reach,
@@ -103,6 +121,7 @@ struct Watcher {
 impl Drop for Watcher {
     fn drop(&mut self) {
         self.update_handshake_problem(None);
+        self.events.resolve(TOO_OLD_PROBLEM, &self.link.peer().name);
     }
 }
 
@@ -114,6 +133,7 @@ impl Watcher {
         loop {
             let started = peer_started.notified();
             let (reach, cause) = self.check().await;
+            report_version(&self.link, &self.events);
             if reach != streak.reach {
                 streak = Streak::new(reach);
             }
@@ -164,7 +184,6 @@ impl Watcher {
 
         self.update_handshake_problem(session.as_ref().err());
         match session {
-            Err(Error::Refused(_)) => (Reach::TcpOnly, "it runs an older version of lb".to_owned()),
             Err(error) if self.is_udp_working() => (Reach::UdpOnly, describe(&error)),
             _ if self.is_udp_working() => (Reach::Full, String::new()),
             _ => (Reach::TcpOnly, format!("allow UDP to and from {}", self.link.peer().address)),
@@ -252,10 +271,7 @@ impl Watcher {
 
 fn describe(error: &Error) -> String {
     match error {
-        Error::OtherTerms => format!(
-            "{error} (the name, 'guard' and the groups of 'spread' must match, and with lb 0.3 or older also \
-             'election-timeout')"
-        ),
+        Error::OtherTerms => format!("{error} (the name, 'guard' and the groups of 'spread' must match)"),
         error => error.to_string().trim_end_matches('.').to_owned(),
     }
 }

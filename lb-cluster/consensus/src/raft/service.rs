@@ -29,7 +29,7 @@ use crate::runtime::now;
 use crate::state::{Decision, Member, NodeId};
 use crate::store::Writer;
 use crate::transport::datagram::{Received, RunId};
-use crate::transport::{Caller, Counters, Handler};
+use crate::transport::{Caller, Counters, Handler, Version};
 use async_trait::async_trait;
 use futures_util::StreamExt;
 use lb_proxy::compile::Plan;
@@ -107,6 +107,8 @@ enum RequestError {
         "Node ID mismatch: the peer has ID {actual}, not {expected}; its data-dir may have been emptied."
     )]
     WrongRecipient { actual: NodeId, expected: NodeId },
+    #[error("it refuses nodes that run a version of lb before {}", Version::OLDEST_PEER)]
+    SenderTooOld,
     #[error("The disk of the data-dir is stalled.")]
     DiskStalled,
     #[error("Only the leader can transfer leadership.")]
@@ -176,6 +178,9 @@ impl Service {
         run: Option<RunId>,
         request: &[u8],
     ) -> Result<Vec<u8>, RequestError> {
+        if self.caller.refused.contains(&peer.name) {
+            return Err(RequestError::SenderTooOld);
+        }
         let Envelope { to, request } = decode(request)?;
         if let Some(expected) = to
             && expected != self.node

@@ -11,7 +11,7 @@ use super::frame::{self, FrameType, MAX_BODY};
 use super::identity::{key_hash, peer_key};
 use super::link::{Stream, buffered, dial, send_hello};
 use super::trust::{Directory, KeyHash, Pinned, Secret};
-use super::{Error, Hello, Identity, keygen};
+use super::{Error, Hello, Identity, Version, keygen};
 use crate::state::Member;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use lb_proxy::change::deploy::Stored;
@@ -161,7 +161,7 @@ async fn request_welcome(token: &Token, draft: &Enrollment) -> Result<Welcome, E
     }
 
     let mut stream = buffered(stream);
-    let hello = Hello { name: token.name.clone(), terms: TERMS.into(), mixes_timeouts: true };
+    let hello = Hello { name: token.name.clone(), terms: TERMS.into(), version: Some(Version::current()) };
     send_hello(&mut stream, &hello).await?;
     let request = [&token.secret[..], &draft.me.address.port().to_be_bytes()].concat();
     frame::write(&mut stream, FrameType::Request, &request).await?;

@@ -5,7 +5,8 @@
 //! open, in which case its late response is read and discarded later.
 
 use super::frame::{self, FrameType};
-use super::{Error, HANDSHAKE_TIMEOUT, Hello, Identity, Terms};
+use super::version::RefusedPeers;
+use super::{Error, HANDSHAKE_TIMEOUT, Hello, Identity, PROBE, Terms, Version};
 use crate::state::Member;
 use futures_util::FutureExt;
 use openssl::x509::X509VerifyResult;
@@ -41,6 +42,16 @@ pub struct Caller {
     pub me: Member,
     /// Settings fingerprint, which must be equal on all nodes of the cluster, except for election timeouts.
     pub terms: Vec<u8>,
+    /// The version that this node announces. Tests change it to imitate other releases.
+    pub(crate) version: Option<Version>,
+    /// The peers that the handshakes of this node have found to be too old.
+    pub(crate) refused: RefusedPeers,
+}
+
+impl Caller {
+    pub(crate) fn new(identity: Identity, me: Member, terms: Vec<u8>) -> Self {
+        Self { identity, me, terms, version: Some(Version::current()), refused: RefusedPeers::default() }
+    }
 }
 
 /// A handshake in progress. It runs in its own task so that it continues when the request that started it
@@ -139,6 +150,11 @@ impl Link {
 
     pub(crate) fn peer(&self) -> &Member {
         &self.peer
+    }
+
+    /// Returns whether a recent handshake of any link has found the peer's version to be too old.
+    pub(crate) fn is_peer_too_old(&self) -> bool {
+        self.caller.refused.contains(&self.peer.name)
     }
 
     /// Detaches the connection, if any, for reuse by another link to the same peer.
@@ -261,7 +277,7 @@ pub(super) async fn dial(from: IpAddr, to: SocketAddr) -> std::io::Result<TcpStr
     Ok(tcp)
 }
 
-/// Performs the client handshake and verifies the peer's name and settings fingerprint.
+/// Performs the client handshake and verifies the peer's name, settings fingerprint and version.
 async fn handshake(
     caller: Caller,
     peer: Member,
@@ -287,7 +303,27 @@ async fn handshake(
     if !peer_hello.agrees_with(&hello.terms) {
         return Err(Error::OtherTerms);
     }
+
+    let is_too_old = match peer_hello.version {
+        Some(version) => version < Version::OLDEST_PEER,
+        None => refuses_probe(&mut stream).await?,
+    };
+    caller.refused.record(&peer.name, is_too_old);
+    if is_too_old {
+        return Err(Error::TooOld);
+    }
     Ok((stream, peer_hello))
+}
+
+/// Returns whether a peer that has announced no version is older than 0.7.
+async fn refuses_probe(stream: &mut Stream) -> Result<bool, Error> {
+    frame::write(stream, FrameType::Request, &PROBE).await?;
+    match frame::read(stream, HANDSHAKE_TIMEOUT).await? {
+        Some((FrameType::Response, _)) => Ok(false),
+        Some((FrameType::Refusal, _)) => Ok(true),
+        Some(_) => Err(Error::Malformed("expected a response")),
+        None => Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()),
+    }
 }
 
 /// Describes a failed handshake, with the reason for which the peer's certificate was rejected.
@@ -313,19 +349,14 @@ fn is_open(stream: &Stream) -> bool {
 
 /// Sends this node's name and the fingerprint of the settings that must be equal on all cluster nodes.
 pub(super) async fn send_hello(stream: &mut Stream, hello: &Hello) -> Result<(), Error> {
-    let body = postcard::to_allocvec(hello).map_err(|_| Error::Malformed("handshake message too large"))?;
+    let body = hello.encode().map_err(|_| Error::Malformed("handshake message too large"))?;
     frame::write(stream, FrameType::Hello, &body).await
 }
 
 /// Receives the peer's name and settings fingerprint.
 pub(super) async fn receive_hello(stream: &mut Stream) -> Result<Hello, Error> {
     match frame::read(stream, HANDSHAKE_TIMEOUT).await? {
-        Some((FrameType::Hello, body)) => {
-            let (hello, rest) = postcard::take_from_bytes::<Hello>(&body)
-                .map_err(|_| Error::Malformed("invalid handshake message"))?;
-            // Newer releases append a byte of 1 to show that they accept peers with other election timeouts.
-            Ok(Hello { mixes_timeouts: rest.first() == Some(&1), ..hello })
-        }
+        Some((FrameType::Hello, body)) => Hello::decode(&body).ok_or(Error::Malformed("invalid handshake message")),
         Some(_) => Err(Error::Malformed("expected a handshake message")),
         None => Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()),
     }

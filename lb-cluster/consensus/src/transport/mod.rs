@@ -5,7 +5,7 @@
 //! invitation is open. Handshakes are limited in number and duration. Before a peer may send requests, it must
 //! authenticate with a certificate for its name or with the pre-shared key. It must also present its *terms*, a
 //! fingerprint of its `cluster` settings, which must match this node's. Otherwise the connection is closed and the
-//! failure is counted.
+//! failure is counted. The handshake also reveals a peer whose `version` of lb is too old.
 
 mod counters;
 #[doc(hidden)]
@@ -21,6 +21,7 @@ mod server;
 mod terms;
 #[doc(hidden)]
 pub mod trust;
+mod version;
 
 pub use counters::{Counted, Counters};
 #[doc(hidden)]
@@ -35,8 +36,8 @@ pub use roster::Roster;
 pub use server::{Handler, ServiceRegistry, serve, serve_all};
 #[doc(hidden)]
 pub use terms::Terms;
+pub(crate) use version::{PROBE, Version};
 
-use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
 
@@ -66,6 +67,9 @@ pub enum Error {
     /// or uses another kind of guard.
     #[error("the peer's 'cluster' section differs from this node's")]
     OtherTerms,
+    /// The peer's version of lb cannot be in a cluster with this one.
+    #[error("it runs a version of lb before {}", Version::OLDEST_PEER)]
+    TooOld,
     /// The peer sent an invalid frame.
     #[error("malformed frame: {0}")]
     Malformed(&'static str),
@@ -78,26 +82,37 @@ pub enum Error {
 }
 
 /// First message of each side after the TLS handshake.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Hello {
     /// Name of the sending node.
     name: String,
     /// Fingerprint of the sender's `cluster` settings.
     terms: Vec<u8>,
-    /// Whether the sender can work with a peer whose election timeouts differ. It is encoded as a trailing byte,
-    /// which versions up to 0.3 neither send nor read.
-    #[serde(skip_deserializing)]
-    mixes_timeouts: bool,
+    /// `None` from lb 0.7 and older.
+    version: Option<Version>,
 }
 
 impl Hello {
     fn new(caller: &Caller) -> Self {
-        Self { name: caller.me.name.clone(), terms: caller.terms.clone(), mixes_timeouts: true }
+        Self { name: caller.me.name.clone(), terms: caller.terms.clone(), version: caller.version }
+    }
+
+    /// Encodes the message. Receivers ignore trailing bytes, so a later version may append fields.
+    fn encode(&self) -> postcard::Result<Vec<u8>> {
+        // Without this flag, lb 0.7 rejects a peer that has other election timeouts.
+        let mixes_timeouts = true;
+        postcard::to_allocvec(&(&self.name, &self.terms, mixes_timeouts, self.version))
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let ((name, terms), rest) = postcard::take_from_bytes::<(String, Vec<u8>)>(bytes).ok()?;
+        let (_mixes_timeouts, version): (bool, Option<Version>) = postcard::from_bytes(rest).unwrap_or_default();
+        Some(Self { name, terms, version })
     }
 
     /// Returns whether the sender can form a cluster with a node that has `terms`.
     fn agrees_with(&self, terms: &[u8]) -> bool {
-        self.terms == terms || (self.mixes_timeouts && Terms::are_compatible(terms, &self.terms))
+        Terms::are_compatible(terms, &self.terms)
     }
 }
 

@@ -4,7 +4,7 @@
 use super::counters::Event;
 use super::frame::{self, FrameType};
 use super::link::{Caller, Stream, buffered, receive_hello, send_hello};
-use super::{Counters, Error, HANDSHAKE_TIMEOUT, Hello, Roster, join};
+use super::{Counters, Error, HANDSHAKE_TIMEOUT, Hello, Roster, Version, join};
 use crate::state::Member;
 use parking_lot::{Mutex, RwLock};
 use std::collections::HashMap;
@@ -259,6 +259,10 @@ impl<H: Handler> Server<H> {
         let Some(peer) = peer else {
             return Err(Error::WrongPeer { called: source.to_string(), answered: peer_hello.name });
         };
+
+        if let Some(version) = peer_hello.version {
+            service.me.refused.record(&peer.name, version < Version::OLDEST_PEER);
+        }
 
         // Send the fingerprint of the cluster settings only now that the peer has authenticated as a
         // member.

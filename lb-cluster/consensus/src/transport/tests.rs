@@ -84,14 +84,14 @@ async fn start_server(identity: Identity) -> TestServer {
     let server = Member { address: listener.local_addr().unwrap(), ..member("lb1", 1) };
     let roster = Roster::new(vec![server.clone(), member("lb2", 2)]);
     let counters = Arc::new(Counters::default());
-    let me = Caller { identity, me: server.clone(), terms: b"terms".to_vec() };
+    let me = Caller::new(identity, server.clone(), b"terms".to_vec());
     let listening = tokio::spawn(serve(listener, me, roster.clone(), Arc::clone(&counters), Echo));
     TestServer { server, roster, counters, listening, _clock: ManualClock::new() }
 }
 
 impl TestServer {
     fn link(&self, name: &str, host: u8, identity: Identity, terms: &[u8]) -> Link {
-        Link::new(Caller { identity, me: member(name, host), terms: terms.to_vec() }, self.server.clone())
+        Link::new(Caller::new(identity, member(name, host), terms.to_vec()), self.server.clone())
     }
 
     async fn raw(&self, host: u8) -> TcpStream {
@@ -229,11 +229,7 @@ async fn fingerprint_selects_the_service() {
     let authority = Authority::new().unwrap();
     let listener = TcpListener::bind((source(1), 0)).await.unwrap();
     let server = Member { address: listener.local_addr().unwrap(), ..member("lb1", 1) };
-    let caller = |terms: &[u8]| Caller {
-        identity: named(&authority, "lb1"),
-        me: server.clone(),
-        terms: terms.to_vec(),
-    };
+    let caller = |terms: &[u8]| Caller::new(named(&authority, "lb1"), server.clone(), terms.to_vec());
     let services = ServiceRegistry::default();
     let front = Roster::new(vec![server.clone(), member("lb2", 2)]);
     let back = Roster::new(vec![server.clone(), member("lb3", 3)]);
@@ -245,7 +241,7 @@ async fn fingerprint_selects_the_service() {
 
     let link = |name: &str, host, terms: &[u8]| {
         let caller =
-            Caller { identity: named(&authority, name), me: member(name, host), terms: terms.to_vec() };
+            Caller::new(named(&authority, name), member(name, host), terms.to_vec());
         Link::new(caller, server.clone())
     };
     assert_eq!(link("lb2", 2, b"front").call(b"hello", TEST_TIMEOUT).await.unwrap(), b"lb2: hello");
@@ -333,7 +329,7 @@ async fn call_reconnects_after_a_dead_connection() {
     listener.set_reuseaddr(true).unwrap();
     listener.bind(address).unwrap();
     let me =
-        Caller { identity: named(&authority, "lb1"), me: first.server.clone(), terms: b"terms".to_vec() };
+        Caller::new(named(&authority, "lb1"), first.server.clone(), b"terms".to_vec());
     let again =
         serve(listener.listen(8).unwrap(), me, first.roster.clone(), Arc::clone(&first.counters), Echo);
     let again = tokio::spawn(again);
@@ -347,7 +343,7 @@ async fn handshake_may_outlast_the_call_timeout() {
     let test_server = start_server(named(&authority, "lb1")).await;
     let far = TcpListener::bind((source(1), 0)).await.unwrap();
     let server = Member { address: far.local_addr().unwrap(), ..test_server.server.clone() };
-    let me = Caller { identity: named(&authority, "lb2"), me: member("lb2", 2), terms: b"terms".to_vec() };
+    let me = Caller::new(named(&authority, "lb2"), member("lb2", 2), b"terms".to_vec());
     let mut link = Link::new(me, server);
     let delay_handshake = async {
         let (near, _) = far.accept().await.unwrap();
@@ -456,7 +452,7 @@ async fn late_response_keeps_the_connection_and_is_skipped() {
     let server = Member { address: listener.local_addr().unwrap(), ..member("lb1", 1) };
     let gate = Arc::new(tokio::sync::Semaphore::new(1));
     let counters = Arc::<Counters>::default();
-    let me = Caller { identity: secret(b"0123456789abcdef"), me: server.clone(), terms: Vec::new() };
+    let me = Caller::new(secret(b"0123456789abcdef"), server.clone(), Vec::new());
     let roster = Roster::new(vec![member("lb2", 2)]);
     let listening =
         tokio::spawn(serve(listener, me, roster.clone(), Arc::clone(&counters), Gated(Arc::clone(&gate))));
@@ -472,14 +468,50 @@ async fn late_response_keeps_the_connection_and_is_skipped() {
 }
 
 #[test]
-fn only_timeouts_may_differ_and_only_between_new_versions() {
+fn only_the_timeouts_may_differ() {
     let terms = |raft_identity, election, succession| {
         let election = (Duration::ZERO, Duration::from_secs(election));
         let succession = Duration::from_secs(succession);
         postcard::to_allocvec(&Terms { raft_identity, election, succession }).unwrap()
     };
-    let hello = |mixes_timeouts| Hello { name: "lb1".into(), terms: terms("edge", 1, 0), mixes_timeouts };
-    assert!(hello(false).agrees_with(&terms("edge", 1, 0)) && hello(true).agrees_with(&terms("edge", 2, 0)));
-    assert!(!hello(false).agrees_with(&terms("edge", 2, 0)));
-    assert!(!hello(true).agrees_with(&terms("core", 1, 0)) && !hello(true).agrees_with(&terms("edge", 1, 2)));
+    let hello = Hello { name: "lb1".into(), terms: terms("edge", 1, 0), version: None };
+    assert!(hello.agrees_with(&terms("edge", 1, 0)) && hello.agrees_with(&terms("edge", 2, 0)));
+    assert!(!hello.agrees_with(&terms("core", 1, 0)) && !hello.agrees_with(&terms("edge", 1, 2)));
+}
+
+#[test]
+fn hello_extends_that_of_0_7() {
+    let unversioned = [1, b'a', 1, 9, 1];
+    let hello = |version| Hello { name: "a".into(), terms: vec![9], version };
+    assert_eq!(Hello::decode(&unversioned), Some(hello(None)));
+
+    let versioned = hello(Some(Version { major: 2, minor: 3 }));
+    let bytes = versioned.encode().unwrap();
+    assert_eq!(bytes, [&unversioned[..], &[1, 2, 3]].concat());
+    assert_eq!(Hello::decode(&[&bytes[..], b"later fields"].concat()), Some(versioned));
+}
+
+#[tokio::test(start_paused = true)]
+async fn announced_version_decides_without_a_probe() {
+    let _clock = ManualClock::new();
+    let identity = Identity::new(&Credentials::Secret(b"0123456789abcdef".to_vec())).unwrap();
+    let client = Caller::new(identity.clone(), member("lb2", 2), Vec::new());
+    let cases = [(Version { major: 0, minor: 6 }, true), (Version::current(), false), (Version { major: 9, minor: 0 }, false)];
+    for (version, is_too_old) in cases {
+        let listener = TcpListener::bind((source(1), 0)).await.unwrap();
+        let server = Member { address: listener.local_addr().unwrap(), ..member("lb1", 1) };
+        let me = Caller { version: Some(version), ..Caller::new(identity.clone(), server.clone(), Vec::new()) };
+        // This handler would never answer a probe.
+        let handler = Gated(Arc::new(tokio::sync::Semaphore::new(0)));
+        let roster = Roster::new(vec![member("lb2", 2)]);
+        let listening = tokio::spawn(serve(listener, me, roster, Arc::default(), handler));
+
+        let mut link = Link::new(client.clone(), server);
+        match link.connect().await {
+            Ok(_) => assert!(!is_too_old, "{version}"),
+            Err(error) => assert!(is_too_old && matches!(error, Error::TooOld), "{version}: {error}"),
+        }
+        assert_eq!(link.is_peer_too_old(), is_too_old);
+        listening.abort();
+    }
 }

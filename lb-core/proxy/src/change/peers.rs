@@ -20,8 +20,8 @@ pub struct Node {
 pub enum QueryError {
     #[error("{0}")]
     Failed(String),
-    #[error("it runs an older version of lb")]
-    Unsupported,
+    #[error("its version of lb is too old")]
+    TooOld,
 }
 
 pub type Answer = Pin<Box<dyn Future<Output = Result<Vec<u8>, String>> + Send>>;

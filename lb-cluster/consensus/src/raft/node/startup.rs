@@ -106,8 +106,7 @@ impl Node {
             election: settings.election,
             succession: settings.succession,
         })?;
-        let caller =
-            Caller { identity: settings.identity.clone(), me: settings.me.clone(), terms: fingerprint };
+        let caller = Caller::new(settings.identity.clone(), settings.me.clone(), fingerprint);
         let heartbeat_schedule = HeartbeatSchedule::new(settings.heartbeat, election_timeout);
         let roster = Roster::new(settings.listed.clone()).with_pins(settings.identity.pins());
         let (endpoint, datagrams) = port.attach(settings.me.address, roster.clone())?;

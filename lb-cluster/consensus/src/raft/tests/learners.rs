@@ -55,14 +55,14 @@ impl Services for NoServices {
     }
 }
 
-fn bind(name: &str) -> (Member, TcpListener) {
+pub(super) fn bind(name: &str) -> (Member, TcpListener) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let member = Member { name: name.to_owned(), address: listener.local_addr().unwrap(), witness: false };
     (member, listener)
 }
 
-async fn start(home: &Path, me: Member, listener: TcpListener, listed: Vec<Member>) -> Node {
+pub(super) async fn start(home: &Path, me: Member, listener: TcpListener, listed: Vec<Member>) -> Node {
     let directory = Directory::open(&home.join(&me.name)).unwrap();
     let (store, contents) = Store::open(&directory).unwrap();
     let writer = Writer::start(store, Events::quiet()).unwrap();
@@ -85,7 +85,7 @@ async fn start(home: &Path, me: Member, listener: TcpListener, listed: Vec<Membe
 }
 
 /// Starts the only voter of a cluster, in which `learner` has the ID `LEARNER`.
-async fn start_leader(home: &Path, learner: Member) -> Node {
+pub(super) async fn start_leader(home: &Path, learner: Member) -> Node {
     let (me, listener) = bind("lb1");
     let leader = start(home, me.clone(), listener, vec![me]).await;
     wait::until("the node leads", || {

@@ -3,3 +3,4 @@
 mod founding;
 mod learners;
 mod storage;
+mod versions;

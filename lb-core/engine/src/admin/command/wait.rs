@@ -7,7 +7,7 @@ use crate::admin::remote::{self, Query};
 use crate::admin::{Context, Invocation};
 use futures_util::future::{BoxFuture, try_join_all};
 use haproxy_cfg_parser::model::Level;
-use lb_proxy::change::peers::{Peers, QueryError};
+use lb_proxy::change::peers::Peers;
 use lb_proxy::change::{NOT_FOUND_PREFIX, backend};
 use lb_proxy::compile::{DeleteBlocker, backend_removable, removable};
 use lb_proxy::model::server::Server;
@@ -143,7 +143,7 @@ fn poll_until(
     })
 }
 
-/// Returns whether another node's `response` reports a missing server or backend. Released versions send only text.
+/// Returns whether another node's `response` reports a missing server or backend. Nodes send only the text.
 fn is_not_found(response: &str) -> bool {
     response.strip_prefix(FAILED_PREFIX).is_some_and(|reason| reason.starts_with(NOT_FOUND_PREFIX))
 }
@@ -166,12 +166,6 @@ async fn wait_on(
                 return Err(WaitError::Remote { node: node.into(), message: text.trim_end().into() });
             }
             Ok(_) => return Ok(String::new()),
-            Err(QueryError::Unsupported) => {
-                return Err(WaitError::Failed(format!(
-                    "Node {node} runs an older version of lb, which does not report its connections. Upgrade it, or \
-                     run '@local wait' on every node."
-                )));
-            }
             Err(error) => error,
         };
 
@@ -184,48 +178,5 @@ async fn wait_on(
             return Err(WaitError::Expired(format!("There is {note}.")));
         }
         tokio::time::sleep(10 * POLL_INTERVAL).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use lb_proxy::change::peers::{Node, Responder};
-
-    struct OlderPeer;
-
-    #[async_trait::async_trait]
-    impl Peers for OlderPeer {
-        fn nodes(&self) -> Vec<Node> {
-            vec![Node { name: "lb2".into(), is_local: false, is_witness: false, may_serve: true }]
-        }
-
-        async fn query(&self, _: &str, _: Vec<u8>) -> Result<Vec<u8>, QueryError> {
-            Err(QueryError::Unsupported)
-        }
-
-        async fn problems(&self) -> Vec<lb_proxy::base::problems::Problem> {
-            Vec::new()
-        }
-
-        async fn status(&self) -> serde_json::Value {
-            serde_json::Value::Null
-        }
-
-        async fn set_maintenance(&self, _: &str, _: bool) -> Result<(), String> {
-            Ok(())
-        }
-
-        fn set_responder(&self, _: Responder) {}
-    }
-
-    #[tokio::test]
-    async fn older_node_fails_the_wait() {
-        let peers: Arc<dyn Peers> = Arc::new(OlderPeer);
-        let result = wait_on(&peers, "lb2", &[], Instant::now()).await;
-        assert!(
-            result
-                .is_err_and(|error| error.to_string().starts_with("Failed. Node lb2 runs an older version"))
-        );
     }
 }

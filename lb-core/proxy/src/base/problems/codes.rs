@@ -55,10 +55,11 @@ codes! { OF_CLUSTER:
     NODE_UNHEALTHY = "node-unhealthy": "Read that node's log, and check its tracked interfaces.";
     NODE_CERTIFICATE = "node-certificate": "Renew the node certificates.";
     NODE_SLOW = "node-slow": "Check the load of both nodes, and the packet loss and MTU between them.";
-    NODE_UNCHECKED = "node-unchecked": "Upgrade the node, or read its own status.";
+    NODE_UNCHECKED = "node-unchecked": "Read the node's own status.";
     NO_REDUNDANCY = "no-redundancy": "Add a node or a witness, or repair the tie-breaker.";
     TOO_MANY_NODES = "too-many-nodes": "Remove nodes, or replace them with witnesses.";
     VERSIONS_DIFFER = "versions-differ": "Complete the upgrade.";
+    TOO_OLD = "too-old": "Upgrade all nodes to 0.7 first, or stop them all and then start this version.";
     FILES_DIFFER = "files-differ": "Push the intended files. 'show cluster config' lists the differences.";
     OLDER_FILES = "older-files": "Push or copy the files, and reload.";
     OTHER_VERSION = "other-version": "Correct what keeps the node from loading the version, or push a corrected one.";
