@@ -5,7 +5,7 @@ use crate::messages::broadcasts::Update;
 use crate::messages::config::{ConfigRequest, ConfigResponse};
 use crate::messages::health::Frame;
 use crate::messages::secrets::SyncMessage;
-use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
+use crate::messages::tables::TableUpdatesWithAck;
 use crate::replication::tables::TableReplicator;
 use async_trait::async_trait;
 use lb_consensus::raft::Services;
@@ -23,10 +23,6 @@ impl Services for Handlers {
         let from = frame.from;
         self.health.receive(frame);
         self.health.response_for(from)
-    }
-
-    async fn update_tables(&self, updates: &TableUpdates) -> bool {
-        self.tables.receive(updates).await
     }
 
     async fn update_tables_with_ack(&self, updates: &TableUpdatesWithAck) -> bool {

@@ -280,7 +280,7 @@ impl State {
 /// Also reports the open connections in those tables, or none if the process `is_exiting`.
 pub fn export_increments(plan: &Plan, is_exiting: bool) -> Option<Vec<u8>> {
     let mut increments = export_modules(|hooks| hooks.export_increments(plan));
-    let messages = plan.tables.encode_batch(false).messages;
+    let messages = plan.tables.encode_batch();
     if !messages.is_empty() {
         let texts: Vec<String> = messages.iter().map(|message| STANDARD.encode(message)).collect();
         increments.insert(TABLE_CHANGES.to_owned(), texts.into());

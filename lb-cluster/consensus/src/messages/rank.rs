@@ -34,11 +34,6 @@ pub struct Defects {
     pub checks: u8,
 }
 
-impl Defects {
-    /// The defects of an unhealthy node whose version of lb reports none.
-    pub(crate) const UNKNOWN: Self = Self { services: 0, is_outdated: false, checks: u8::MAX };
-}
-
 /// A node's suitability as the VIP holder. A greater value is better.
 ///
 /// The fields are the one list by which nodes are ranked: the first that differs decides, and `prefer` breaks a tie.

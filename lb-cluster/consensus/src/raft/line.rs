@@ -4,12 +4,12 @@
 use super::messenger::Messenger;
 use super::network::{Request, Response, send_request};
 use super::relay_inbox::HandoverMessage;
-use super::{Defects, Error, Rank, SelfReport};
+use super::{Error, SelfReport};
 use crate::messages::broadcasts::Update;
 use crate::messages::config::{ConfigRequest, ConfigResponse};
 use crate::messages::health::Frame;
 use crate::messages::secrets::SyncMessage;
-use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
+use crate::messages::tables::TableUpdatesWithAck;
 use crate::state::NodeId;
 use crate::transport::{self, Link};
 use std::time::Duration;
@@ -20,21 +20,11 @@ pub struct Line {
     link: Link,
     /// Set if requests are also sent as datagrams.
     messenger: Option<Messenger>,
-    table_format: TableFormat,
-}
-
-/// The format of stick table updates that a peer accepts.
-enum TableFormat {
-    /// No update has been sent yet, or the last one failed.
-    Unknown,
-    WithAck,
-    /// The peer runs an older lb version that does not acknowledge updates.
-    Legacy,
 }
 
 impl Line {
     pub(super) fn new(to: NodeId, link: Link) -> Self {
-        Self { to, link, messenger: None, table_format: TableFormat::Unknown }
+        Self { to, link, messenger: None }
     }
 
     /// Creates a client for idempotent requests that must not wait for a TCP retransmission.
@@ -68,39 +58,17 @@ impl Line {
         with_ack: TableUpdatesWithAck,
         limit: Duration,
     ) -> Result<bool, Error> {
-        // While the peer's format is unknown, keep a copy of the updates to resend in the legacy format.
-        let fallback = match self.table_format {
-            TableFormat::Legacy => return self.send_legacy_table_updates(with_ack.updates, limit).await,
-            TableFormat::Unknown => Some(with_ack.updates.clone()),
-            TableFormat::WithAck => None,
-        };
-        let response = self.request(Request::TableUpdatesWithAck(with_ack), limit).await;
-
-        // An older peer refuses the request because it cannot decode it.
-        if let Err(transport::Error::Refused(_)) = response
-            && let Some(updates) = fallback
-        {
-            return self.send_legacy_table_updates(updates, limit).await;
+        match self.request(Request::TableUpdatesWithAck(with_ack), limit).await.map_err(request_failed)? {
+            Response::TablesUpdated(needs_full_sync) => Ok(needs_full_sync),
+            _ => Err(unexpected_response()),
         }
-        self.table_format = if response.is_ok() { TableFormat::WithAck } else { TableFormat::Unknown };
-        full_sync_requested(response)
-    }
-
-    async fn send_legacy_table_updates(
-        &mut self,
-        updates: TableUpdates,
-        limit: Duration,
-    ) -> Result<bool, Error> {
-        let response = self.request(Request::TableUpdates(updates), limit).await;
-        self.table_format = if response.is_ok() { TableFormat::Legacy } else { TableFormat::Unknown };
-        full_sync_requested(response)
     }
 
     /// Sends the peer a message about this node's handover of the VIPs. Returns true if the peer agrees to
     /// relay the packets of the connections that this node still serves.
     ///
     /// # Errors
-    /// Fails if no response arrives within `limit` or the peer does not support such relaying.
+    /// Fails if no response arrives within `limit`.
     #[doc(hidden)]
     pub async fn send_handover(
         &mut self,
@@ -128,7 +96,7 @@ impl Line {
     /// Exchanges broadcast commands with the peer. Returns `None` if it runs no proxy yet.
     ///
     /// # Errors
-    /// Fails if no response arrives within `limit` or the peer keeps no log of commands.
+    /// Fails if no response arrives within `limit`.
     #[doc(hidden)]
     pub async fn sync_broadcasts(
         &mut self,
@@ -149,9 +117,7 @@ impl Line {
     pub async fn run_command(&mut self, words: Vec<String>, limit: Duration) -> Result<(), String> {
         match self.request(Request::Command(words), limit).await {
             Ok(Response::Executed(result)) => result,
-            Ok(_) | Err(transport::Error::Refused(_)) => {
-                Err("refused; it may run an older version".to_owned())
-            }
+            Ok(_) => Err("unexpected response type".to_owned()),
             Err(error) => Err(error.to_string()),
         }
     }
@@ -166,22 +132,8 @@ impl Line {
     /// within `limit`.
     #[doc(hidden)]
     pub async fn query_eligibility(&mut self, limit: Duration) -> Option<SelfReport> {
-        // Try the newest form of the query first. An older peer refuses the forms that it cannot decode.
-        let mut response = self.request(Request::Fitness { from_member: true }, limit).await;
-        for older in [Request::Eligibility, Request::Condition] {
-            if matches!(response, Err(transport::Error::Refused(_))) {
-                response = self.request(older, limit).await;
-            }
-        }
-
-        match response.ok()? {
+        match self.request(Request::Fitness { from_member: true }, limit).await.ok()? {
             Response::Fitness(report, defects) => Some(SelfReport { defects, ..report }),
-            Response::Eligibility(report) if report.rank == Rank::Healthy => Some(report),
-            Response::Eligibility(report) => Some(SelfReport { defects: Defects::UNKNOWN, ..report }),
-            Response::Condition { fit } => {
-                let rank = if fit { Rank::Healthy } else { Rank::Unable };
-                Some(SelfReport { rank, serving: true, ..SelfReport::default() })
-            }
             _ => None,
         }
     }
@@ -196,7 +148,7 @@ impl Line {
     /// Sends a configuration push request.
     ///
     /// # Errors
-    /// Fails if no response arrives within `limit` or the peer does not support pushes.
+    /// Fails if no response arrives within `limit`.
     #[doc(hidden)]
     pub async fn send_config_request(
         &mut self,
@@ -207,13 +159,6 @@ impl Line {
             Response::Config(response) => Ok(response),
             _ => Err(transport::Error::Malformed("unexpected response type")),
         }
-    }
-}
-
-fn full_sync_requested(response: Result<Response, transport::Error>) -> Result<bool, Error> {
-    match response.map_err(request_failed)? {
-        Response::TablesUpdated(needs_full_sync) => Ok(needs_full_sync),
-        _ => Err(unexpected_response()),
     }
 }
 

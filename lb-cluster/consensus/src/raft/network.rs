@@ -19,7 +19,7 @@ use crate::events::Events;
 use crate::messages::config::{ConfigRequest, ConfigResponse};
 use crate::messages::health::Frame;
 use crate::messages::secrets::SyncMessage;
-use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
+use crate::messages::tables::TableUpdatesWithAck;
 use crate::runtime::{now, since, sleep};
 use crate::state::{Decision, Member, NodeId, Outcome};
 use crate::transport::datagram::{Grant, RunId};
@@ -82,7 +82,7 @@ pub(super) enum Request {
     /// Proposed log entry that a node forwards to the leader. The sender does not retry if the request
     /// fails.
     Propose(Decision),
-    /// Queries whether the node is healthy. Versions before 0.3 use this instead of `Eligibility`.
+    /// Obsolete. It keeps the positions of the later variants.
     Condition,
     /// Proposed log entry that a node forwards to the leader and may retry. The leader responds with `Failed`
     /// if the entry was certainly not committed.
@@ -94,8 +94,8 @@ pub(super) enum Request {
     Health(Frame),
     /// Requests the cluster's member list.
     Members,
-    /// Stick table updates in the old format, without acknowledgements.
-    TableUpdates(TableUpdates),
+    /// Obsolete. It keeps the positions of the later variants.
+    TableUpdates,
     /// Message from a node that is handing over the VIPs, about the established connections that it still
     /// serves.
     Handover(HandoverMessage),
@@ -109,21 +109,21 @@ pub(super) enum Request {
     AddNode(Member),
     /// `cluster remove-node`, forwarded to the leader.
     RemoveNode(NodeId),
-    /// Requests the node's report on its ability to hold the VIPs.
+    /// Obsolete. It keeps the positions of the later variants.
     Eligibility,
     /// Notice that the cluster was forcibly recovered without the recipient, which is therefore no longer a
     /// member.
     Fence(Fence),
     /// Runtime API command of a module, such as `purge cache`, that runs on every node.
     Command(Vec<String>),
-    /// Requests a key for UDP datagrams, valid until either node restarts. Versions up to 0.3 refuse it.
+    /// Requests a key for UDP datagrams, valid until either node restarts.
     OpenSession(RunId),
     /// A message of the management layer.
     Manage(Vec<u8>),
-    /// Synchronises the broadcast commands. Versions up to 0.4 refuse it.
+    /// Synchronises the broadcast commands.
     SyncBroadcasts(Box<crate::messages::broadcasts::Update>),
-    /// Like `Eligibility`, with the node's defects. Only a query `from_member` counts as contact with a cluster.
-    /// Versions up to 0.4 refuse this request and the next.
+    /// Requests the node's report on its ability to hold the VIPs. Only a query `from_member` counts as contact with
+    /// a cluster.
     Fitness {
         from_member: bool,
     },
@@ -134,11 +134,11 @@ pub(super) enum Request {
         term: u64,
         write_time: Duration,
     },
-    /// Replicates the state of the VIP holder's TCP connections. Versions up to 0.4 refuse it.
+    /// Replicates the state of the VIP holder's TCP connections.
     Sessions(crate::messages::sessions::Blob),
 }
 
-/// Response to a `Request`.
+/// Response to a `Request`. Variant order is part of the wire format: only append.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Response {
     Append(AppendResponse),
@@ -148,9 +148,8 @@ pub(super) enum Response {
     Transfer(TransferLeaderResponse<Types>),
     NodeInfo(NodeInfo),
     Proposed(Outcome),
-    Condition {
-        fit: bool,
-    },
+    /// Obsolete. It keeps the positions of the later variants.
+    Condition,
     /// Log index and outcome of a committed proposal.
     Committed(u64, Outcome),
     ReadIndex(u64),
@@ -167,7 +166,8 @@ pub(super) enum Response {
     Config(ConfigResponse),
     /// The node that a forwarded membership change added or removed.
     MembershipChanged(NodeId),
-    Eligibility(SelfReport),
+    /// Obsolete. It keeps the positions of the later variants.
+    Eligibility,
     Fenced,
     /// Result of the runtime API command sent in `Request::Command`.
     Executed(Result<(), String>),

@@ -19,12 +19,12 @@ use super::proposals::{ProposalError, handle_proposal, handle_read_index};
 use super::relay_inbox::RelayInbox;
 use super::round::Round;
 use super::wire::{AppendResponse, Candidacy};
-use super::{Raft, Rank, Status, Types, membership, recovery};
+use super::{Raft, Status, Types, membership, recovery};
 use crate::messages::broadcasts::Update;
 use crate::messages::config::{ConfigRequest, ConfigResponse};
 use crate::messages::health::Frame;
 use crate::messages::secrets::SyncMessage;
-use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
+use crate::messages::tables::TableUpdatesWithAck;
 use crate::runtime::now;
 use crate::state::{Decision, Member, NodeId};
 use crate::store::Writer;
@@ -56,7 +56,6 @@ const MAX_CONCURRENT_DATAGRAMS: usize = 256;
 pub trait Services: Send + Sync {
     fn exchange_health(&self, frame: Frame) -> Frame;
     /// Applies stick table updates. Returns true to request a full sync.
-    async fn update_tables(&self, updates: &TableUpdates) -> bool;
     async fn update_tables_with_ack(&self, updates: &TableUpdatesWithAck) -> bool;
     /// Returns `None` if this node does not replicate certificates.
     fn sync_secrets(&self, message: &SyncMessage) -> Option<SyncMessage>;
@@ -109,6 +108,8 @@ enum RequestError {
     WrongRecipient { actual: NodeId, expected: NodeId },
     #[error("it refuses nodes that run a version of lb before {}", Version::OLDEST_PEER)]
     SenderTooOld,
+    #[error("The request is obsolete.")]
+    Obsolete,
     #[error("The disk of the data-dir is stalled.")]
     DiskStalled,
     #[error("Only the leader can transfer leadership.")]
@@ -232,11 +233,7 @@ impl Service {
                 Ok(Response::NodeInfo(NodeInfo { node: self.node, empty, listed: self.listed.clone() }))
             }
             Request::OpenSession(run) => Ok(Response::Session(self.messenger.grant_session(peer, run)?)),
-            // `Condition` and `Eligibility` are earlier, less detailed forms of `Fitness`.
-            Request::Condition => {
-                Ok(Response::Condition { fit: self.eligibility.handle_query().rank == Rank::Healthy })
-            }
-            Request::Eligibility => Ok(Response::Eligibility(self.eligibility.handle_query())),
+            Request::Condition | Request::TableUpdates | Request::Eligibility => Err(RequestError::Obsolete),
             Request::Fence(fence) => Ok(recovery::handle_fence(raft, fence).await?),
             Request::Command(words) => Ok(Response::Executed(match self.services.plan() {
                 Some(plan) => CommandSpec::run_broadcast(&plan, &words).await,
@@ -255,9 +252,6 @@ impl Service {
             }
             Request::ReadIndex => Ok(handle_read_index(raft).await),
             Request::Health(frame) => Ok(Response::Health(self.services.exchange_health(frame))),
-            Request::TableUpdates(updates) => {
-                Ok(Response::TablesUpdated(self.services.update_tables(&updates).await))
-            }
             Request::TableUpdatesWithAck(with_ack) => {
                 Ok(Response::TablesUpdated(self.services.update_tables_with_ack(&with_ack).await))
             }

@@ -5,7 +5,7 @@
 //!
 //! | Field | Meaning |
 //! |---|---|
-//! | `updates` | The updates. Its last message has the sender's time, unless the sender runs lb 0.6 or older. |
+//! | `updates` | The updates. Its last message has the sender's time. |
 //! | `run_id` | The sender's incarnation, an ID that changes at each start. |
 //! | `full_sync_flags` | In a full sync, whether this request is the first, and whether it is the last. |
 //! | `sequence` | The sender's latest *probe*, a number that it raises to find out when it has caught up. |
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
     use haproxy_cfg_parser::{Source, SystemWorld, parse};
-    use lb_proxy::base::table::{Data, Entry, FullSync, SyncFormat};
+    use lb_proxy::base::table::{Data, Entry, FullSync};
     use std::sync::mpsc;
 
     /// Returns tables with a single entry, whose `gpc0` is `count`.
@@ -239,7 +239,7 @@ mod tests {
 
         // The second incarnation is a restart of the peer.
         for run_id in [1, 2] {
-            let messages = tables_with_count(5).0.encode_batch(false).messages;
+            let messages = tables_with_count(5).0.encode_batch();
             let updates = TableUpdates { from: NodeId(2), run_id, full_sync_flags: None, messages };
             assert_yields(&entry, replicator.receive(&updates)).await;
         }
@@ -248,14 +248,11 @@ mod tests {
         replicator.discount_connections(NodeId(2));
         assert_yields(&entry, sender::discount_connections(inner, &access, &tables)).await;
         assert_eq!(tables.all()[0].read(&entry, Data::Gpc0, 0), Some(6));
-        assert_eq!(
-            assert_yields(&entry, sender::next_batch(&access, &tables, false)).await.messages.len(),
-            1
-        );
+        assert_eq!(assert_yields(&entry, sender::next_batch(&access, &tables)).await.len(), 1);
         assert!(!tables.has_updates());
 
         let mut cursor = FullSync::default();
-        let message = sender::next_sync_message(&access, &tables, &mut cursor, SyncFormat::Current);
+        let message = sender::next_sync_message(&access, &tables, &mut cursor);
         assert!(assert_yields(&entry, message).await.is_some());
     }
 }

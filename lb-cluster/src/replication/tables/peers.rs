@@ -25,9 +25,10 @@ pub(super) struct Peers {
 }
 
 struct PeerState {
-    run: Run,
+    /// The ID of the peer's current run.
+    incarnation: u64,
     /// The peer's time in its newest request.
-    sent_at: Option<u64>,
+    sent_at: u64,
     /// Time of the peer's last request, or `None` once it counts as gone.
     last_received: Option<Instant>,
     /// Whether the tables may count connections of the peer.
@@ -43,21 +44,13 @@ struct PeerState {
     answered_probe: u64,
 }
 
-/// One run of a peer's process.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Run {
-    pub(super) incarnation: u64,
-    /// Whether the peer runs lb 0.6 or older.
-    pub(super) is_legacy: bool,
-}
-
 /// What this node reports to one peer once it has sent it all queued updates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Progress {
     /// This node's latest probe.
     pub(super) probe: u64,
-    /// The peer's run, or the default until the peer has sent a request.
-    pub(super) run: Run,
+    /// The ID of the peer's run, or 0 until the peer has sent a request.
+    pub(super) incarnation: u64,
     /// The peer's latest probe.
     pub(super) answered_probe: u64,
 }
@@ -77,10 +70,10 @@ impl Peers {
         &mut self,
         peer: NodeId,
         incarnation: u64,
-        sent_at: Option<u64>,
+        sent_at: u64,
         now: Instant,
     ) -> bool {
-        if let Some(state) = self.states.get_mut(&peer).filter(|state| state.run.incarnation == incarnation) {
+        if let Some(state) = self.states.get_mut(&peer).filter(|state| state.incarnation == incarnation) {
             if sent_at < state.sent_at {
                 return false;
             }
@@ -95,7 +88,7 @@ impl Peers {
         self.has_changed = true;
         self.last_start = Some(now);
         let state = PeerState {
-            run: Run { incarnation, is_legacy: sent_at.is_none() },
+            incarnation,
             sent_at,
             last_received: Some(now),
             has_connections: true,
@@ -164,7 +157,7 @@ impl Peers {
         let state = self.states.get(&peer);
         Progress {
             probe: self.probe,
-            run: state.map(|state| state.run).unwrap_or_default(),
+            incarnation: state.map_or(0, |state| state.incarnation),
             answered_probe: state.map_or(0, |state| state.probe),
         }
     }
@@ -224,7 +217,7 @@ mod tests {
 
     fn synced(now: Instant) -> Peers {
         let mut peers = Peers::default();
-        assert!(peers.start_request(PEER, 7, Some(100), now));
+        assert!(peers.start_request(PEER, 7, 100, now));
         assert!(!peers.finish_request(PEER, Some((true, true)), 1));
         assert!(peers.take_change() && peers.take_discounted().is_empty());
         peers
@@ -234,8 +227,8 @@ mod tests {
     fn overtaken_request_is_dropped_unless_the_peer_has_restarted() {
         let now = Instant::now();
         let mut peers = synced(now);
-        assert!(!peers.start_request(PEER, 7, Some(99), now));
-        assert!(peers.start_request(PEER, 8, Some(1), now));
+        assert!(!peers.start_request(PEER, 7, 99, now));
+        assert!(peers.start_request(PEER, 8, 1, now));
         assert!(peers.take_change());
         assert_eq!(peers.take_discounted(), [PEER].into());
     }

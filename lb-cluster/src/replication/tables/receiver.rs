@@ -25,7 +25,7 @@ impl TableReplicator {
     }
 
     /// Applies stick table updates from a peer. Returns true if this node needs a full sync from that peer.
-    pub(crate) async fn receive(&self, updates: &TableUpdates) -> bool {
+    pub(super) async fn receive(&self, updates: &TableUpdates) -> bool {
         let Some(inner) = &self.inner else { return false };
         let access = inner.access.acquire().await;
         // Once this node has tables and an ID, it requests a full sync.
@@ -33,25 +33,25 @@ impl TableReplicator {
         let Some(me) = inner.peers.lock().me() else { return false };
 
         let peer = updates.from;
-        let mut messages = updates.messages.as_slice();
-        let sent_at = messages.last().and_then(|last| Tables::time_of_message(last));
+        let messages = updates.messages.as_slice();
+        let Some(sent_at) = messages.last().and_then(|last| Tables::time_of_message(last)) else {
+            tracing::debug!("cluster: received stick table updates without a time");
+            return true;
+        };
         if !inner.peers.lock().start_request(peer, updates.run_id, sent_at, now()) {
             return true;
         }
-        if let Some(time) = sent_at {
-            tables.raise_clock(time);
-            // A keepalive then needs no lock, and so no other thread.
-            messages = messages.strip_suffix(&[Tables::clock_message(time)]).unwrap_or(messages);
-        }
+        tables.raise_clock(sent_at);
+        // A keepalive then needs no lock, and so no other thread.
+        let messages = messages.strip_suffix(&[Tables::clock_message(sent_at)]).unwrap_or(messages);
 
         discount_connections(inner, &access, &tables).await;
         if !messages.is_empty() {
-            let is_full_sync = updates.full_sync_flags.is_some();
             let messages = messages.to_vec();
             let have_clocks_settled = inner.peers.lock().have_clocks_settled(now());
             let merge = if have_clocks_settled { Tables::merge_message } else { Tables::merge_early_message };
             let merge_all = move |tables: &Tables| {
-                merge_valid(&messages, |message| merge(tables, me.0, peer.0, is_full_sync, message));
+                merge_valid(&messages, |message| merge(tables, me.0, peer.0, message));
             };
             access.run(&tables, merge_all).await;
         }
@@ -64,8 +64,7 @@ impl TableReplicator {
     }
 }
 
-/// Merges the messages of a peer, up to the first invalid one. lb 0.5 and 0.6 end a request with a report for each other,
-/// which counts as invalid.
+/// Merges the messages of a peer, up to the first invalid one.
 fn merge_valid(messages: &[Vec<u8>], merge: impl Fn(&[u8]) -> Option<()>) {
     for message in messages {
         if merge(message).is_none() {

@@ -5,7 +5,6 @@
 
 use super::access::AccessGuard;
 use super::outbox::Outbox;
-use super::peers::Run;
 use super::{Inner, TableReplicator};
 use crate::control::View;
 use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
@@ -13,8 +12,7 @@ use crate::peer_tasks::PeerTasks;
 use crate::runtime::{now, sleep};
 use crate::state::NodeId;
 use lb_consensus::raft::{Error, Line, Node};
-use lb_proxy::base::table::{Batch, FullSync, SyncFormat, Tables};
-use std::collections::VecDeque;
+use lb_proxy::base::table::{FullSync, Tables};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -89,13 +87,10 @@ async fn queue_batch(inner: &Inner, tables: &Arc<Tables>, senders: &PeerTasks<Ar
     let needs_full_sync = inner.peers.lock().take_change();
     let outboxes: Vec<_> =
         senders.iter().map(|(peer, outbox)| (outbox, inner.peers.lock().progress_for(peer))).collect();
-    let has_legacy_peers = outboxes.iter().any(|(_, progress)| progress.run.is_legacy);
 
-    let batch = next_batch(&access, tables, has_legacy_peers).await;
-    let messages: Vec<_> = batch.messages.into_iter().map(Arc::new).collect();
-    let legacy_messages: Vec<_> = batch.legacy_messages.into_iter().map(Arc::new).collect();
+    let messages: Vec<_> = next_batch(&access, tables).await.into_iter().map(Arc::new).collect();
     for (outbox, progress) in outboxes {
-        outbox.put(if progress.run.is_legacy { &legacy_messages } else { &messages }, progress);
+        outbox.put(&messages, progress);
         if needs_full_sync {
             outbox.request_full_sync();
         }
@@ -112,11 +107,11 @@ pub(super) async fn discount_connections(inner: &Inner, access: &AccessGuard, ta
 }
 
 /// Encodes the local changes since the previous batch.
-pub(super) async fn next_batch(access: &AccessGuard, tables: &Arc<Tables>, has_legacy_peers: bool) -> Batch {
+pub(super) async fn next_batch(access: &AccessGuard, tables: &Arc<Tables>) -> Vec<Vec<u8>> {
     if !tables.has_updates() {
-        return Batch::default();
+        return Vec::new();
     }
-    access.run(tables, move |tables| tables.encode_batch(has_legacy_peers)).await
+    access.run(tables, Tables::encode_batch).await
 }
 
 /// Encodes the next message of a full sync. Returns `None` once the sync is complete.
@@ -124,10 +119,9 @@ pub(super) async fn next_sync_message(
     access: &AccessGuard,
     tables: &Arc<Tables>,
     cursor: &mut FullSync,
-    format: SyncFormat,
 ) -> Option<Vec<u8>> {
     let mut position = std::mem::take(cursor);
-    let encode = move |tables: &Tables| (tables.encode_sync(&mut position, format), position);
+    let encode = move |tables: &Tables| (tables.encode_sync(&mut position), position);
     let (message, advanced) = access.run(tables, encode).await;
     *cursor = advanced;
     message
@@ -136,12 +130,9 @@ pub(super) async fn next_sync_message(
 /// The full syncs that one peer is due.
 #[derive(Default)]
 struct FullSyncs {
-    /// The run of the peer for which they are encoded.
-    run: Run,
-    /// Whether that run has completed one.
-    has_completed: bool,
-    /// The remaining passes over the tables in the current full sync. Empty if there is none.
-    passes: VecDeque<SyncFormat>,
+    /// The ID of the peer's run for which they are encoded.
+    incarnation: u64,
+    is_running: bool,
     cursor: FullSync,
     /// Whether a full sync must start, after the current one.
     is_requested: bool,
@@ -149,66 +140,49 @@ struct FullSyncs {
 
 impl FullSyncs {
     fn is_due(&self) -> bool {
-        self.is_requested || !self.passes.is_empty()
+        self.is_requested || self.is_running
     }
 
     /// Abandons the current full sync, and requests a new one.
     fn restart(&mut self) {
-        self.passes.clear();
-        self.cursor = FullSync::default();
+        self.is_running = false;
         self.is_requested = true;
     }
 
-    fn set_run(&mut self, run: Run) {
-        if run != self.run {
-            self.run = run;
-            self.has_completed = false;
+    fn set_incarnation(&mut self, incarnation: u64) {
+        if incarnation != self.incarnation {
+            self.incarnation = incarnation;
             self.restart();
         }
     }
 
-    /// Adds the next message for `peer` to `updates`, if a full sync is due.
-    async fn advance(
-        &mut self,
-        access: &AccessGuard,
-        tables: &Arc<Tables>,
-        peer: NodeId,
-        updates: &mut TableUpdates,
-    ) {
-        let is_first = self.passes.is_empty();
-        if is_first && std::mem::take(&mut self.is_requested) {
-            self.passes = match (self.run.is_legacy, self.has_completed) {
-                (false, _) => [SyncFormat::Current].into(),
-                (true, false) => [SyncFormat::LegacyRestore(peer.0), SyncFormat::Legacy].into(),
-                (true, true) => [SyncFormat::Legacy].into(),
-            };
+    /// Adds the next message of the full sync that is due to `updates`.
+    async fn advance(&mut self, access: &AccessGuard, tables: &Arc<Tables>, updates: &mut TableUpdates) {
+        let is_first = !self.is_running;
+        if is_first {
+            self.is_requested = false;
+            self.cursor = FullSync::default();
         }
 
-        let Some(&format) = self.passes.front() else { return };
-        if let Some(message) = next_sync_message(access, tables, &mut self.cursor, format).await {
-            updates.messages.push(message);
-        } else {
-            self.cursor = FullSync::default();
-            self.passes.pop_front();
-        }
-        self.has_completed |= self.passes.is_empty();
-        updates.full_sync_flags = Some((is_first, self.passes.is_empty()));
+        let message = next_sync_message(access, tables, &mut self.cursor).await;
+        self.is_running = message.is_some();
+        updates.messages.extend(message);
+        updates.full_sync_flags = Some((is_first, !self.is_running));
     }
 }
 
-/// Returns the next requests for `peer`: its queued updates, followed by the next part of a full sync if one is due.
+/// Returns the next requests for a peer: its queued updates, followed by the next part of a full sync if one is due.
 async fn next_requests(
     inner: &Inner,
     tables: &Arc<Tables>,
     outbox: &Outbox,
     syncs: &mut FullSyncs,
     me: NodeId,
-    peer: NodeId,
 ) -> Vec<TableUpdatesWithAck> {
     // Wait for a batch that is being encoded, so that a full sync cannot overtake its older counts.
     let access = inner.access.acquire().await;
     let taken = outbox.take();
-    syncs.set_run(taken.progress.run);
+    syncs.set_incarnation(taken.progress.incarnation);
     syncs.is_requested |= taken.needs_full_sync;
 
     let new_updates =
@@ -221,14 +195,14 @@ async fn next_requests(
             let updates = std::mem::replace(&mut updates, new_updates(Vec::new()));
             requests.push(TableUpdatesWithAck { updates, sequence: 0, acknowledged: (0, 0) });
         }
-        syncs.advance(&access, tables, peer, &mut updates).await;
+        syncs.advance(&access, tables, &mut updates).await;
     }
     drop(access);
 
     let progress = taken.progress;
     let has_sent_all = taken.is_complete && !syncs.is_due();
     let acknowledged =
-        if has_sent_all { (progress.run.incarnation, progress.answered_probe) } else { (0, 0) };
+        if has_sent_all { (progress.incarnation, progress.answered_probe) } else { (0, 0) };
     // A probe follows the updates before it, so that its answer confirms those too.
     let sequence = if taken.is_complete { progress.probe } else { 0 };
     requests.push(TableUpdatesWithAck { updates, sequence, acknowledged });
@@ -256,7 +230,7 @@ async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Ou
             continue;
         };
 
-        let requests = next_requests(&inner, &tables, &outbox, &mut syncs, me, line.to()).await;
+        let requests = next_requests(&inner, &tables, &outbox, &mut syncs, me).await;
         match send_all(&mut line, requests).await {
             Ok(needs_full_sync) => syncs.is_requested |= needs_full_sync && !syncs.is_due(),
             Err(error) => {
@@ -300,7 +274,7 @@ mod tests {
         let mut all_flags = Vec::new();
         for _ in 0..3 {
             outbox.put(&[Arc::new(vec![1])], Progress::default());
-            let requests = next_requests(inner, &tables, &outbox, &mut syncs, NodeId(1), NodeId(2)).await;
+            let requests = next_requests(inner, &tables, &outbox, &mut syncs, NodeId(1)).await;
             all_flags.extend(requests.iter().map(|request| request.updates.full_sync_flags));
         }
         assert_eq!(all_flags, [None, Some((true, false)), None, Some((false, true)), None]);

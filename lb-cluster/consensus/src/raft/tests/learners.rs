@@ -5,7 +5,7 @@ use crate::messages::broadcasts::Update;
 use crate::messages::config::{ConfigRequest, ConfigResponse};
 use crate::messages::health::Frame;
 use crate::messages::secrets::SyncMessage;
-use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
+use crate::messages::tables::TableUpdatesWithAck;
 use crate::raft::{Error, Node, NodeSettings, NodeSetup, Replica, Role, Services, listen_on};
 use crate::state::{Member, NodeId};
 use crate::store::{Directory, Store, Writer};
@@ -28,10 +28,6 @@ struct NoServices;
 impl Services for NoServices {
     fn exchange_health(&self, frame: Frame) -> Frame {
         frame
-    }
-
-    async fn update_tables(&self, _updates: &TableUpdates) -> bool {
-        false
     }
 
     async fn update_tables_with_ack(&self, _updates: &TableUpdatesWithAck) -> bool {

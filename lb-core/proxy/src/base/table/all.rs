@@ -1,7 +1,7 @@
 //! The set of stick tables of a configuration.
 
 use super::cluster::{ReplacedWorker, StampClock};
-use super::{AckTracker, Table, Usage};
+use super::{Table, Usage};
 use haproxy_cfg_parser::model::{self, Config, StickTable};
 use lb_wire::process;
 use parking_lot::Mutex;
@@ -22,9 +22,6 @@ pub struct Tables {
     pub(super) clock: Arc<StampClock>,
     /// The replaced workers whose connections count in the cluster tables, by process ID.
     pub(super) replaced_workers: Arc<Mutex<HashMap<u32, ReplacedWorker>>>,
-    /// Unused, because limits no longer depend on acknowledgements.
-    #[doc(hidden)]
-    pub heard: Arc<AckTracker>,
 }
 
 impl Tables {

@@ -87,12 +87,6 @@ impl NodeBlocks {
         block
     }
 
-    pub(super) fn remove(self, words: &mut Box<[u32]>, node: u64) {
-        if let Some(block) = self.find(words, node) {
-            self.remove_block(words, block);
-        }
-    }
-
     fn remove_block(self, words: &mut Box<[u32]>, block: Block) {
         let mut shorter = std::mem::take(words).into_vec();
         shorter.drain(block.0..block.0 + self.other_words());

@@ -14,7 +14,6 @@
 //!
 //! The `column` module describes how an entry's storage (its *words*) holds each value (a *cell*) of each node.
 
-mod legacy;
 mod merge;
 mod record;
 mod replaced;
@@ -49,27 +48,6 @@ static NEXT_TABLE_NUMBER: AtomicU64 = AtomicU64::new(1);
 /// Allocates the sequence number of a new table.
 pub(super) fn next_table_number() -> u64 {
     NEXT_TABLE_NUMBER.fetch_add(1, Relaxed)
-}
-
-/// The changes since the previous batch, as messages for all other nodes.
-#[derive(Debug, Default)]
-#[doc(hidden)]
-pub struct Batch {
-    pub messages: Vec<Vec<u8>>,
-    /// The same changes for lb 0.6 and older, if they were requested.
-    pub legacy_messages: Vec<Vec<u8>>,
-}
-
-/// What the messages of a full sync contain.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
-pub enum SyncFormat {
-    /// The whole entries and the tombstones.
-    Current,
-    /// This node's values, for lb 0.6 and older.
-    Legacy,
-    /// The counts of the node with this ID, which runs lb 0.6 or older and has lost them in a restart.
-    LegacyRestore(u64),
 }
 
 /// Progress of a full sync, which sends all entries to another node.
@@ -124,49 +102,33 @@ impl Tables {
         record::header(Stamp(time))
     }
 
-    /// Returns the sender's time in a message, or `None` if the message is from lb 0.6 or older.
+    /// Returns the sender's time in a message, or `None` if the message is malformed.
     #[doc(hidden)]
     pub fn time_of_message(message: &[u8]) -> Option<u64> {
         Message::parse(message).map(|message| message.time.0)
     }
 
-    /// Encodes the changes since the previous call.
-    #[doc(hidden)]
-    pub fn encode_batch(&self, has_legacy_peers: bool) -> Batch {
-        let mut batch = Batch::default();
+    /// Encodes the changes since the previous call, as messages for all other nodes.
+    pub fn encode_batch(&self) -> Vec<Vec<u8>> {
+        let mut messages = Vec::new();
         for table in self.cluster_tables() {
             let mut changes = table.changes();
-            // Messages take entries from the end, and older versions need a clear before the key's next use.
+            // Messages take entries from the end, and the oldest change goes first.
             changes.reverse();
-            if has_legacy_peers {
-                let mut changes = changes.clone();
-                while !changes.is_empty() {
-                    batch.legacy_messages.push(table.encode_legacy_updates(&mut changes));
-                }
-            } else {
-                // An older node that joins later must not take these overwrites for new ones.
-                for entry in &changes {
-                    table.layout.take_overwritten(&mut entry.words());
-                }
-            }
             while !changes.is_empty() {
-                batch.messages.push(table.encode_message(&mut changes));
+                messages.push(table.encode_message(&mut changes));
             }
         }
-        batch
+        messages
     }
 
     /// Returns the next message of a full sync, or `None` once it is complete.
     #[doc(hidden)]
-    pub fn encode_sync(&self, sync: &mut FullSync, format: SyncFormat) -> Option<Vec<u8>> {
+    pub fn encode_sync(&self, sync: &mut FullSync) -> Option<Vec<u8>> {
         loop {
             let table = self.cluster_tables().nth(sync.table)?;
             if !sync.entries.is_empty() {
-                return Some(match format {
-                    SyncFormat::Current => table.encode_message(&mut sync.entries),
-                    SyncFormat::Legacy => table.encode_legacy_sync(&mut sync.entries),
-                    SyncFormat::LegacyRestore(node) => table.encode_legacy_restore(&mut sync.entries, node),
-                });
+                return Some(table.encode_message(&mut sync.entries));
             }
             match table.entries_and_tombstones(sync.partition) {
                 Some(entries) => {
@@ -178,36 +140,33 @@ impl Tables {
         }
     }
 
-    /// Merges a message, in either format, that the node with the ID `sender` has sent to this node, whose ID is `me`.
+    /// Merges a message that the node with the ID `sender` has sent to this node, whose ID is `me`.
     /// Returns `None` if the message is malformed. Unknown tables are ignored, because configurations may differ.
     #[doc(hidden)]
-    pub fn merge_message(&self, me: u64, sender: u64, is_full_sync: bool, bytes: &[u8]) -> Option<()> {
-        self.merge_with_delay(me, sender, is_full_sync, bytes, |time| self.clock.delay_since(time))
+    pub fn merge_message(&self, me: u64, sender: u64, bytes: &[u8]) -> Option<()> {
+        self.merge_with_delay(me, sender, bytes, |time| self.clock.delay_since(time))
     }
 
     /// Like [`Self::merge_message`], while the nodes' clocks may still differ. The message's time then does not show a
     /// delay.
     #[doc(hidden)]
-    pub fn merge_early_message(&self, me: u64, sender: u64, is_full_sync: bool, bytes: &[u8]) -> Option<()> {
-        self.merge_with_delay(me, sender, is_full_sync, bytes, |_| 0)
+    pub fn merge_early_message(&self, me: u64, sender: u64, bytes: &[u8]) -> Option<()> {
+        self.merge_with_delay(me, sender, bytes, |_| 0)
     }
 
     fn merge_with_delay(
         &self,
         me: u64,
         sender: u64,
-        is_full_sync: bool,
         bytes: &[u8],
         delay_since: impl FnOnce(Stamp) -> u32,
     ) -> Option<()> {
-        let Some(message) = Message::parse(bytes) else {
-            return self.merge_legacy_message(Source::Peer { me, sender, delay: 0 }, is_full_sync, bytes);
-        };
+        let message = Message::parse(bytes)?;
         let delay = delay_since(message.time);
         self.merge_from(Source::Peer { me, sender, delay }, message)
     }
 
-    /// Merges a message of a [`Batch`] from the worker that this one has replaced, and queues its entries for the other
+    /// Merges a message of [`Self::encode_batch`] from the worker that this one has replaced, and queues its entries for the other
     /// nodes. If both workers have counted for a key, the higher count stays. Returns `None` if it is malformed.
     pub(crate) fn merge_from_replaced_worker(&self, bytes: &[u8]) -> Option<()> {
         self.merge_from(Source::ReplacedWorker, Message::parse(bytes)?)
@@ -237,35 +196,6 @@ impl Tables {
                     cell.in_block(block).set(&mut words, 0, 0);
                 }
             });
-        }
-    }
-
-    /// Encodes this node's stick table changes since the previous call, as messages for [`Self::apply_message`].
-    pub fn encode_updates(&self) -> Vec<Vec<u8>> {
-        self.encode_batch(true).legacy_messages
-    }
-
-    /// Returns the next message of a full sync for [`Self::apply_message`], or `None` once it is complete.
-    pub fn encode_full_sync(&self, sync: &mut FullSync) -> Option<Vec<u8>> {
-        self.encode_sync(sync, SyncFormat::Legacy)
-    }
-
-    /// Applies a stick-table message from another cluster node. Returns `None` if the message is malformed.
-    ///
-    /// `node` is the sender's index, from 1 to [`MAX_OTHER_NODES`]. `is_full_sync` is true if the message is part
-    /// of a full sync.
-    pub fn apply_message(&self, node: usize, is_full_sync: bool, message: &[u8]) -> Option<()> {
-        self.merge_message(0, node.clamp(1, MAX_OTHER_NODES) as u64, is_full_sync, message)
-    }
-
-    /// Discards the stick-table counts received from cluster node `node`. If `only_connections` is true, discards only
-    /// its count of open connections (`conn_cur`).
-    pub fn forget(&self, node: usize, only_connections: bool) {
-        if only_connections {
-            return self.discount_connections(node as u64);
-        }
-        for table in self.cluster_tables() {
-            table.each(|entry| table.layout.blocks.remove(&mut entry.words(), node as u64));
         }
     }
 }

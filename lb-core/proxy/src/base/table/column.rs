@@ -194,9 +194,6 @@ pub struct Layout {
     /// Offset of the stamps in an entry of a cluster table: that of the last clear, that of this node's last
     /// `set table`, then for each value that of its last overwrite and that of this node's last increment.
     stamps_offset: usize,
-    /// Offset of a bitmap within each entry, with one bit per stored value. A set bit means that this node has
-    /// overwritten the value since its last batch of updates. lb 0.6 and older need that instead of a stamp.
-    overwritten_offset: usize,
     /// One bit for each [`Event`] that a column counts.
     events: u16,
 }
@@ -211,7 +208,6 @@ impl Layout {
             words: 0,
             blocks: NodeBlocks::default(),
             stamps_offset: 0,
-            overwritten_offset: 0,
             events: 0,
         };
 
@@ -248,10 +244,9 @@ impl Layout {
         }
 
         if is_clustered {
-            // This node's block holds its values, then the stamps, then the bitmap of overwrites.
+            // This node's block holds its values, and then the stamps.
             layout.stamps_offset = layout.words;
-            layout.overwritten_offset = layout.stamps_offset + Stamp::WORDS * (2 + 2 * values as usize);
-            layout.words = layout.overwritten_offset + values.div_ceil(u32::BITS) as usize;
+            layout.words += Stamp::WORDS * (2 + 2 * values as usize);
             layout.blocks = NodeBlocks::new(layout.words, layout.stamps_offset);
             for column in layout.columns.iter_mut().flatten().filter(|column| column.data.is_additive()) {
                 column.blocks = layout.blocks;
@@ -353,36 +348,6 @@ impl Layout {
             }
         }
         true
-    }
-
-    /// Records that this node has overwritten a value.
-    pub(super) fn mark_overwritten(&self, words: &mut [u32], cell: Cell) {
-        if let Some(word) = words.get_mut(self.overwritten_offset + (cell.number / u32::BITS) as usize) {
-            *word |= 1 << (cell.number % u32::BITS);
-        }
-    }
-
-    /// Lists the values of an entry that were overwritten, rather than incremented, since the previous call.
-    /// Each item is `(data type, array index)`, with data types numbered as in the peers protocol.
-    pub(super) fn take_overwritten(&self, words: &mut [u32]) -> Vec<(u32, u32)> {
-        let Some(marks) = words.get_mut(self.overwritten_offset..self.words) else { return Vec::new() };
-        if marks.iter().all(|word| *word == 0) {
-            return Vec::new();
-        }
-
-        let is_marked = |number: u32| {
-            marks.get((number / u32::BITS) as usize).is_some_and(|word| word >> (number % u32::BITS) & 1 == 1)
-        };
-        let mut marked = Vec::new();
-        for column in self.columns() {
-            for index in 0..column.count {
-                if is_marked(column.first_value_index + index) {
-                    marked.push((column.data.bit(), index));
-                }
-            }
-        }
-        marks.fill(0);
-        marked
     }
 }
 

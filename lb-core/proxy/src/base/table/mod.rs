@@ -3,7 +3,6 @@
 //! Tables are shared by all threads. Each is partitioned by key hash, and every partition and entry
 //! has its own lock, which is held only briefly.
 
-mod ack_tracker;
 pub(crate) mod all;
 mod blocks;
 mod cluster;
@@ -23,12 +22,8 @@ mod values;
 #[doc(hidden)]
 pub mod wire;
 
-#[doc(hidden)]
-pub use ack_tracker::AckTracker;
 pub use all::Tables;
 pub(crate) use cluster::OpenConnections;
-#[doc(hidden)]
-pub use cluster::{Batch, SyncFormat};
 pub use cluster::{FullSync, MAX_OTHER_NODES as MOST_NODES};
 pub use column::{Cell, Column, Data, Layout};
 pub use key::Key;

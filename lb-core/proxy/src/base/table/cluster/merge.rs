@@ -20,33 +20,18 @@ pub(super) enum Source {
     Predecessor,
     /// The worker that this one has replaced, with what it has written since. The other nodes lack that too.
     ReplacedWorker,
-    /// lb 0.6 or older, which returns the counts that this node had made before its restart.
-    Restore,
-}
-
-/// How a received value relates to the overwrites that this node has seen. Only lb 0.6 and older omit the stamp.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Version {
-    /// The stamp of the value's last overwrite.
-    At(Stamp),
-    /// The sender has just overwritten the value.
-    Overwritten,
-    /// The sender's current count. It replaces a higher one, which may predate an overwrite.
-    Latest,
-    /// Part of a full sync, which may be outdated.
-    Unknown,
 }
 
 /// A received copy of an entry.
 pub(super) struct Record {
     pub(super) key: Key,
     pub(super) ttl_millis: u64,
-    /// The stamp of the key's last clear, or `None` from lb 0.6 and older.
-    pub(super) cleared_at: Option<Stamp>,
+    /// The stamp of the key's last clear.
+    pub(super) cleared_at: Stamp,
     /// The sender's own counts, and the values that are not counters.
     pub(super) values: Vec<ReceivedValue>,
-    /// The version of each of `values`.
-    pub(super) versions: Vec<Version>,
+    /// The stamp of the last overwrite of each of `values`.
+    pub(super) stamps: Vec<Stamp>,
     /// The counts of the other nodes by their IDs, each in the order of `values`.
     pub(super) others: Vec<(u64, Vec<ReceivedValue>)>,
 }
@@ -54,12 +39,7 @@ pub(super) struct Record {
 impl Record {
     /// Returns whether the sender has neither seen the clear at `stamp` nor written to the entry since.
     fn predates(&self, stamp: Stamp) -> bool {
-        let is_older = |version: &Version| match version {
-            Version::At(written_at) => *written_at <= stamp,
-            Version::Overwritten | Version::Latest => false,
-            Version::Unknown => true,
-        };
-        self.cleared_at.is_none_or(|cleared_at| cleared_at < stamp) && self.versions.iter().all(is_older)
+        self.cleared_at < stamp && self.stamps.iter().all(|written_at| *written_at <= stamp)
     }
 }
 
@@ -81,7 +61,6 @@ impl Table {
         if self.spec.cluster {
             let stamp = self.clock.after(self.layout.written_at(cell, words));
             self.layout.reset(cell, words, stamp);
-            self.layout.mark_overwritten(words, cell);
         }
         cell.set(words, now, value);
     }
@@ -116,8 +95,7 @@ impl Table {
         let mut merge =
             Merge { table: self, words: &mut words, source, now, is_sender_behind: false, has_news };
         merge.record(record);
-        // Older versions cannot merge a reply.
-        let must_send = merge.has_news || (merge.is_sender_behind && record.cleared_at.is_some());
+        let must_send = merge.has_news || merge.is_sender_behind;
         drop(words);
         if must_send && source != Source::Predecessor {
             self.queue_for_cluster(&entry);
@@ -128,15 +106,13 @@ impl Table {
 impl Merge<'_> {
     fn record(&mut self, record: &Record) {
         let layout = &self.table.layout;
-        if let Some(cleared_at) = record.cleared_at {
-            self.is_sender_behind |= cleared_at < layout.cleared_at(self.words);
-            self.has_news |=
-                layout.apply_clear(self.words, cleared_at) && layout.has_counts_after(self.words, cleared_at);
-        }
+        let cleared_at = record.cleared_at;
+        self.is_sender_behind |= cleared_at < layout.cleared_at(self.words);
+        self.has_news |= layout.apply_clear(self.words, cleared_at) && layout.has_counts_after(self.words, cleared_at);
 
-        for (position, (value, version)) in record.values.iter().zip(&record.versions).enumerate() {
+        for (position, (value, stamp)) in record.values.iter().zip(&record.stamps).enumerate() {
             let Some(cell) = layout.cell(value.column.data, value.index) else { continue };
-            let is_outdated = self.adopt_version(cell, *version) == Ordering::Less;
+            let is_outdated = self.adopt_stamp(cell, *stamp) == Ordering::Less;
             if value.column.data == Data::ConnCur {
                 self.connections(cell, value);
             } else if is_outdated {
@@ -144,27 +120,17 @@ impl Merge<'_> {
             } else if cell.is_summed() {
                 let others = record.others.iter();
                 let others = others.filter_map(|(node, values)| Some((*node, values.get(position)?)));
-                self.counter(cell, *version, value, others);
+                self.counter(cell, value, others);
             } else {
                 self.tag(cell, value);
             }
         }
     }
 
-    /// Compares a received version with this node's. If it is newer, resets the value and adopts the stamp.
-    fn adopt_version(&mut self, cell: Cell, version: Version) -> Ordering {
+    /// Compares a received stamp with this node's. If it is newer, resets the value and adopts the stamp.
+    fn adopt_stamp(&mut self, cell: Cell, received: Stamp) -> Ordering {
         let layout = &self.table.layout;
         let current = layout.written_at(cell, self.words);
-        let received = match version {
-            Version::At(stamp) => stamp,
-            Version::Overwritten => {
-                // Each receiver chooses its own stamp. They must agree on one before they count again.
-                self.has_news |= cell.is_summed();
-                self.table.clock.after(current)
-            }
-            Version::Latest | Version::Unknown if cell.is_summed() => current,
-            Version::Latest | Version::Unknown => Stamp::default(),
-        };
         if received > current {
             layout.reset(cell, self.words, received);
             self.has_news |= layout.is_counted_after(cell, self.words, received);
@@ -199,7 +165,6 @@ impl Merge<'_> {
     fn counter<'r>(
         &mut self,
         cell: Cell,
-        version: Version,
         first: &ReceivedValue,
         others: impl Iterator<Item = (u64, &'r ReceivedValue)>,
     ) {
@@ -208,12 +173,9 @@ impl Merge<'_> {
 
         let block = match self.source {
             Source::Peer { sender, .. } => self.block_of(sender, first.value.is_zero()),
-            Source::Predecessor | Source::ReplacedWorker | Source::Restore => Some(Block::OWN),
+            Source::Predecessor | Source::ReplacedWorker => Some(Block::OWN),
         };
         if let Some(block) = block {
-            if version == Version::Latest && cell.format() != StorageFormat::Rate {
-                cell.in_block(block).set(self.words, now, 0);
-            }
             self.raise(cell, block, first, true);
         }
 
@@ -228,7 +190,7 @@ impl Merge<'_> {
         // Rates are not compared, because they change while the message travels.
         self.is_sender_behind |=
             cell.format() != StorageFormat::Rate && cell.read(self.words, now) > received_total;
-        // Older versions accept a node's counts only from that node.
+        // This node has regained counts of its earlier run, which another node may lack too.
         self.has_news |= cell.read_unsummed(self.words, now) > own_count;
     }
 

@@ -9,13 +9,13 @@
 //! 4. The stamp of the last clear, and that of each value's last overwrite.
 //! 5. The number of other nodes, and for each its ID and its values.
 
-use super::merge::{Record, Source, Version};
+use super::merge::{Record, Source};
 use super::{MAX_STORED_NODES, MESSAGE_SIZE, Stamp};
 use crate::base::table::wire::{DICTIONARY_SIZE, Definition, put_varint, take_varint};
 use crate::base::table::{Entry, Table};
 use std::sync::Arc;
 
-/// The start of every message. lb 0.6 and older take it for a malformed definition, and ignore the rest of the request.
+/// The start of every message.
 const MARKER: [u8; 2] = [0, 1];
 
 /// Returns the start of a message that is sent at `time`.
@@ -98,8 +98,7 @@ impl Table {
             let (key, values) = definition.entry(rest, &mut strings)?;
 
             let cleared_at = Stamp(take_varint(rest)?);
-            let versions = values.iter().map(|_| Some(Version::At(Stamp(take_varint(rest)?))));
-            let versions = versions.collect::<Option<_>>()?;
+            let stamps = values.iter().map(|_| take_varint(rest).map(Stamp)).collect::<Option<_>>()?;
 
             let count = take_varint(rest).filter(|count| *count <= MAX_STORED_NODES as u64)?;
             let others =
@@ -110,9 +109,7 @@ impl Table {
             if is_tombstone {
                 self.merge_tombstone(&key, cleared_at, self.received_until(source, ttl_millis));
             } else {
-                let record =
-                    Record { key, ttl_millis, cleared_at: Some(cleared_at), values, versions, others };
-                self.merge(source, &record);
+                self.merge(source, &Record { key, ttl_millis, cleared_at, values, stamps, others });
             }
         }
         Some(())

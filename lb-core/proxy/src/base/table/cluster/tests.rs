@@ -31,7 +31,7 @@ impl Nodes {
 
     fn deliver(&self, from: usize, to: usize, messages: &[Vec<u8>]) {
         for message in messages {
-            self.0[to].merge_message(id(to), id(from), false, message).unwrap();
+            self.0[to].merge_message(id(to), id(from), message).unwrap();
         }
     }
 
@@ -39,9 +39,9 @@ impl Nodes {
     fn exchange_updates(&self) {
         for _ in 0..10 {
             for (from, tables) in self.0.iter().enumerate() {
-                let batch = tables.encode_batch(false);
+                let batch = tables.encode_batch();
                 for to in (0..self.0.len()).filter(|to| *to != from) {
-                    self.deliver(from, to, &batch.messages);
+                    self.deliver(from, to, &batch);
                 }
             }
         }
@@ -50,11 +50,11 @@ impl Nodes {
 
     /// Sends the changes of `from` only to `to`.
     fn send_only(&self, from: usize, to: usize) {
-        self.deliver(from, to, &self.0[from].encode_batch(false).messages);
+        self.deliver(from, to, &self.0[from].encode_batch());
     }
 
     fn full_sync(&self, from: usize, to: usize) {
-        self.deliver(from, to, &sync_messages(&self.0[from], SyncFormat::Current));
+        self.deliver(from, to, &sync_messages(&self.0[from]));
     }
 
     fn sync_all(&self) {
@@ -92,9 +92,9 @@ fn id(node: usize) -> u64 {
     0xf000_0000_0000_0000 + node as u64
 }
 
-fn sync_messages(tables: &Tables, format: SyncFormat) -> Vec<Vec<u8>> {
+fn sync_messages(tables: &Tables) -> Vec<Vec<u8>> {
     let mut sync = FullSync::default();
-    std::iter::from_fn(|| tables.encode_sync(&mut sync, format)).collect()
+    std::iter::from_fn(|| tables.encode_sync(&mut sync)).collect()
 }
 
 #[test]
@@ -305,7 +305,7 @@ fn nodes_agree_after_any_losses_and_reordering() {
                 2 => nodes.write(node, b"a", Data::Gpc0, random.u64(..3)),
                 3..5 => nodes.write(node, b"a", Data::Gpt0, random.u64(..3)),
                 5..10 => drop(nodes.add(node, b"a", Data::Gpc0, 1)),
-                10..14 => in_flight.push((node, nodes.0[node].encode_batch(false).messages)),
+                10..14 => in_flight.push((node, nodes.0[node].encode_batch())),
                 _ => {
                     if let Some((from, messages)) =
                         random.choice(&in_flight).filter(|(from, _)| *from != node)
@@ -339,9 +339,9 @@ fn counter_that_wraps_is_not_raised_again() {
 fn entry_keeps_the_counts_of_a_bounded_number_of_nodes() {
     let nodes = Nodes::new(2, &["gpc0"]);
     nodes.add(0, b"a", Data::Gpc0, 1);
-    let message = nodes.0[0].encode_batch(false).messages.remove(0);
+    let message = nodes.0[0].encode_batch().remove(0);
     for sender in 1..100 {
-        nodes.0[1].merge_message(id(1), sender, false, &message).unwrap();
+        nodes.0[1].merge_message(id(1), sender, &message).unwrap();
     }
     assert_eq!(nodes.read(b"a", Data::Gpc0)[1], MAX_STORED_NODES as u64);
 }
@@ -361,8 +361,8 @@ fn new_table_inherits_stamps_tombstones_and_all_counts() {
 
     let successor = Nodes::new(1, &["gpt0", "gpc0", "gpc1", "conn_cur"]);
     successor.table(0).copy_entries_from(nodes.table(0));
-    for message in sync_messages(&nodes.0[1], SyncFormat::Current) {
-        successor.0[0].merge_message(id(0), id(1), true, &message).unwrap();
+    for message in sync_messages(&nodes.0[1]) {
+        successor.0[0].merge_message(id(0), id(1), &message).unwrap();
     }
     let values = [Data::Gpt0, Data::Gpc0, Data::ConnCur].map(|data| successor.read(b"a", data)[0]);
     assert_eq!((values, successor.has(b"b")), ([0, 5, 0], vec![false]));
@@ -380,7 +380,7 @@ fn writes_of_a_replaced_worker_reach_all_nodes() {
 
     replaced.add(0, b"counted", Data::Gpc0, 1);
     replaced.write(0, b"banned", Data::Gpt0, 1);
-    for message in replaced.0[0].encode_batch(false).messages {
+    for message in replaced.0[0].encode_batch() {
         nodes.0[0].merge_from_replaced_worker(&message).unwrap();
     }
     nodes.exchange_updates();
@@ -422,59 +422,6 @@ fn connections_of_replaced_workers_count_until_they_close_or_their_worker_dies()
 }
 
 #[test]
-fn released_interface_syncs_and_forgets_a_node() {
-    let nodes = Nodes::new(2, &["http_req_cnt", "conn_cur", "gpt0"]);
-    for key in 0..500_u32 {
-        let tracked = Tracker::new(nodes.table(0), &key.to_be_bytes(), &[(Event::Request, 2)]).unwrap();
-        nodes.table(0).set(&tracked.entry, Data::Gpt0, 0, 7);
-        std::mem::forget(tracked);
-    }
-    nodes.0[0].encode_updates();
-    let mut sync = FullSync::default();
-    let mut messages = 0;
-    while let Some(message) = nodes.0[0].encode_full_sync(&mut sync) {
-        nodes.0[1].apply_message(1, true, &message).unwrap();
-        messages += 1;
-    }
-    assert!((1..=2).contains(&messages), "{messages}");
-    let read = |data| nodes.read(&77_u32.to_be_bytes(), data);
-    let all = || [Data::HttpReqCnt, Data::ConnCur, Data::Gpt0].map(read);
-    assert_eq!((nodes.table(1).used(), all()), (500, [vec![2, 2], vec![1, 1], vec![7, 7]]));
-    nodes.0[1].forget(1, true);
-    assert_eq!(all(), [vec![2, 2], vec![1, 0], vec![7, 7]]);
-    nodes.0[1].forget(1, false);
-    assert_eq!(all(), [vec![2, 0], vec![1, 0], vec![7, 7]]);
-}
-
-#[test]
-fn older_nodes_get_each_overwrite_and_clear_once() {
-    let nodes = Nodes::new(2, &["gpt0", "gpc0"]);
-    let send = || nodes.deliver(0, 1, &nodes.0[0].encode_batch(true).legacy_messages);
-    let read = || [Data::Gpt0, Data::Gpc0].map(|data| nodes.read(b"a", data)[1]);
-    nodes.write(0, b"a", Data::Gpt0, 1);
-    nodes.add(0, b"a", Data::Gpc0, 2);
-    assert_eq!(sync_messages(&nodes.0[0], SyncFormat::Legacy).len(), 1, "a full sync leaves the overwrite");
-    nodes.write(1, b"a", Data::Gpt0, 5);
-    send();
-    assert_eq!(read(), [1, 2]);
-
-    assert!(nodes.table(0).clear_everywhere(b"a"));
-    nodes.add(0, b"a", Data::Gpc0, 1);
-    send();
-    nodes.add(1, b"a", Data::Gpc0, 3);
-    nodes.table(0).queue_for_cluster(&nodes.table(0).find_tombstone(b"a").unwrap());
-    send();
-    assert_eq!(read(), [0, 4]);
-}
-
-#[test]
-fn older_nodes_reject_the_current_format() {
-    let message = Tables::clock_message(7);
-    let mut rest = message.strip_prefix(&[0]).unwrap();
-    assert!(crate::base::table::wire::Definition::take(&mut rest).is_none());
-}
-
-#[test]
 fn late_copy_of_a_rate_does_not_count_twice() {
     let mut spec = spec(10, &["http_req_rate"]);
     spec.cluster = true;
@@ -484,7 +431,7 @@ fn late_copy_of_a_rate_does_not_count_twice() {
     let messages = clock::step_at(start, || {
         nodes.add(0, b"a", Data::HttpReqRate, 10);
         nodes.sync_all();
-        sync_messages(&nodes.0[1], SyncFormat::Current)
+        sync_messages(&nodes.0[1])
     });
     clock::step_at(start + Duration::from_millis(700), || {
         nodes.deliver(1, 0, &messages);
@@ -505,7 +452,7 @@ fn own_rate_does_not_count_twice_when_it_returns_from_a_stopped_clock() {
         // The copy will seem fresh when it arrives.
         let clock = &nodes.table(1).clock;
         clock.raise_to(Stamp(clock.now().0 + 700_000));
-        sync_messages(&nodes.0[1], SyncFormat::Current)
+        sync_messages(&nodes.0[1])
     });
     clock::step_at(start + Duration::from_millis(700), || {
         nodes.deliver(1, 0, &messages);
@@ -550,13 +497,11 @@ fn restart_does_not_renew_entries() {
     entry.expires_at.store(Timestamp::now().0 + HOUR_MILLIS * 1000, Relaxed);
     nodes.exchange_updates();
 
-    for format in [SyncFormat::Current, SyncFormat::Legacy, SyncFormat::LegacyRestore(id(0))] {
-        let restarted = start();
-        restarted.merge_message(id(0), id(1), true, &sync_messages(&nodes.0[1], format)[0]).unwrap();
-        let table = &restarted.all()[0];
-        let left = table.left(&table.find(b"banned").unwrap()).unwrap();
-        assert!(left <= HOUR_MILLIS, "{left}");
-    }
+    let restarted = start();
+    restarted.merge_message(id(0), id(1), &sync_messages(&nodes.0[1])[0]).unwrap();
+    let table = &restarted.all()[0];
+    let left = table.left(&table.find(b"banned").unwrap()).unwrap();
+    assert!(left <= HOUR_MILLIS, "{left}");
 }
 
 #[test]
@@ -564,16 +509,14 @@ fn malformed_messages_are_rejected() {
     let nodes = Nodes::new(2, &["gpc0"]);
     nodes.add(1, b"a", Data::Gpc0, 1);
     nodes.exchange_updates();
-    let merge = |message: &[u8]| nodes.0[1].merge_message(id(1), id(0), true, message);
-    for format in [SyncFormat::Current, SyncFormat::Legacy] {
-        let message = sync_messages(&nodes.0[0], format).remove(0);
-        assert_eq!(merge(&message), Some(()));
-        for length in 0..message.len() {
-            // A truncated message must not cause a panic. Ignore the result, because a message that is cut
-            // between two entries is still valid.
-            let _ = merge(&message[..length]);
-        }
-        assert_eq!(merge(&message[..message.len() - 1]), None);
+    let merge = |message: &[u8]| nodes.0[1].merge_message(id(1), id(0), message);
+    let message = sync_messages(&nodes.0[0]).remove(0);
+    assert_eq!(merge(&message), Some(()));
+    for length in 0..message.len() {
+        // A truncated message must not cause a panic. Ignore the result, because a message that is cut
+        // between two entries is still valid.
+        let _ = merge(&message[..length]);
     }
+    assert_eq!(merge(&message[..message.len() - 1]), None);
     assert_eq!(merge(b"\xff\xff\xff"), None);
 }

@@ -36,11 +36,6 @@ impl Table {
 
         let expires_at = self.expires_at(Timestamp::now());
         if let Some(tombstone) = self.merge_tombstone(key, self.clock.after(newest), expires_at) {
-            let mut words = tombstone.words();
-            for (_, cell) in self.layout.cells().filter(|(data, _)| *data != Data::ConnCur) {
-                self.layout.mark_overwritten(&mut words, cell);
-            }
-            drop(words);
             self.queue_for_cluster(&tombstone);
         }
         true
