@@ -305,11 +305,6 @@ impl VipBackend for InstrumentedBackend {
         self.wake_agent();
     }
 
-    fn name(&mut self, connections: &[Connection]) {
-        self.inner.name(connections);
-        self.wake_agent();
-    }
-
     fn settle(&mut self) {
         self.inner.settle();
         self.wake_agent();

@@ -334,11 +334,6 @@ impl Kernel for SimKernel {
         Ok(())
     }
 
-    fn name(&mut self, _: &[Connection]) -> io::Result<()> {
-        self.inject_delay(true);
-        Ok(())
-    }
-
     fn settle(&mut self) {}
 
     fn relay_no_more(&mut self, _: &[VipLocation]) {}

@@ -308,13 +308,6 @@ impl VipBackend for DefaultVipBackend {
         }
     }
 
-    /// Adds `connections` to the list of those that are relayed to the previous holder.
-    fn name(&mut self, connections: &[Connection]) {
-        if let Some(agent) = &mut self.agent {
-            agent.name(connections);
-        }
-    }
-
     fn route(&mut self, locations: &[VipLocation], added: &[Connection], ended: &[Connection]) {
         if let Some(agent) = &mut self.agent {
             agent.route(locations, added, ended);

@@ -56,8 +56,6 @@ pub enum VipCommand<'a> {
     /// Starts forwarding VIP packets to the previous VIP holder, whose MAC addresses are given. Packets of
     /// this node's own connections are not forwarded.
     StartRelay(&'a [VipLocation]),
-    /// Registers connections that the previous holder still serves, so that their packets are relayed to it.
-    AddRelayed(&'a [Connection]),
     /// Starts relaying the connections in `added` to the node at `places`, and stops relaying those in
     /// `ended`.
     UpdateRelayed { places: &'a [VipLocation], added: &'a [Connection], ended: &'a [Connection] },
@@ -105,7 +103,6 @@ impl BackendHandle {
             VipCommand::StopAccepting => backend.refuse(true),
             VipCommand::ResumeAccepting => backend.refuse(false),
             VipCommand::StartRelay(places) => backend.relay(places),
-            VipCommand::AddRelayed(connections) => backend.name(connections),
             VipCommand::UpdateRelayed { places, added, ended } => backend.route(places, added, ended),
             VipCommand::CompleteRelayList => backend.settle(),
             VipCommand::StopRelay(places) => backend.relay_no_more(places),

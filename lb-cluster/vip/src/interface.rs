@@ -99,9 +99,6 @@ pub trait VipBackend: Send {
     /// Starts forwarding packets to the previous VIP holder if they belong to connections that are not open
     /// on this node. `_places` gives that holder's MAC address for each VIP.
     fn relay(&mut self, _places: &[VipLocation]) {}
-    /// Registers connections that are still served by the previous VIP holder, so that their packets are
-    /// relayed to it.
-    fn name(&mut self, _connections: &[Connection]) {}
     /// Marks the list of connections relayed to the previous VIP holder as complete. Packets of all other
     /// connections are then delivered locally.
     fn settle(&mut self) {}

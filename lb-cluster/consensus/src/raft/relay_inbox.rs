@@ -32,8 +32,8 @@ pub enum HandoverMessage {
     /// The sender is about to release these VIPs but will keep serving its open connections. It requests that
     /// the next VIP holder relay their packets.
     Leaves(Vec<VipLocation>),
-    /// Batch of connections that the sender continues to serve, in the format of version 0.2.
-    Runs(Vec<Connection>),
+    /// Obsolete. It keeps the positions of the later variants.
+    Runs,
     /// Keepalive from a previous VIP holder that still has open connections. It also marks the end of the
     /// sender's list of those connections.
     Stays,
@@ -43,7 +43,7 @@ pub enum HandoverMessage {
     /// because whichever node holds the VIPs next must relay the packets of those connections.
     Update(ConnectionUpdate),
     /// The sender has lost its lease, but still has its connections. The receiver accepts this if it holds the VIPs and
-    /// has not reset those connections. Versions up to 0.5 refuse it.
+    /// has not reset those connections.
     Returns,
 }
 

@@ -13,7 +13,6 @@ use super::registration::{self, ConnectionList, Leftovers};
 use super::{Driver, is_warning_due};
 use crate::runtime::{self, now, since, sleep, timeout};
 use crate::state::NodeId;
-use crate::transport::Error;
 use lb_consensus::raft::{HandoverMessage, Line, Node, Status};
 use lb_vip::VipCommand;
 use lb_vip::handover::{Action, Cause, Handover, Inputs, Preparation, Takeover};
@@ -303,7 +302,7 @@ impl Driver {
         };
         let Ok(local) = pending_listing.try_recv() else { return };
         let mut list: HashSet<Connection> =
-            local.into_iter().chain(self.legacy_connections()).take(MAX_RELAYED_CONNECTIONS).collect();
+            local.into_iter().take(MAX_RELAYED_CONNECTIONS).collect();
         let open_sessions = self.config.backend.open_connections();
         let Some(drain) = &mut self.handover.drain else { return };
         drain.pending_listing = None;
@@ -363,11 +362,9 @@ async fn prepare(
         let response = line.send_handover(HandoverMessage::Leaves(locations.clone()), REQUEST_TIMEOUT).await;
         outcome = match response {
             Ok(relays) => Preparation::Confirmed { relays },
-            // The peer runs a version without a relay.
-            Err(Error::Refused(_)) => Preparation::Confirmed { relays: false },
             Err(_) => Preparation::Unanswered,
         };
-        if matches!(response, Ok(true) | Err(Error::Refused(_))) {
+        if matches!(response, Ok(true)) {
             break;
         }
         sleep(RELAY_REQUEST_PAUSE).await;

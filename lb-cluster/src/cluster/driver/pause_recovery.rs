@@ -17,7 +17,6 @@ use super::catch_up::CatchUp;
 use super::ranking::is_candidate;
 use crate::runtime::{now, since, sleep};
 use crate::state::NodeId;
-use crate::transport::Error;
 use lb_consensus::raft::{HandoverMessage, Node, Role, Seat, Status};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -171,7 +170,6 @@ async fn request_relay(node: Arc<Node>, seat: Seat, term: u64, responses: mpsc::
                 let began = *first_decline.get_or_insert_with(now);
                 (since(began) >= DECLINE_TIME).then_some(Response::Declined)
             }
-            Err(Error::Refused(_)) if is_peer_holder => Some(Response::Declined),
             Ok(false) | Err(_) => None,
         };
         if let Some(response) = response {

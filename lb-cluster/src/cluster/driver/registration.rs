@@ -161,7 +161,7 @@ impl Registration {
         if self.copy.is_none() {
             let places = self.places.clone();
             let start = ConnectionUpdate { places, first: true, added: Vec::new(), ended: Vec::new() };
-            send_update(&mut self.line, start).await?;
+            send(&mut self.line, HandoverMessage::Update(start)).await?;
         }
 
         let copy = self.copy.get_or_insert_default();
@@ -175,7 +175,7 @@ impl Registration {
             let places = required_places(&self.places, chunk);
             let update = ConnectionUpdate { places, first: false, added: chunk.to_vec(), ended: Vec::new() };
             copy.set(chunk, Presence::Possible);
-            send_update(&mut self.line, update).await?;
+            send(&mut self.line, HandoverMessage::Update(update)).await?;
             copy.set(chunk, Presence::Certain);
         }
 
@@ -183,7 +183,7 @@ impl Registration {
             let places = required_places(&self.places, chunk);
             let update = ConnectionUpdate { places, first: false, added: Vec::new(), ended: chunk.to_vec() };
             copy.set(chunk, Presence::Possible);
-            send_update(&mut self.line, update).await?;
+            send(&mut self.line, HandoverMessage::Update(update)).await?;
             copy.remove(chunk);
         }
 
@@ -196,18 +196,8 @@ async fn send(line: &mut Line, message: HandoverMessage) -> Result<(), SendError
     if is_accepted { Ok(()) } else { Err(SendError::NoList) }
 }
 
-async fn send_update(line: &mut Line, update: ConnectionUpdate) -> Result<(), SendError> {
-    let added = update.added.clone();
-    match send(line, HandoverMessage::Update(update)).await {
-        // A peer running lb 0.2 cannot decode `Update`, so fall back to the older `Runs` message. The
-        // peer accepts that message only if it took over the VIPs directly from this node.
-        Err(SendError::Transport(Error::Refused(_))) => send(line, HandoverMessage::Runs(added)).await,
-        result => result,
-    }
-}
-
-/// Selects the places that an update of `connections` needs. It includes each MAC address, because a peer up to
-/// 0.4 uses those of the last update to stop relaying.
+/// Selects the places that an update of `connections` needs. It includes each MAC address, which a peer needs to
+/// stop relaying if it has lost the places of the first update.
 fn required_places(places: &[VipLocation], connections: &[Connection]) -> Vec<VipLocation> {
     let vips: BTreeSet<_> =
         connections.iter().map(|connection| connection.address.ip().to_canonical()).collect();

@@ -6,7 +6,7 @@
 //!
 //! 1. `Leaves` starts the relay before the VIPs move, and is confirmed once the relay is in place. A holder that
 //!    resumes after a pause sends `Returns` instead.
-//! 2. `Update` adds connections to its list, and removes those that have ended. lb 0.2 sends `Runs`.
+//! 2. `Update` adds connections to its list, and removes those that have ended.
 //! 3. `Stays` marks the list as complete, and is repeated as a keepalive.
 //! 4. `Over` ends the relay.
 //!
@@ -19,7 +19,7 @@ use crate::status::restart_flag_name;
 use lb_consensus::raft::HandoverMessage;
 use lb_consensus::raft::Status;
 use lb_vip::VipCommand;
-use lb_vip::kernel::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
+use lb_vip::kernel::{Connection, VipLocation};
 use lb_wire::process::Severity;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -62,10 +62,6 @@ pub(super) struct Relay {
     has_restarted: bool,
     /// Number of connections that the previous holder has listed, for the log message about the handover.
     listed: usize,
-    /// Connections still served by a previous VIP holder that runs lb 0.2. That version sends its
-    /// connection list only to its direct successor. If the VIPs move again, this node must pass the list
-    /// on.
-    legacy_connections: HashSet<Connection>,
     /// The connections of the last batch of sessions taken over from the previous holder, until it has removed them
     /// from its list.
     claimed: HashSet<Connection>,
@@ -81,7 +77,6 @@ impl Relay {
             is_returning: false,
             has_restarted: false,
             listed: 0,
-            legacy_connections: HashSet::new(),
             claimed: HashSet::new(),
         }
     }
@@ -144,12 +139,6 @@ impl Driver {
     /// Returns whether a previous holder still lists connections whose sessions have moved to this node.
     pub(super) fn has_unconfirmed_claims(&self) -> bool {
         self.relays.values().any(|relay| !relay.claimed.is_empty())
-    }
-
-    /// Returns the connections that are relayed to previous VIP holders running lb 0.2. When this node
-    /// hands over the VIPs, it reports them to its successor along with its own connections.
-    pub(super) fn legacy_connections(&self) -> impl Iterator<Item = Connection> {
-        self.relays.values().flat_map(|relay| relay.legacy_connections.iter().copied())
     }
 
     /// Processes messages from previous VIP holders and expires inactive relays.
@@ -280,13 +269,6 @@ impl Driver {
                     relay.places = update.places;
                 }
             }
-            HandoverMessage::Runs(connections) => {
-                if relay.legacy_connections.len() + connections.len() <= MAX_RELAYED_CONNECTIONS {
-                    backend.execute(VipCommand::AddRelayed(&connections));
-                    relay.listed += connections.len();
-                    relay.legacy_connections.extend(connections);
-                }
-            }
             HandoverMessage::Stays if relay.awaits_list => {
                 relay.awaits_list = false;
                 backend.execute(VipCommand::CompleteRelayList);
@@ -296,7 +278,7 @@ impl Driver {
                     self.config.events.record(Severity::Notice, text);
                 }
             }
-            HandoverMessage::Stays => {}
+            HandoverMessage::Stays | HandoverMessage::Runs => {}
             HandoverMessage::Returns => self.grace.record_return(from),
             HandoverMessage::Over => {
                 self.sessions.record_drained(from);

@@ -142,9 +142,6 @@ impl<K: Kernel> VipAgent<K> {
             Order::Relay(locations) => {
                 log_relay_error("set up the connection relay", self.kernel.relay(&locations));
             }
-            Order::Name(connections) => {
-                log_relay_error("add connections to the relay", self.kernel.name(&connections));
-            }
             Order::Settle => self.kernel.settle(),
             Order::RelayNoMore(locations) => self.kernel.relay_no_more(&locations),
         }

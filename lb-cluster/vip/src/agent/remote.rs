@@ -131,7 +131,7 @@ impl Remote {
     /// a handover. Relay commands are sent in order.
     fn send_relay_command(&mut self, command: Command) {
         let is_list =
-            matches!(command, Command::Order(Order::Name(_)) | Command::Route(..) | Command::Disown(_));
+            matches!(command, Command::Route(..) | Command::Disown(_));
         if is_list && self.relay_backlog.len() >= MAX_RELAY_BACKLOG {
             tracing::warn!("cluster: cannot update the connection relay: too many updates are waiting");
             return;
@@ -312,13 +312,6 @@ impl VipBackend for Remote {
 
     fn relay(&mut self, locations: &[VipLocation]) {
         self.send_relay_command(Command::Order(Order::Relay(self.known_locations(locations))));
-    }
-
-    /// Adds `connections` to the list of those that are relayed to the previous holder.
-    fn name(&mut self, connections: &[Connection]) {
-        for chunk in connections.chunks(CONNECTIONS_PER_COMMAND) {
-            self.send_relay_command(Command::Order(Order::Name(chunk.to_vec())));
-        }
     }
 
     /// Starts relaying `added`, and stops relaying `ended`, to the node at `locations`.

@@ -2,7 +2,7 @@
 
 use super::{Order, VipAgent};
 use crate::Moment;
-use crate::kernel::{Connection, Kernel, KernelEvents, VipLocation};
+use crate::kernel::{Kernel, KernelEvents, VipLocation};
 use std::io;
 use std::time::Duration;
 
@@ -64,10 +64,6 @@ impl Kernel for FakeKernel {
 
     fn relay(&mut self, places: &[VipLocation]) -> io::Result<()> {
         self.outcome(&format!("relay {}", places.len()))
-    }
-
-    fn name(&mut self, connections: &[Connection]) -> io::Result<()> {
-        self.outcome(&format!("name {}", connections.len()))
     }
 
     fn settle(&mut self) {

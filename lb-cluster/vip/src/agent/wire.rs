@@ -33,9 +33,7 @@ pub enum Order {
     /// Starts forwarding VIP packets that match no local connection to the previous VIP holder. The argument
     /// lists that node's MAC addresses.
     Relay(Vec<VipLocation>),
-    /// Lists connections that the previous VIP holder still serves. Their packets are forwarded to that node.
-    Name(Vec<Connection>),
-    /// Signals that all connections of the previous VIP holder have been listed with `Name`. From now on,
+    /// Signals that all connections of the previous VIP holder have been listed with `Route`. From now on,
     /// only their packets are forwarded to that node.
     Settle,
     /// Stops forwarding packets to a previous VIP holder, identified by its MAC addresses. An empty list
@@ -105,10 +103,9 @@ mod tests {
     fn largest_messages_fit_their_buffers() {
         let end: std::net::SocketAddr = "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff]:65535".parse().unwrap();
         let connections = vec![Connection { client: end, address: end }; CONNECTIONS_PER_COMMAND];
-        for order in [Order::Guard(Moment::MAX), Order::Name(connections)] {
-            assert!(encode(&order).len() < Command::MAX_SIZE);
-            assert_eq!(postcard::from_bytes::<Order>(&encode(&order)).unwrap(), order);
-        }
+        assert!(encode(&Command::Route(Vec::new(), connections, true)).len() < Command::MAX_SIZE);
+        let order = Order::Guard(Moment::MAX);
+        assert_eq!(postcard::from_bytes::<Order>(&encode(&order)).unwrap(), order);
         let places = vec![VipLocation { ip: end.ip(), mac: [0xff; 6] }; MAX_VIPS + MAX_QUIC_LOCATIONS];
         assert!(encode(&Command::Order(Order::Relay(places))).len() < Command::MAX_SIZE);
         let all = u64::MAX;

@@ -437,12 +437,6 @@ impl Kernel for Linux {
         self.send_batches(&batches)
     }
 
-    /// Adds `connections` to those that are relayed to the previous holder.
-    fn name(&mut self, connections: &[Connection]) -> io::Result<()> {
-        let batches = self.relay.add_connections(connections);
-        self.send_batches(&batches)
-    }
-
     /// Starts or stops relaying `connections` to the previous holder at `locations`.
     fn set_relayed(
         &mut self,

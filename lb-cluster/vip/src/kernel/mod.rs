@@ -137,12 +137,6 @@ pub trait Kernel {
     /// # Errors
     /// On failure, those packets are delivered locally.
     fn relay(&mut self, places: &[VipLocation]) -> io::Result<()>;
-    /// Adds `connections` to the list of connections that the previous VIP holder still serves. Once
-    /// `settle` has been called, only the packets of listed connections are forwarded to that node.
-    ///
-    /// # Errors
-    /// On failure, the packets of `connections` are delivered locally.
-    fn name(&mut self, connections: &[Connection]) -> io::Result<()>;
     /// Marks the list of connections that still drain on the previous VIP holder as complete. From then on,
     /// only the packets of connections in that list are relayed to it.
     fn settle(&mut self);

@@ -5,11 +5,10 @@
 //! new ones. All packets are therefore forwarded, except those of this node's own connections. Once the
 //! previous holder has sent its list of connections, only their packets are forwarded.
 //!
-//! A draining node sends that list to every other node, so any later holder can forward directly to it. A
-//! node that runs lb 0.2 sends the list only to its successor, which passes it on.
+//! A draining node sends that list to every other node, so any later holder can forward directly to it.
 //!
-//! A handover thus calls `start_handover`, `add_connections` for each part of the list, `stop_relaying_unlisted`, and
-//! finally `stop_relaying_to`.
+//! A handover thus calls `start_handover`, `relay_connections_to` for each part of the list, `stop_relaying_unlisted`,
+//! and finally `stop_relaying_to`.
 //!
 //! *Local clients* are programs and containers on the nodes themselves. They also need [`containers`] on the new
 //! holder, and [`diversion`] on the previous one.
@@ -34,7 +33,7 @@ use super::nftables::{
 };
 pub use crate::messages::handover::{Connection, VipLocation};
 use encoding::{delete_table, family_number, needs_repair};
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -76,8 +75,6 @@ pub(super) struct Relay {
     locations: Vec<VipLocation>,
     /// Whether this node is still waiting for the previous VIP holder's complete list of open connections.
     awaiting_list: bool,
-    /// The connections to the VIPs that this node already served at the handover.
-    own_connections: HashSet<Connection>,
     relayed: HashMap<Connection, Mac>,
     /// The MAC address of each draining QUIC socket, by the index of the interface that reaches it.
     quic: HashMap<(u32, quic::QuicSocket), Mac>,
@@ -146,30 +143,10 @@ impl Relay {
             }));
         }
 
-        self.own_connections = own.into_iter().collect();
         batches.push(batch_with_ack(&table, |batch| {
             self.relay_unlisted(batch, u64::try_from(CONNECTION_LIST_TIMEOUT.as_millis()).ok());
         }));
         batches
-    }
-
-    /// Starts relaying `connections` to the previous VIP holder. Skips any connection that this node serves
-    /// itself or already relays.
-    pub(super) fn add_connections(&mut self, connections: &[Connection]) -> Vec<Vec<u8>> {
-        let mut added = Vec::new();
-        for connection in connections {
-            let location =
-                self.locations.iter().find(|location| location.ip == connection.address.ip().to_canonical());
-            if let Some(location) = location
-                && !self.own_connections.contains(connection)
-                && self.relayed.len() < MAX_RELAYED_CONNECTIONS
-                && let std::collections::hash_map::Entry::Vacant(entry) = self.relayed.entry(*connection)
-            {
-                entry.insert(location.mac);
-                added.push((*connection, location.mac));
-            }
-        }
-        self.update_relayed_map(&added, ElementChange::Add)
     }
 
     /// Relays the packets of `connections` to the node whose MAC addresses are in `locations`, even if they
@@ -287,7 +264,6 @@ impl Relay {
     /// Stops relaying packets of unlisted connections to the previous VIP holder. Called once that node has
     /// sent the complete list of the connections that it still serves.
     pub(super) fn stop_relaying_unlisted(&mut self) -> Vec<u8> {
-        self.own_connections = HashSet::new();
         self.awaiting_list = false;
         let table = Table { name: &self.table };
         batch_with_ack(&table, |batch| {
@@ -511,16 +487,16 @@ mod tests {
     }
 
     #[test]
-    fn first_node_to_list_a_connection_keeps_it() {
+    fn relay_lasts_until_all_previous_holders_have_drained() {
         let location = |last| VipLocation { ip: "10.0.0.9".parse().unwrap(), mac: [2, 0, 0, 0, 0, last] };
         let [own, first, second] = ["10.1.0.1:1", "10.1.0.1:2", "10.1.0.1:3"].map(connection);
         let mut relay = Relay::new("test".to_owned());
         relay.install(&[], true);
         relay.start_handover(&[], &[location(1)], Vec::new());
-        assert_eq!(relay.add_connections(&[first]).len(), 1);
+        assert_eq!(relay.relay_connections_to(&[], &[location(1)], &[first]).len(), 1);
         relay.stop_relaying_unlisted();
         relay.start_handover(&[], &[location(2)], vec![own]);
-        relay.add_connections(&[own, first, second]);
+        relay.relay_connections_to(&[], &[location(2)], &[second]);
         relay.stop_relaying_unlisted();
         let known = |connection| relay.relayed.get(&connection).map(|mac| mac[5]);
         assert_eq!([own, first, second].map(known), [None, Some(1), Some(2)]);
