@@ -26,8 +26,8 @@
 //! - **Replaying the journal has the same result as applying every change ever made.** The *journal* is the part of
 //!   the replicated state that lists the runtime API changes, without those that later ones supersede. The Raft log is
 //!   purged after a snapshot, whereas the journal is part of the snapshot.
-//! - **The changes of one runtime API request are one log entry** (`Decision::Batch`), if they fit and all members can
-//!   decode a batch. Several changes in the journal can therefore have the same log index.
+//! - **The changes of one runtime API request are one log entry** (`Decision::Batch`), if they fit. Several changes
+//!   in the journal can therefore have the same log index.
 //! - **A restarted node follows no leader and votes for no candidate that is behind its peers** (`raft::floor`). Its
 //!   data directory may have been restored from a copy, so it first queries their votes and log positions. It then
 //!   rejects leaders and candidates with a lower vote, and candidates whose log lacks those entries.

@@ -44,13 +44,13 @@ enum Message {
     Directory,
     /// Requests admission as a voter. The sender has redeemed a token at the receiver, and is now running.
     Admit,
-    /// Requests the node's problems and failing checks, as `Findings`. Versions up to 0.4 refuse it.
+    /// Requests the node's problems and failing checks, as `Findings`.
     Findings,
-    /// Requests the hashes of the node's TLS files. Versions up to 0.4 refuse it.
+    /// Requests the hashes of the node's TLS files.
     TlsFiles,
-    /// Requests whether the node can connect to the sender. Versions up to 0.4 refuse it.
+    /// Requests whether the node can connect to the sender.
     CallBack,
-    /// Requests the hash of the configuration as it is written. Versions up to 0.5 refuse it.
+    /// Requests the hash of the configuration as it is written.
     TextHash,
 }
 
@@ -177,14 +177,10 @@ impl Management {
         }
     }
 
-    /// Returns the problems of a node's proxy, or `None` if it is starting or runs an older version.
+    /// Returns the problems of a node's proxy, or `None` if it is starting.
     async fn traffic_problems(&self, node: &str, query: &Query) -> Option<Vec<Problem>> {
-        let mut answer = self.query(node, encode(query).ok()?).await;
-        if answer.is_err() && matches!(query, Query::RecentProblems) {
-            // Older versions support only this query.
-            answer = self.query(node, encode(&Query::Problems).ok()?).await;
-        }
-        serde_json::from_str(&decode::<String>(&answer.ok()?).ok()?).ok()
+        let answer = self.query(node, encode(query).ok()?).await.ok()?;
+        serde_json::from_str(&decode::<String>(&answer).ok()?).ok()
     }
 
     async fn overview(&self) -> Overview {
@@ -218,7 +214,7 @@ impl Management {
         let mut link = self.link(name).map_err(|_| NoAnswer::Unreachable)?;
         let description = query_description(&mut link).await?;
 
-        // Older versions refuse the remaining requests, so their failure is no error.
+        // The node is up, so a failure of the remaining requests only omits details.
         let mut findings: Findings =
             call(&mut link, &Message::Findings, ANSWER_TIMEOUT).await.unwrap_or_default();
         if let Ok(false) = call(&mut link, &Message::CallBack, 2 * ANSWER_TIMEOUT).await {

@@ -200,10 +200,6 @@ pub(super) async fn forward(caller: &Caller, leader: &Seat, request: Request) ->
         Ok(Response::MembershipChanged(node)) => Ok(node),
         Ok(Response::Failed(reason)) => Err(not_committed(reason)),
         Ok(_) => Err(not_committed("unexpected response type")),
-        // A leader running an lb version before 0.3 cannot decode forwarded membership changes.
-        Err(transport::Error::Refused(_)) => Err(not_committed(format!(
-            "the leader does not accept forwarded membership changes; run the command on {name}"
-        ))),
         Err(error) => Err(not_committed(format!("{name}: {error}"))),
     }
 }

@@ -25,7 +25,7 @@ use super::round::Round;
 use super::{Machine, Raft, Rank, Replica, Role, SelfReport, Status, Types, membership};
 use crate::events::Events;
 use crate::runtime::{Tasks, timeout};
-use crate::state::{Decision, FeatureLevel, LeaseTerm, Member, NodeId, Outcome, State, Verdicts};
+use crate::state::{Decision, LeaseTerm, Member, NodeId, Outcome, State, Verdicts};
 use crate::store::{Directory, Writer};
 use crate::transport::datagram::Port;
 use crate::transport::{Caller, Counters, Farewell, Link, Roster};
@@ -271,22 +271,6 @@ impl Node {
         self.machine.replica()
     }
 
-    /// Returns the lowest feature level of all members, including learners and witnesses. Only the first VIP group
-    /// stores levels.
-    #[doc(hidden)]
-    pub fn feature_level(&self) -> FeatureLevel {
-        let members = self.status().seats.into_iter().map(|seat| seat.node);
-        self.replica().look(|state, _| state.feature_level(members))
-    }
-
-    /// Returns whether `decision` fits in a log entry, and all members can decode it.
-    #[doc(hidden)]
-    pub fn can_commit(&self, decision: &Decision) -> bool {
-        let needed =
-            if matches!(decision, Decision::Batch(_)) { FeatureLevel::V0_6 } else { FeatureLevel::BASE };
-        self.feature_level() >= needed && fits_in_entry(decision)
-    }
-
     /// Returns the number of VIP handovers to a preferred node.
     pub fn preemptions(&self) -> u32 {
         self.machine.preemptions()
@@ -453,7 +437,7 @@ impl Changes {
 
 /// Returns whether `decision` is small enough for a Raft log entry. The limit ensures that a full
 /// `AppendEntries` request fits in one transport frame.
-pub(super) fn fits_in_entry(decision: &Decision) -> bool {
+pub fn fits_in_entry(decision: &Decision) -> bool {
     encode(decision).is_ok_and(|bytes| bytes.len() <= MAX_DECISION_SIZE)
 }
 

@@ -52,15 +52,9 @@ impl Sections {
     fn differences_from(&self, other: &Self) -> Vec<Difference> {
         let difference =
             |section: &String, how| Difference { node: other.name.clone(), section: section.clone(), how };
-        let is_vip = |section: &str| section.starts_with("virtual-ip ");
-        // Releases up to 0.3 do not publish their VIPs.
-        let lists_vips = other.sections.keys().any(|section| is_vip(section));
 
         let mut differences = Vec::new();
         for (section, hash) in &self.sections {
-            if is_vip(section) && !lists_vips {
-                continue;
-            }
             match other.sections.get(section) {
                 None => differences.push(difference(section, How::Missing)),
                 Some(other_hash) if other_hash != hash => differences.push(difference(section, How::Differs)),

@@ -45,7 +45,7 @@ pub enum Decision {
     Sections(Sections),
     /// New cluster-wide decisions on the health of backend servers.
     Health(Vec<Finding>),
-    /// Several runtime API changes. It needs [`FeatureLevel::V0_6`].
+    /// Several runtime API changes.
     #[doc(hidden)]
     Batch(Box<Batch>),
 }

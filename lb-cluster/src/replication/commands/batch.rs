@@ -1,13 +1,14 @@
 //! Commits the changes of one request as one log entry, so that the loss of the leader cannot separate them.
 
-use super::{CommandReplicator, SessionRequest};
+use super::CommandReplicator;
 use crate::state::{Batch, Decision};
+use lb_consensus::raft::fits_in_entry;
 use lb_proxy::change::{Applied, Change, CommitError, Requester};
 use lb_proxy::compile::Plan;
 use std::time::Instant;
 
 impl CommandReplicator {
-    /// Returns `None`, and commits nothing, if the batch is too large or a member is too old for it.
+    /// Returns `None`, and commits nothing, if the batch is too large for a log entry.
     pub(super) async fn replicate_batch(
         &self,
         plan: &Plan,
@@ -21,10 +22,7 @@ impl CommandReplicator {
         let first = self.proposal(&pending, change, base, by);
         let decision = Decision::Batch(Box::new(Batch { first, rest: parts.collect() }));
 
-        let answer =
-            self.request(|answer| SessionRequest::CanCommit { decision: decision.clone(), answer }).await;
-        let can_commit = answer.map_err(|error| CommitError::NotCommitted(error.reason()))?;
-        if !can_commit {
+        if !fits_in_entry(&decision) {
             return Ok(None);
         }
         self.commit_and_wait(decision, deadline).await?;
@@ -36,7 +34,7 @@ impl CommandReplicator {
         let mut parts = Vec::new();
         for (number, change) in changes.iter().enumerate() {
             let change = change.clone().portable(plan).map_err(CommitError::Refused)?;
-            let (change, base) = self.stored_form(plan, change)?;
+            let (change, base) = self.stored_form(plan, change);
             let base = change.base_on_new_server(plan, &changes[..number]).unwrap_or(base);
             match change.check(plan) {
                 Ok(()) => parts.push((change, base)),

@@ -36,8 +36,6 @@ pub(crate) enum SessionRequest {
         deadline: Instant,
         answer: oneshot::Sender<Result<(u64, Outcome), Undecided>>,
     },
-    /// Checks the size of `decision`, and the members' feature levels.
-    CanCommit { decision: Decision, answer: oneshot::Sender<bool> },
     /// Obtains the leader's read index.
     ReadIndex { deadline: Instant, answer: oneshot::Sender<Result<u64, String>> },
     /// Runs a runtime API command on all other nodes. `answer` receives the nodes that did not confirm it.
@@ -154,9 +152,6 @@ async fn handle_request(node: &Node, request: SessionRequest) {
     match request {
         SessionRequest::Commit { decision, deadline, answer } => {
             let _ = answer.send(node.commit(decision, deadline).await);
-        }
-        SessionRequest::CanCommit { decision, answer } => {
-            let _ = answer.send(node.can_commit(&decision));
         }
         SessionRequest::ReadIndex { deadline, answer } => {
             let _ = answer.send(node.read_index(deadline).await);

@@ -41,7 +41,7 @@ use crate::replication::records::broadcasts::{self, Broadcasts};
 use crate::replication::records::{CommandStates, SecretReplicator};
 use crate::replication::tables::TableReplicator;
 use crate::runtime::{incarnation_id, wall_millis};
-use crate::state::{Decision, Entry, FeatureLevel, NodeId, Outcome, Proposal, RequestId, is_gone};
+use crate::state::{Decision, Entry, NodeId, Outcome, Proposal, RequestId, is_gone};
 use async_trait::async_trait;
 use differences::{Differences, LocalChange};
 use lb_consensus::raft::{Replica, Undecided};
@@ -112,7 +112,7 @@ struct ExportedState {
     node: Option<NodeId>,
     applied_index: u64,
     entries: Vec<Entry>,
-    /// The log index of each entry. Workers before 0.5 omit them.
+    /// The log index of each entry.
     indexes: Vec<u64>,
     #[serde(rename = "list_ages")]
     list_history: Option<ListHistory>,
@@ -266,32 +266,17 @@ impl CommandReplicator {
         }
     }
 
-    /// Returns the name of a member that has proxies and is below [`FeatureLevel::V0_4`], even if it is down.
-    /// The cluster's overall level is unsuitable, because it includes members without proxies, such as witnesses.
-    fn older_node(&self) -> Option<String> {
-        let mut others =
-            self.peers.as_ref()?.nodes().into_iter().filter(|node| !node.is_local && !node.is_witness);
-        let published: Vec<_> = self.shared.replica.look(|state, _| state.fingerprints().collect());
-        let older = published.iter().filter(|fingerprints| {
-            fingerprints.level < FeatureLevel::V0_4 && !fingerprints.config.sections.is_empty()
-        });
-        others
-            .find(|node| older.clone().any(|fingerprints| fingerprints.config.name == node.name))
-            .map(|node| node.name)
-    }
-
     /// Returns the change to propose in place of `change`, and its base.
-    fn stored_form(&self, plan: &Plan, change: Change) -> Result<(Change, u64), CommitError> {
+    fn stored_form(&self, plan: &Plan, change: Change) -> (Change, u64) {
         let shared = &self.shared;
         let latest_base = |list: &str| shared.replica.look(|state, _| state.changes().latest_base(list));
-        let (change, mut base) = stored_form::select(plan, change, || self.older_node(), latest_base)
-            .map_err(CommitError::Refused)?;
+        let (change, mut base) = stored_form::select(plan, change, latest_base);
         if shared.repeats_ended_edit(plan, &change, base) {
             // A different base keeps the journal from dropping the edit as a duplicate. The nodes still apply it,
             // because they ignore the base of edits that follow their last load of the file (`list_history`).
             base ^= *shared.applied_index.borrow();
         }
-        Ok((change, base))
+        (change, base)
     }
 
     async fn replicate(
@@ -302,7 +287,7 @@ impl CommandReplicator {
         deadline: Instant,
     ) -> Result<(), CommitError> {
         let shared = &self.shared;
-        let (change, base) = self.stored_form(plan, change)?;
+        let (change, base) = self.stored_form(plan, change);
         if let Err(refusal) = change.check(plan) {
             // Replicate a deletion even though the key is missing here, because nodes with a different file may still
             // have it. The same local error is then expected, and counts as success.
@@ -500,7 +485,7 @@ impl Authority for CommandReplicator {
         let mut load_reason = None;
         if inherited.node == Some(self.shared.node) {
             load_reason = inherited.load_reason;
-            // Workers before 0.5 export no indexes. Their entries get index 1, which is older than any other.
+            // An entry without an index must not be lost, so it counts as the oldest.
             let indexes = inherited.indexes.into_iter().chain(std::iter::repeat(1));
             *self.shared.inherited_entries() = Some(indexes.zip(inherited.entries).collect());
             if let Some(mut history) = inherited.list_history {

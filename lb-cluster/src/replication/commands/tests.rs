@@ -66,18 +66,18 @@ fn running_proxy_lags_until_the_applier_reaches_the_index() {
     assert!(!shared.proxy_lags_behind(5));
 }
 
-/// Returns the log entries for a request that adds a server and sets its weight.
-async fn entries_of_a_request(supports_batches: bool) -> Vec<Decision> {
+/// Returns the log entries for a request that adds `server` and sets its weight.
+async fn entries_of_a_request(server: &str) -> Vec<Decision> {
     let (replicator, RequestQueue { mut requests, .. }) =
         CommandReplicator::new(Default::default(), Default::default(), Arc::default(), Default::default());
     let client = async move {
         let changes = vec![
             Change::AddServer {
                 backend: "b".into(),
-                server: "new".into(),
+                server: server.into(),
                 words: vec!["127.0.0.1:2".into()],
             },
-            Change::Weight { backend: "b".into(), server: "new".into(), weight: 2 },
+            Change::Weight { backend: "b".into(), server: server.into(), weight: 2 },
         ];
         let active_plan = ActivePlan::new(Arc::new(ArcSwap::from_pointee(plan())));
         let by = Requester::default();
@@ -97,7 +97,6 @@ async fn entries_of_a_request(supports_batches: bool) -> Vec<Decision> {
         while let Some(request) = requests.recv().await {
             match request {
                 SessionRequest::ReadIndex { answer, .. } => answer.send(Ok(0)).unwrap(),
-                SessionRequest::CanCommit { answer, .. } => answer.send(supports_batches).unwrap(),
                 SessionRequest::Commit { decision, answer, .. } => {
                     entries.push(decision);
                     answer.send(Ok((0, Outcome::Done))).unwrap();
@@ -111,11 +110,11 @@ async fn entries_of_a_request(supports_batches: bool) -> Vec<Decision> {
 }
 
 #[tokio::test]
-async fn request_is_one_log_entry_unless_a_member_is_too_old() {
+async fn request_is_one_log_entry_unless_it_is_too_large() {
     let base = Change::Weight { backend: "b".into(), server: "s".into(), weight: 2 }.base(&plan());
-    let entries = entries_of_a_request(true).await;
+    let entries = entries_of_a_request("new").await;
     assert!(matches!(&entries[..], [Decision::Batch(batch)] if batch.rest[0].1 == base), "{entries:?}");
 
-    let entries = entries_of_a_request(false).await;
+    let entries = entries_of_a_request(&"a".repeat(40 << 10)).await;
     assert!(matches!(&entries[..], [Decision::Change(_), Decision::Change(_)]), "{entries:?}");
 }

@@ -258,13 +258,9 @@ impl Broadcasts {
         peer.created = Some(update.created);
         peer.origins = Some(update.delta.origins.clone());
         peer.reset_key = update.reset_key;
-        peer.is_legacy = false;
         peer.last_received = Some(now());
         if is_merged {
             peer.last_synced = peer.last_synced.max(sent);
-        }
-        if log::contains_all(&update.delta.origins, inherited.log.origins()) {
-            peer.first_missed = None;
         }
 
         if has_restarted && !was_up_to_date {
@@ -273,23 +269,6 @@ impl Broadcasts {
         self.empty_caches_after_gap(&mut state);
         if has_changed {
             self.0.changed.send_replace(());
-        }
-    }
-
-    /// Records that the peer `name` has refused a request, which shows that it runs an older lb without a command log.
-    /// `sent` is the send time of that request.
-    fn receive_refusal(&self, name: &str, sent: Instant) {
-        let mut state = self.0.state.lock();
-        let peer = state.peers.get(name);
-        let has_returned = peer.last_synced.is_some() && !peer.is_synced(sent);
-        peer.is_legacy = true;
-        peer.last_received = Some(now());
-        peer.last_synced = peer.last_synced.max(Some(sent));
-        if has_returned {
-            self.empty_caches_unless_holding(
-                &mut state,
-                &format!("{name} runs an older version and was out of reach"),
-            );
         }
     }
 

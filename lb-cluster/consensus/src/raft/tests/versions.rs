@@ -30,13 +30,24 @@ fn start_old_node(me: Member, listener: TcpListener, peer: &Node, is_0_7: &Arc<A
     let caller = Caller { version: None, ..Caller::new(identity, me, terms) };
     let listener = tokio::net::TcpListener::from_std(listener).unwrap();
     let handler = OldNode { is_0_7: Arc::clone(is_0_7) };
-    tokio::spawn(serve(listener, ServiceRegistry::default(), caller.clone(), Roster::new(vec![peer.clone()]), Arc::default(), handler));
+    tokio::spawn(serve(
+        listener,
+        ServiceRegistry::default(),
+        caller.clone(),
+        Roster::new(vec![peer.clone()]),
+        Arc::default(),
+        handler,
+    ));
     Link::new(caller, peer)
 }
 
 /// Returns the text of the problem that reports a refused peer.
 fn refusal(node: &Node) -> Option<String> {
-    node.events.problems_of("lb1").into_iter().find(|problem| problem.code == "too-old").map(|problem| problem.text)
+    node.events
+        .problems_of("lb1")
+        .into_iter()
+        .find(|problem| problem.code == "too-old")
+        .map(|problem| problem.text)
 }
 
 #[test]

@@ -2,11 +2,11 @@
 //!
 //! A broadcast command, such as `purge cache`, runs on all nodes without Raft. Each node keeps the latest ones in a
 //! log. In an *exchange*, two nodes send each other their version vectors (`origins`) and the commands that the other
-//! lacks. A *legacy* peer runs an lb without that log. It refuses exchanges, so it receives each command directly.
+//! lacks.
 
 use super::peers::SYNC_VALIDITY;
 use super::{Broadcasts, log};
-use crate::messages::broadcasts::{Command, CommandId, Update};
+use crate::messages::broadcasts::{CommandId, Update};
 use crate::runtime::{now, since, sleep, sleep_coarse};
 use crate::transport::Error;
 use futures_util::future::join_all;
@@ -49,8 +49,9 @@ impl Broadcasts {
             let name = seat.member.name.clone();
             async move {
                 let result = match id {
-                    Some(id) => self.deliver(&mut connection, &name, id, words, deadline).await,
-                    None => run_unlogged(&mut connection, words, deadline).await,
+                    Some(id) => self.deliver(&mut connection, &name, id, deadline).await,
+                    // This node has no log before its proxy has started.
+                    None => connection.run_command(words.to_vec(), time_until(deadline)).await.map_err(DeliveryError::Failed),
                 };
                 let reason = result.err()?.to_string();
                 Some(format!("{name} ({})", reason.trim_end_matches('.')))
@@ -66,7 +67,6 @@ impl Broadcasts {
         connection: &mut Line,
         name: &str,
         id: CommandId,
-        words: &[String],
         deadline: Instant,
     ) -> Result<(), DeliveryError> {
         loop {
@@ -82,7 +82,6 @@ impl Broadcasts {
                 Ok(Some(_)) => DeliveryError::Lagging,
                 // A starting node fetches the command before it counts as healthy.
                 Ok(None) => return Ok(()),
-                Err(Error::Refused(_)) => return run_unlogged(connection, words, deadline).await,
                 Err(error) => DeliveryError::Transport(error),
             };
 
@@ -91,9 +90,6 @@ impl Broadcasts {
             let last_received = self.0.state.lock().peers.get(name).last_received;
             if time_until(deadline) <= RETRY_DELAY || last_received.is_none_or(|at| since(at) > SYNC_VALIDITY)
             {
-                let mut state = self.0.state.lock();
-                let first_missed = &mut state.peers.get(name).first_missed;
-                *first_missed = Some(first_missed.map_or(id.stamp, |stamp| stamp.min(id.stamp)));
                 return Err(reason);
             }
             sleep(RETRY_DELAY).await;
@@ -109,14 +105,11 @@ impl Broadcasts {
         limit: Duration,
     ) -> Result<Option<Update>, Error> {
         let sent = now();
-        let response = connection.sync_broadcasts(self.update_for(name, awaited), limit).await;
-        match &response {
-            Ok(Some(update)) => self.receive(name, update, Some(sent)),
-            Err(Error::Refused(_)) => self.receive_refusal(name, sent),
-            // The caller receives the error with `response`.
-            Ok(None) | Err(_) => {}
+        let response = connection.sync_broadcasts(self.update_for(name, awaited), limit).await?;
+        if let Some(update) = &response {
+            self.receive(name, update, Some(sent));
         }
-        response
+        Ok(response)
     }
 
     /// Synchronises with the peer `name`, after each change and periodically, until the future is dropped.
@@ -141,7 +134,6 @@ impl Broadcasts {
     async fn sync_and_wait(&self, connection: &mut Line, name: &str) {
         match self.exchange(connection, name, None, REQUEST_TIMEOUT).await {
             Ok(Some(_)) => {}
-            Err(Error::Refused(_)) => self.resend_missed(connection, name).await,
             Ok(None) => {
                 sleep(RETRY_DELAY).await;
                 return;
@@ -175,48 +167,12 @@ impl Broadcasts {
         let state = &mut *guard;
         let own = state.inherited.log.origins();
         let peer = state.peers.get(name);
-        if peer.is_legacy {
-            return false;
-        }
-
         let has_same_commands = peer
             .origins
             .as_ref()
             .is_some_and(|origins| log::contains_all(origins, own) && log::contains_all(own, origins));
         !has_same_commands || peer.reset_key != state.inherited.reset_key
     }
-
-    /// Repeats the commands of this process that a peer without a log has missed.
-    async fn resend_missed(&self, connection: &mut Line, name: &str) {
-        let origin = self.0.engine.get().map(|engine| engine.origin);
-        let missed: Vec<Command> = {
-            let mut state = self.0.state.lock();
-            let Some(first) = state.peers.get(name).first_missed else { return };
-            let is_missed =
-                |command: &&Command| Some(command.id.origin) == origin && command.id.stamp >= first;
-            state.inherited.log.commands().filter(is_missed).cloned().collect()
-        };
-
-        for command in missed {
-            if connection.run_command(command.words, REQUEST_TIMEOUT).await.is_ok() {
-                continue;
-            }
-            // A command that fails on a reachable peer would fail again.
-            if !connection.is_reachable(REQUEST_TIMEOUT).await {
-                return;
-            }
-        }
-        self.0.state.lock().peers.get(name).first_missed = None;
-    }
-}
-
-/// Runs a command on a peer directly, for when either node has no log of commands.
-async fn run_unlogged(
-    connection: &mut Line,
-    words: &[String],
-    deadline: Instant,
-) -> Result<(), DeliveryError> {
-    connection.run_command(words.to_vec(), time_until(deadline)).await.map_err(DeliveryError::Failed)
 }
 
 fn time_until(deadline: Instant) -> Duration {

@@ -22,14 +22,10 @@ pub(super) struct Peer {
     pub(super) reset_key: Option<ResetKey>,
     /// Creation time of the peer's log. A change shows that the peer has restarted.
     pub(super) created: Option<u64>,
-    /// Whether the peer runs a version that keeps no log.
-    pub(super) is_legacy: bool,
     /// Send time of the last request that the peer has answered.
     pub(super) last_synced: Option<Instant>,
     /// Time of the peer's last message.
     pub(super) last_received: Option<Instant>,
-    /// Timestamp of this node's first command that has not reached the peer.
-    pub(super) first_missed: Option<u64>,
 }
 
 impl Peer {
@@ -63,21 +59,14 @@ impl Peers {
         voters.iter().all(|name| self.all.get(name).is_some_and(|peer| peer.last_synced.is_some()))
     }
 
-    /// Returns whether this node has recently synchronised with a majority, and with every legacy peer. The commands of
-    /// a legacy peer are in no log, so no other node could pass them on.
+    /// Returns whether this node has recently synchronised with a majority.
     pub(super) fn is_up_to_date(&self, now: Instant) -> bool {
         let Some(voters) = &self.voters else { return false };
 
         // Both counts include this node.
         let total = voters.len() + 1;
-        let mut synced = 1;
-        for peer in voters.iter().filter_map(|name| self.all.get(name)) {
-            if peer.is_synced(now) {
-                synced += 1;
-            } else if peer.is_legacy {
-                return false;
-            }
-        }
+        let peers = voters.iter().filter_map(|name| self.all.get(name));
+        let synced = peers.filter(|peer| peer.is_synced(now)).count() + 1;
         synced * 2 > total
     }
 }
@@ -87,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_is_current_while_a_majority_and_all_legacy_peers_are_synced() {
+    fn node_is_current_while_a_majority_is_synced() {
         let mut peers = Peers::default();
         let now = Instant::now();
         assert!(!peers.is_up_to_date(now), "not a member");
@@ -102,8 +91,6 @@ mod tests {
                 && !peers.is_up_to_date(now + SYNC_VALIDITY)
                 && !peers.has_synced_with_all()
         );
-        peers.get("c").is_legacy = true;
-        assert!(!peers.is_up_to_date(now));
         peers.get("c").last_synced = Some(now);
         assert!(peers.is_up_to_date(now) && peers.has_synced_with_all());
     }
