@@ -13,7 +13,6 @@ pub(crate) mod follow;
 pub(crate) mod install;
 pub(crate) mod interim;
 pub(crate) mod lists;
-pub(crate) mod older_nodes;
 pub(crate) mod push;
 pub(crate) mod renewals;
 pub(crate) mod rollback;

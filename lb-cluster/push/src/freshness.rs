@@ -339,8 +339,6 @@ async fn deliver(
             freshness.save_needed.notify_one();
             true
         }
-        // A node before 0.5 has no ledger. It sends its own after an upgrade.
-        Err(transport::Error::Refused(_)) => true,
         _ => false,
     };
     if !is_delivered && !is_slow && state.revision() == revision {

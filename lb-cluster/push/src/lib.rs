@@ -434,7 +434,7 @@ impl Files {
                 )
             }
             ConfigRequest::LocalEdits(offset) => {
-                let edits = self.report_edits().await.ok();
+                let edits = self.local_edits().await.ok();
                 push::chunk_response(edits.and_then(|edits| postcard::to_allocvec(&edits).ok()), offset)
             }
             ConfigRequest::ListHistory(offset) => push::chunk_response(self.encode_list_history(), offset),

@@ -11,13 +11,11 @@
 
 use super::abridge;
 use super::follow;
-use super::push::{Download, download_from_voters};
 use crate::disk::config_file::LocalEdits;
 use crate::disk::writer::Order;
 use crate::merge::version::{self, EditsByList, VersionFiles};
 use crate::merge::{Content, Difference, Lists, TlsFiles, notes};
-use crate::messages::config::ConfigRequest;
-use crate::{Files, MAX_TEXT, join_names};
+use crate::{Files, MAX_TEXT};
 use lb_engine::admin::management;
 use lb_proxy::change::deploy::DeployError::{Rejected, Unavailable};
 use lb_proxy::change::deploy::{
@@ -86,7 +84,6 @@ impl Files {
             removal_notes += &notes::unsent_cas(&self.unsent_cas(&version, &tls_files).await);
         }
 
-        self.write_commands_for_older_nodes(&mut version, &running, &lists).await;
         // `shared-config restricted` forbids writing files outside the configuration's directory.
         if self.fetch(Selection::None).await?.is_restricted {
             version.files.retain(|name, _| outside_path(name).is_none());
@@ -170,27 +167,15 @@ impl Files {
             .collect()
     }
 
-    /// Fails if a node would not write one of `files` where the configuration reads it.
+    /// Fails if the nodes would not write one of `files` where the configuration reads it.
     async fn require_writable_paths(&self, files: &deploy::Files) -> Result<(), DeployError> {
         let Some(path) = files.keys().find_map(|name| outside_path(name)) else { return Ok(()) };
-        let refusal = |requirement: &str| {
-            Rejected(format!(
-                "Nothing was changed: {path} is outside the configuration's directory, which needs {requirement}."
-            ))
-        };
-
         if self.fetch(Selection::None).await?.is_restricted {
-            return Err(refusal("'shared-config on'"));
+            return Err(Rejected(format!(
+                "Nothing was changed: {path} is outside the configuration's directory, which needs 'shared-config on'."
+            )));
         }
-
-        // This request only probes the peers: those that refuse it are also too old to write such files.
-        let mut older = Vec::new();
-        for (name, download) in download_from_voters(self, ConfigRequest::LocalEdits).await {
-            if download == Download::Unsupported {
-                older.push(name);
-            }
-        }
-        if older.is_empty() { Ok(()) } else { Err(refusal(&format!("an upgrade of {}", join_names(&older)))) }
+        Ok(())
     }
 
     /// Applies the `files` of a store.

@@ -417,7 +417,7 @@ async fn validate_candidate(node: &Node, files: &Files, candidate: &Candidate) -
     };
 
     let version = file_status.installed_version();
-    let edited = find_lost_edit(node, files, candidate, &file_status, &text).await;
+    let edited = find_lost_edit(files, candidate, &file_status, &text).await;
     match files.call_writer(Order::Check(text.to_vec())).await {
         Ok(Report::Done(warnings)) => CheckResult { refused: None, warnings, version, edited },
         Ok(_) => refused(Failure::unexpected_response().text),
@@ -427,7 +427,6 @@ async fn validate_candidate(node: &Node, files: &Files, candidate: &Candidate) -
 
 /// Returns the path of a file in which installing `text` would discard a local change.
 async fn find_lost_edit(
-    node: &Node,
     files: &Files,
     candidate: &Candidate,
     file_status: &FileStatus,
@@ -441,29 +440,7 @@ async fn find_lost_edit(
     {
         return Some(path);
     }
-
-    // Releases before 0.5 push files without merging the changes that other writers have made to them.
-    let from = &candidate.from;
-    if !is_before_0_5(node, from).await {
-        return None;
-    }
-    let name = files.find_lost_change(text).await?;
-    // The sender prints this text in place of a path, and proceeds only with 'force'.
-    Some(format!(
-        "{from} runs a version of lb that would discard the changes of others, so push through an upgraded \
-         node. {name}"
-    ))
-}
-
-/// Returns whether the peer `name` runs a release before 0.5, by sending it a harmless query that those refuse.
-async fn is_before_0_5(node: &Node, name: &str) -> bool {
-    let status = node.status();
-    let me = status.node;
-    let seat = status.seats.into_iter().find(|seat| seat.node != me && seat.member.name == name);
-    let Some(seat) = seat else { return false };
-    let mut line = node.line(seat.node, seat.member);
-    let response = line.send_config_request(ConfigRequest::RolledBack(0), REQUEST_TIMEOUT).await;
-    matches!(response, Err(crate::transport::Error::Refused(_)))
+    None
 }
 
 async fn fetch_version(node: &Node, files: &Files, version: &Version) -> Option<Text> {

@@ -99,9 +99,8 @@ pub(crate) async fn serve(
 
 /// Builds the version for `change`, starts its trial and waits for the outcome.
 async fn push(node: &Node, files: &Files, me: &str, mut change: Deployment) -> Result<Accepted, DeployError> {
-    // A follower may not have applied the outcome of the previous push yet. An error is ignored here, because its cause
-    // may be a leader whose lb version is too old, which the validation reports more clearly. `start_trial` tries
-    // again.
+    // A follower may not have applied the outcome of the previous push yet. An error is ignored here, because the
+    // validation names the nodes that do not respond. `start_trial` tries again.
     let _ = catch_up(node, files).await;
     let mut register = files.register();
     let accepted = register.accepted_number();
@@ -372,16 +371,10 @@ impl PendingRollbacks {
     async fn poll(files: &Files, me: &str, endpoints: &mut Endpoints, version: u64) -> Self {
         let mut pending = Self::default();
         for (name, endpoint) in endpoints {
-            let mut response = send_request(files, me, endpoint, ConfigRequest::RolledBack(version)).await;
-            // A node before 0.5 reports only the version that it has last loaded.
-            if matches!(response, Err(crate::transport::Error::Refused(_))) {
-                response = send_request(files, me, endpoint, ConfigRequest::State).await;
-            }
-            match response {
+            match send_request(files, me, endpoint, ConfigRequest::RolledBack(version)).await {
                 // `Noted` confirms the rollback. `Closed` comes from a witness that accepts no pushes, and so has
                 // nothing to roll back.
                 Ok(ConfigResponse::Noted | ConfigResponse::Closed) => {}
-                Ok(ConfigResponse::State(status)) if status.version != version => {}
                 Ok(_) => pending.in_progress.push(name.clone()),
                 Err(_) => pending.unreachable.push(name.clone()),
             }

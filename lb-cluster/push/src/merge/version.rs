@@ -16,8 +16,8 @@
 //! 2. [`Metadata`], in a version that has [withdrawn lines](VersionFiles::withdrawn).
 //! 3. An empty [`Metadata`] and a set of file names, in a request from `lb cluster push`. See [`mark_in_place`].
 
-use super::list::{Difference, ListKind, Lists, is_reordered, restore_order};
-use super::{Content, TlsFiles, TlsRole, renewal};
+use super::list::{Difference, ListKind, is_reordered, restore_order};
+use super::{Content, TlsRole, renewal};
 use lb_proxy::change::deploy::{Files, ORIGINS};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +68,7 @@ type ForeignChanges = BTreeMap<String, ForeignChangeEntry>;
 /// A foreign change and the content to which it applies. Encoded with postcard, so it cannot gain fields.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct ForeignChangeEntry {
-    /// Hash of the file's content, including the foreign change. A node older than lb 0.5 changes files without
+    /// Hash of the file's content, including the foreign change. lb 0.4 and older stored files without
     /// updating their entries, so an entry is ignored if this hash does not match.
     content_hash: u64,
     origin: ForeignChange,
@@ -78,7 +78,7 @@ struct ForeignChangeEntry {
 #[derive(Default, Serialize, Deserialize)]
 struct Metadata {
     record: ForeignChanges,
-    /// Only lb 0.5 fills or reads this field.
+    /// Unused, but part of the format that 0.5 has stored.
     legacy: EditsByList,
     withdrawn: EditsByList,
 }
@@ -93,7 +93,7 @@ pub(crate) fn decode_withdrawn(files: &Files) -> EditsByList {
 }
 
 /// Records in a push request that the files `names` were edited *in place*: they come from the receiving node's own
-/// directory, and not from a checkout. lb 0.5 ignores the mark. Older releases take it for an ordinary file.
+/// directory, and not from a checkout.
 pub fn mark_in_place(files: &mut Files, names: &BTreeSet<String>) {
     let entry = (Metadata::default(), names);
     files.insert(ORIGINS.to_owned(), postcard::to_allocvec(&entry).ok());
@@ -286,27 +286,6 @@ impl VersionFiles {
         }
     }
 
-    /// Returns the name of a file that would lose a foreign change if the operator's `copies` were installed unmerged.
-    /// Finds that file by merging each copy into `self`, which is then discarded.
-    pub(crate) fn find_lost_change(
-        mut self,
-        copies: Files,
-        lists: &Lists,
-        tls_files: &TlsFiles,
-    ) -> Option<String> {
-        for (name, copy) in copies {
-            let deletes_upload = copy.is_none() && self.foreign_change(&name) == Some(&ForeignChange::Upload);
-            if deletes_upload {
-                return Some(name);
-            }
-            let merged = self.apply_push(&name, copy, lists.kind(&name), tls_files.role(&name));
-            if merged.is_err() || self.has_foreign_changes(&name) {
-                return Some(name);
-            }
-        }
-        None
-    }
-
     /// Applies the operator's new `copy`.
     pub(crate) fn apply_push(
         &mut self,
@@ -467,18 +446,5 @@ mod tests {
         version = next(version);
         push(&mut version, "l", text("j 1\nk 1\n"), MAP);
         assert_eq!(version.files["l"], text("j 1\nk 2\nban 1\n"));
-    }
-
-    #[test]
-    fn an_unmerged_push_is_found_only_if_it_loses_a_change() {
-        let mut version = VersionFiles::from_files([("l".into(), text("a\n"))].into());
-        version.apply_foreign_change("l", text("a\nban\n"), true);
-        version.apply_foreign_change("upload", text("x"), false);
-        let loses = |name: &str, copy: Content| {
-            let copies = [(name.to_owned(), copy)].into();
-            version.clone().find_lost_change(copies, &Lists::default(), &TlsFiles::default()).is_some()
-        };
-        assert!(loses("l", text("a\nb\n")) && loses("upload", None));
-        assert!(!loses("l", text("b\nban\n")) && !loses("upload", text("x")));
     }
 }

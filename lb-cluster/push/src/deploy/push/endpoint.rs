@@ -62,8 +62,6 @@ pub(crate) async fn send_request(
 #[derive(PartialEq, Eq)]
 pub(crate) enum Download {
     Complete(Vec<u8>),
-    /// The node runs an older version of lb.
-    Unsupported,
     Unreachable,
 }
 
@@ -105,7 +103,6 @@ async fn download(client: &mut Line, request: fn(usize) -> ConfigRequest) -> Dow
             Ok(ConfigResponse::Piece(Some(chunk))) => chunk,
             // The peer has no such data, or accepts no pushes.
             Ok(_) => return Download::Complete(Vec::new()),
-            Err(transport::Error::Refused(_)) => return Download::Unsupported,
             Err(_) => return Download::Unreachable,
         };
         bytes.extend(&chunk);

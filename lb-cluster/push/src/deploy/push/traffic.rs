@@ -1,4 +1,4 @@
-//! The requests about traffic that nodes send each other during a push. Nodes before 0.4 refuse them, and are skipped.
+//! The requests about traffic that nodes send each other during a push.
 //!
 //! A new version runs on trial, and is rolled back if more requests fail than in the *baseline*: the requests that each
 //! node has sampled between the version's validation and its installation.

@@ -1,6 +1,6 @@
 //! Validation of a pushed configuration by the nodes, and the report of their results to the operator.
 
-use super::endpoint::{Endpoint, Endpoints, REQUEST_TIMEOUT, send_request};
+use super::endpoint::{Endpoint, Endpoints, send_request};
 use super::{POLL_INTERVAL, PUSH_DISABLED_MESSAGE, join_names};
 use crate::disk::writer::{Order, Report};
 use crate::messages::config::{CheckResult, ConfigRequest, ConfigResponse};
@@ -22,8 +22,6 @@ pub(super) enum Validation {
     Checked(CheckResult),
     Busy,
     Disabled,
-    /// The node runs a version of lb that does not support pushes.
-    Unsupported,
     /// The node is unreachable, for the given reason.
     Unreachable(String),
 }
@@ -105,9 +103,6 @@ pub(super) async fn validate_on_witnesses(
                 "accepts no pushes. Add 'shared-config restricted' to its 'cluster' section and restart it"
                     .to_owned()
             }
-            Err(transport::Error::Refused(_)) => {
-                "runs a version of lb that cannot follow. Upgrade it".to_owned()
-            }
             Err(error) => format!("does not answer ({error}). Start it"),
         };
         let reason =
@@ -147,7 +142,11 @@ async fn poll(
             Ok(ConfigResponse::Closed) => return Some(Validation::Disabled),
             Ok(ConfigResponse::Wait) if until == PollUntil::Reserved => return None,
             Ok(_) => last_request_failed = false,
-            Err(transport::Error::Refused(_)) => return Some(classify_refusal(endpoint).await),
+            // A node that has lost its data has a new ID, and refuses all requests until it is added again.
+            Err(transport::Error::Refused(_)) => {
+                let reason = "its node ID has changed: add it again with 'lb cluster invite' or 'cluster add-node'";
+                return Some(Validation::Unreachable(reason.to_owned()));
+            }
             // Retry once: the first error may come from a stale connection.
             Err(error) if last_request_failed => {
                 return Some(Validation::Unreachable(error.to_string()));
@@ -160,20 +159,6 @@ async fn poll(
         }
         sleep(POLL_INTERVAL).await;
     }
-}
-
-/// Determines why a node refused a validation request. Either its lb version does not support pushes, or it
-/// has lost its data and has a new node ID. A node with a new ID refuses all requests until an operator
-/// re-adds it.
-async fn classify_refusal(endpoint: &mut Endpoint) -> Validation {
-    if let Endpoint::Remote(line) = endpoint
-        && !line.is_reachable(REQUEST_TIMEOUT).await
-    {
-        return Validation::Unreachable(
-            "its node ID has changed: add it again with 'lb cluster invite' or 'cluster add-node'".to_owned(),
-        );
-    }
-    Validation::Unsupported
 }
 
 /// Lists each node that objects to the configuration, with its reason. Returns `None` if none does.
@@ -201,9 +186,6 @@ pub(super) fn format_objections(validations: &[(String, Validation)], force: boo
                 writeln!(out, "{name} is busy with another push; try again when it has finished.")
             }
             Validation::Disabled => writeln!(out, "{name}: {PUSH_DISABLED_MESSAGE}"),
-            Validation::Unsupported => {
-                writeln!(out, "{name} runs a version of lb that does not support pushes; upgrade it first.")
-            }
             Validation::Checked(_) | Validation::Unreachable(_) => Ok(()),
         };
     }

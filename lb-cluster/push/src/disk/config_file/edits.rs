@@ -11,7 +11,7 @@ use crate::merge::{Content, Difference, TlsRole};
 use crate::messages::config::CHUNK_SIZE;
 use lb_proxy::change::deploy::{Bundle, Files};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 
 /// The file that holds the bases of the lists, CA files and CRLs that have never been pushed.
@@ -30,10 +30,9 @@ pub(crate) struct LocalEdits {
     pub(crate) lines: Vec<(String, Difference)>,
     /// Renewed CRLs, and renewed certificates with their keys, by file name.
     pub(crate) renewals: Vec<(String, Vec<u8>)>,
-    /// For nodes of 0.5: the lists that were written after they were loaded.
-    pub(crate) rewritten: BTreeSet<String>,
-    /// For nodes of 0.5: by list, the value of each key that commands have changed, or `None` if it is deleted.
-    pub(crate) unwritten: BTreeMap<String, BTreeMap<String, Option<String>>>,
+    /// The lengths of two empty collections, without which lb 0.7 cannot decode the report.
+    #[serde(skip_deserializing)]
+    padding: [u8; 2],
 }
 
 impl ConfigFile {
@@ -119,19 +118,10 @@ impl ConfigFile {
         self.loaded.content(name)?.filter(|text| text.len() <= MAX_TEXT)
     }
 
-    fn is_modified_since_load(&self, name: &str) -> bool {
-        let modified = self.tree.path_of(name).metadata().and_then(|file| file.modified()).ok();
-        self.loaded.files.get(name).is_some_and(|file| file.modified != modified)
-    }
-
     /// Returns the encoded differences of the lists and certificates from their [bases](Self::base).
     #[doc(hidden)]
     pub fn local_edits(&self) -> Vec<u8> {
         let mut edits = LocalEdits { lists: self.loaded.lists.clone(), ..LocalEdits::default() };
-        edits
-            .rewritten
-            .extend(self.loaded.lists.iter().filter(|name| self.is_modified_since_load(name)).cloned());
-
         let mut remaining = MAX_REPORTED_SIZE;
         for (name, base) in self.unpushed_bases().into_iter().chain(self.installed_files()) {
             let Some(base) = base else { continue };
