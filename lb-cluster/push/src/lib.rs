@@ -59,10 +59,9 @@ mod trial;
 pub use crate::messages::config::Digest;
 #[doc(hidden)]
 pub use deploy::lists::{ChangedKeys, LoadNotice, VersionLoad, assign, keys_of};
-pub(crate) use deploy::push::PushRequest;
+pub(crate) use deploy::push::{INTERRUPTED, PushRequest};
 #[doc(hidden)]
-pub use deploy::push::{AS_VERSION, INTERRUPTED, TRIAL_EXTRA_TIME};
-pub use deploy::push::{DONE, WATCH};
+pub use deploy::push::{TRIAL_EXTRA_TIME, WATCH};
 pub use deploy::step::{FileStatus, InstallRecord};
 #[doc(hidden)]
 pub use disk::tls_paths::tls_paths;

@@ -9,7 +9,7 @@
 
 use super::register::{Register, Trial, Version};
 use super::trial::{TrialMonitor, Verdict};
-use super::{AS_VERSION, DONE, Digest, FileStatus, Files, INTERRUPTED, commands};
+use super::{Digest, FileStatus, Files, INTERRUPTED, commands};
 use crate::deploy::compose::Composed;
 use crate::deploy::follow;
 use crate::deploy::lists::VersionLoad;
@@ -212,14 +212,14 @@ impl Standalone {
 
         match verdict {
             None => {
-                let message = format!("{INTERRUPTED}{AS_VERSION}{number}. Check 'lb cluster history'.");
+                let message = format!("{INTERRUPTED} as version {number}. Check 'lb cluster history'.");
                 Err(DeployError::Continuing { version: number, message })
             }
             Some(Verdict::Keep) => {
                 let reports = [(None, self.files.traffic_report(number))];
                 let register = register.settled_with(&crate::trial::traffic::findings(trial, reports));
                 self.save_state(&register).await?;
-                Ok(Accepted { version: number, report: format!("{DONE} {number} runs.\n{}", register.notes) })
+                Ok(Accepted { version: number, report: format!("Version {number} runs.\n{}", register.notes) })
             }
             Some(Verdict::Undo(reason)) => {
                 // Restore the files even if the verdict cannot be saved.
@@ -284,7 +284,7 @@ impl Standalone {
                 "This node still runs version {number}; see 'lb cluster history'."
             )));
         }
-        Ok(format!("{DONE} {number} was rolled back.\n{}", self.files.rollback_notes(number)))
+        Ok(format!("Version {number} was rolled back.\n{}", self.files.rollback_notes(number)))
     }
 
     /// Completes the trial or the rollback that an earlier worker has begun.

@@ -35,13 +35,8 @@ use validation::{Validation, format_objections, format_warnings, validate_on_all
 
 /// Default time for which servers are monitored before a pushed configuration is accepted, in seconds.
 pub const WATCH: u64 = 60;
-/// First word of the response to a successful push. No other response starts with it.
-pub const DONE: &str = "Version";
 /// Start of the response of a node that stops during a push. The number of the version follows, if it has one.
-pub const INTERRUPTED: &str = "This node is stopping; a committed push continues";
-/// Text between [`INTERRUPTED`] and the version's number. Neither may change, because `lb cluster push`, which may be
-/// of another version, reads them from a response that is not JSON.
-pub const AS_VERSION: &str = " as version ";
+pub(crate) const INTERRUPTED: &str = "This node is stopping; a committed push continues";
 /// Error message of a node that does not accept pushes.
 pub(crate) const PUSH_DISABLED_MESSAGE: &str = "Configuration pushes are disabled on this node: add \
     'shared-config on' to its 'cluster' section and restart it.";
@@ -245,7 +240,7 @@ async fn start_trial(
         && trial.version.reverts.is_empty()
         && results.iter().all(|result| result.version == kept.number && result.edited.is_none())
     {
-        let report = format!("{DONE} {} runs on {} already.\n", kept.number, join_names(&nodes));
+        let report = format!("Version {} runs on {} already.\n", kept.number, join_names(&nodes));
         return Ok(PushStart::Unchanged(Accepted { version: kept.number, report }));
     }
 
@@ -307,7 +302,7 @@ async fn await_outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> R
 
         if register.kept.as_ref().is_some_and(|kept| kept.is_same_push(&trial.version)) {
             let notes = &register.notes;
-            let report = format!("{DONE} {number} runs on {}.\n{notes}", join_names(&trial.nodes));
+            let report = format!("Version {number} runs on {}.\n{notes}", join_names(&trial.nodes));
             return Ok(Accepted { version: number, report });
         }
 

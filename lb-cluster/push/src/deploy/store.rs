@@ -15,7 +15,7 @@ use crate::merge::version::VersionFiles;
 use crate::raft::Node;
 use crate::register::{Register, Trial, Version, author};
 use crate::runtime::{now, since, sleep};
-use crate::{AS_VERSION, DONE, Digest, Files, INTERRUPTED, MAX_TEXT, PushRequest};
+use crate::{Digest, Files, INTERRUPTED, MAX_TEXT, PushRequest};
 use async_trait::async_trait;
 use lb_proxy::change::deploy::{
     Accepted, Bundle, ConfigStore, DeployError, Deployment, FilesVerdict, Revision, Selection, Stored,
@@ -119,7 +119,7 @@ impl Files {
             if undone.is_some_and(|undone| undone.number == number)
                 && (self.version() != number || is_stopping)
             {
-                return Ok(format!("{DONE} {number} was rolled back.\n{}", self.rollback_notes(number)));
+                return Ok(format!("Version {number} was rolled back.\n{}", self.rollback_notes(number)));
             }
             sleep(push::POLL_INTERVAL).await;
         }
@@ -160,7 +160,7 @@ impl Files {
             _ => undone.map(|undone| undone.number).filter(|number| *number >= min_number),
         };
 
-        let as_version = number.map(|number| format!("{AS_VERSION}{number}")).unwrap_or_default();
+        let as_version = number.map(|number| format!(" as version {number}")).unwrap_or_default();
         let message = format!("{INTERRUPTED}{as_version}. Check 'show cluster config' on another node.");
         match number {
             Some(version) => DeployError::Continuing { version, message },

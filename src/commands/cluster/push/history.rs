@@ -59,14 +59,14 @@ pub(crate) fn rollback(words: &[String]) -> Fallible<u8> {
         pause_after_store(&args.target);
     }
     let command = format!("cluster config rollback {}{}{}", args.operand, args.options, author_option());
-    let request = super::Request { command, payload: None, requests_json: true };
+    let request = super::Request { command, payload: None };
     finish(submit(&args.target, &request, args.watch))
 }
 
 /// Warns and pauses if the latest change was an `lb cluster store`, which the rollback would skip. A prompt would
 /// block the scripts that run in a terminal.
 fn pause_after_store(target: &Target) {
-    // Nodes up to 0.5 reject this query.
+    // The rollback itself reports a node that does not respond.
     let caveat = target.query("show cluster history caveat", QUERY_TIMEOUT).unwrap_or_default();
     if !caveat.trim().is_empty() {
         crate::cli::message::show(&format!(

@@ -51,6 +51,9 @@ if one fails to load it, if servers go down, or if clearly more requests fail. I
 Exit code: 0 all reachable nodes run FILE; 1 rejected or rolled back; 2 outcome unknown.
 ";
 
+const PUSHES_DISABLED: &str = "This lb does not accept pushes. Add 'shared-config restricted' to its 'global' or \
+                               'cluster' section, and reload.";
+
 /// Outcome of a configuration push, with the text to print.
 pub(crate) enum PushOutcome {
     /// All reachable nodes run the new configuration.
@@ -66,9 +69,9 @@ pub(crate) enum PushOutcome {
 struct Inventory {
     #[serde(flatten)]
     node: Stored,
-    /// The files that were added by `lb cluster store` or the HTTP API, and never by a push. Nodes before 0.5 omit the
-    /// field.
-    uploads: Option<Vec<String>>,
+    /// The files that were added by `lb cluster store` or the HTTP API, and never by a push.
+    #[serde(default)]
+    uploads: Vec<String>,
 }
 
 /// The subcommands that share the options of a push.
@@ -190,11 +193,10 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
         .query("show cluster files", QUERY_TIMEOUT)
         .map_err(explain)
         .and_then(|json| serde_json::from_str::<Inventory>(&json).map_err(|error| error.to_string()));
-    // Nodes before 0.4 support neither `show cluster files`, nor the author's name, nor an outcome in JSON.
-    let requests_json = inventory.is_ok();
-    if requests_json {
-        args.options += &author_option();
+    if inventory.as_ref().is_err_and(|error| error == PUSHES_DISABLED) {
+        return Err(PUSHES_DISABLED.into());
     }
+    args.options += &author_option();
     let text = with_files(text, &mut args, inventory)?;
 
     let command = args.push_command();
@@ -203,7 +205,7 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
         crate::cli::message::show(&report);
         return Ok(0);
     }
-    finish(submit(&args.target, &Request { command, payload: Some(&text), requests_json }, args.watch))
+    finish(submit(&args.target, &Request { command, payload: Some(&text) }, args.watch))
 }
 
 /// Returns the option that names the user in the history.
@@ -219,9 +221,7 @@ fn author_option() -> String {
 
 /// Replaces an "Unknown command" error, which means that the node accepts no pushes, with the remedy.
 fn explain(error: String) -> String {
-    const DISABLED: &str = "This lb does not accept pushes. Add 'shared-config restricted' to its 'global' or \
-                            'cluster' section, and reload. Before 0.4, it may also need an upgrade.";
-    if error.starts_with(UNKNOWN_COMMAND) { DISABLED.to_owned() } else { error }
+    if error.starts_with(UNKNOWN_COMMAND) { PUSHES_DISABLED.to_owned() } else { error }
 }
 
 fn read_config(file: &str) -> Result<String, String> {
@@ -257,7 +257,7 @@ fn with_files(text: String, args: &mut PushArgs, node: Result<Inventory, String>
     }
 
     if !args.is_forced {
-        files::keep_uploads(&mut bundle, &mut node, uploads.as_deref().unwrap_or_default());
+        files::keep_uploads(&mut bundle, &mut node, &uploads);
     }
     for (name, content) in &bundle.files {
         let is_installed = node.bundle.files.get(name).is_some_and(Option::is_some);
@@ -273,10 +273,7 @@ fn with_files(text: String, args: &mut PushArgs, node: Result<Inventory, String>
         files::omit_installed(&mut bundle, &digests(&args.target)?.node.bundle.files);
         args.options += " abridged";
     }
-    // Only nodes that report their uploads (0.5 and later) accept the marks for files that were edited in place.
-    if uploads.is_some() {
-        files::mark_edited_in_place(&mut bundle, checkout.directory(), &node);
-    }
+    files::mark_edited_in_place(&mut bundle, checkout.directory(), &node);
     for path in unsendable {
         report_unsent(&path, &node);
     }
@@ -344,10 +341,9 @@ mod tests {
         assert_eq!(
             Request {
                 command: format!("cluster config push{}", read.options),
-                payload: Some("a\nEND0\n"),
-                requests_json: true
+                payload: Some("a\nEND0\n")
             }
-            .text(true),
+            .text(),
             "cluster config push min-up 30 force watch 5 json <<END1\na\nEND0\nEND1\n"
         );
         for wrong in ["", "--force", "a b", "--watch", "--watch x a", "--base x a", "-f a"] {

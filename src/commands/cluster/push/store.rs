@@ -54,7 +54,7 @@ pub(crate) fn run(words: &[String]) -> Fallible<u8> {
 
     let command = format!("cluster config store{}{}", args.options, author_option());
     let text = String::from_utf8_lossy(&bundle.encode()).into_owned();
-    let request = super::Request { command, payload: Some(&text), requests_json: true };
+    let request = super::Request { command, payload: Some(&text) };
     finish(submit(&args.target, &request, args.watch.or(Some(DEFAULT_WATCH_SECONDS))))
 }
 
@@ -109,10 +109,8 @@ fn resolve(operand: &str, is_pem: bool, inventory: &Inventory) -> Result<String,
 
     let kind = if is_pem { "certificate or CRL" } else { "list or map" };
     let limit = format!(" below {}; other files need 'shared-config on'", tree.directory().display());
-    let is_before_0_5 = inventory.uploads.is_none();
-    let remark = if is_before_0_5 { " A node of 0.4 knows only the pushed files." } else { "" };
     Err(format!(
-        "The running configuration reads no {kind} '{operand}'{}.{remark}",
+        "The running configuration reads no {kind} '{operand}'{}.",
         if node.is_restricted { &limit } else { "" }
     ))
 }
@@ -133,14 +131,5 @@ mod tests {
     #[test]
     fn parts_in_different_encodings_become_one_list() {
         assert_eq!(join(vec![b"\xff\xfea\0\r\0\n\0".to_vec(), b"b".to_vec(), b"c\n".to_vec()]), b"a\nb\nc\n");
-    }
-
-    #[test]
-    fn only_an_old_node_gets_the_remark_on_its_version() {
-        let error = |uploads: Option<Vec<String>>| {
-            resolve("unknown.lst", false, &Inventory { node: Default::default(), uploads }).unwrap_err()
-        };
-        assert!(error(None).contains("0.4"));
-        assert!(!error(Some(Vec::new())).contains("0.4"));
     }
 }

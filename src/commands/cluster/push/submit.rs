@@ -7,22 +7,17 @@ use crate::cli::message::note;
 use crate::commands::client::{self, Target};
 use crate::sys::reason;
 use lb_proxy::change::deploy::DeployError;
-use lb_push::{AS_VERSION, DONE, INTERRUPTED, WATCH};
+use lb_push::WATCH;
 use std::io::{Read, Write};
-
-/// How a node of 0.4 refuses the option `json`.
-const JSON_REFUSAL: &str = "Unknown option 'json'";
 
 pub(super) struct Request<'a> {
     pub(super) command: String,
     pub(super) payload: Option<&'a str>,
-    /// Whether to request the outcome as JSON.
-    pub(super) requests_json: bool,
 }
 
 impl Request<'_> {
-    pub(super) fn text(&self, requests_json: bool) -> String {
-        let command = format!("{}{}", self.command, if requests_json { " json" } else { "" });
+    pub(super) fn text(&self) -> String {
+        let command = format!("{} json", self.command);
         match self.payload {
             Some(payload) => client::with_payload(&command, payload),
             None => format!("{command}\n"),
@@ -34,18 +29,10 @@ impl Request<'_> {
 pub(super) fn submit(target: &Target, request: &Request<'_>, watch: Option<u64>) -> PushOutcome {
     let watch = watch.unwrap_or(WATCH);
     let mut progress = None;
-    let mut result = exchange(target, &request.text(request.requests_json), |socket| {
-        // A push requests JSON only if the node has listed its files. Any other node is likely to refuse at once.
-        if request.requests_json {
-            note(&format!(
-                "{socket}: waiting for the nodes to validate and load the file and to monitor their servers."
-            ));
-        }
+    let result = exchange(target, &request.text(), |socket| {
+        note(&format!("{socket}: waiting for the nodes to validate and load the file and to monitor their servers."));
         progress = Progress::start(socket, watch);
     });
-    if result.as_ref().is_ok_and(|(_, response)| response.starts_with(JSON_REFUSAL)) {
-        result = exchange(target, &request.text(false), |_| {});
-    }
 
     let outcome = match result {
         Ok((socket, response)) => await_outcome(&socket, &response, watch),
@@ -58,7 +45,10 @@ pub(super) fn submit(target: &Target, request: &Request<'_>, watch: Option<u64>)
 /// Returns the outcome in `response`, or polls for it if the trial continues in a new worker.
 fn await_outcome(socket: &str, response: &str, watch: u64) -> PushOutcome {
     let line = |text: &str| format!("{}\n", text.trim());
-    match serde_json::from_str(response).unwrap_or_else(|_| parse_text_response(response)) {
+    // A response that is not JSON is the socket's own refusal of the command.
+    let result: Result<String, DeployError> =
+        serde_json::from_str(response).unwrap_or_else(|_| Err(DeployError::Rejected(response.to_owned())));
+    match result {
         Ok(report) => PushOutcome::Done(line(&report)),
         Err(DeployError::Continuing { version, message }) => {
             follow::outcome(socket, version, watch).unwrap_or(PushOutcome::Unknown(line(&message)))
@@ -66,28 +56,6 @@ fn await_outcome(socket: &str, response: &str, watch: u64) -> PushOutcome {
         Err(DeployError::Interrupted(message)) => PushOutcome::Unknown(line(&message)),
         Err(error) => PushOutcome::Refused(explain(line(&error.to_string()))),
     }
-}
-
-/// Reads the answer of a node before 0.5, or the socket's own refusal.
-fn parse_text_response(response: &str) -> Result<String, DeployError> {
-    let message = response.to_owned();
-    if response.starts_with(DONE) {
-        return Ok(message);
-    }
-    if !response.starts_with(INTERRUPTED) {
-        return Err(DeployError::Rejected(message));
-    }
-
-    match mentioned_version(response) {
-        Some(version) => Err(DeployError::Continuing { version, message }),
-        None => Err(DeployError::Interrupted(message)),
-    }
-}
-
-fn mentioned_version(response: &str) -> Option<u64> {
-    let (_, rest) = response.split_once(AS_VERSION)?;
-    let (number, _) = rest.split_once('.')?;
-    number.parse().ok()
 }
 
 /// Returns the socket's address and its answer. Calls `on_sent` with the address before it waits for the answer.
