@@ -39,9 +39,9 @@ pub(crate) enum Message {
     Release { hard: bool },
     /// To a worker whose successor has failed: resume the runtime API. No reply.
     Resume,
-    /// To a worker with [`MasterSettings::tracks_failures`]: an operator's reload has failed. No reply.
+    /// Like `ReloadFailedWith`, from a master that is older than 0.7. Upgrades by reload keep such a master running.
     ReloadFailed,
-    /// To a worker with [`MasterSettings::reports_causes`]: like `ReloadFailed`, with the error.
+    /// To a worker with [`MasterSettings::reports_causes`]: an operator's reload has failed with this error. No reply.
     ReloadFailedWith(String),
     /// To a worker whose successor is serving: stop gracefully.
     Retire,
@@ -123,10 +123,10 @@ pub(crate) struct MasterSettings {
     /// The running cluster settings on which all nodes must agree. A successor checks its configuration against them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) terms: Option<Box<RejoinSettings>>,
-    /// Whether the worker accepts [`Message::ReloadFailed`]. A worker older than 0.5 would exit on receiving it.
+    /// Always true, because a master of 0.7 otherwise reports no failed reload to the worker.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) tracks_failures: bool,
-    /// Whether the worker accepts [`Message::ReloadFailedWith`]. A worker older than 0.7 would exit on receiving it.
+    tracks_failures: bool,
+    /// Whether the worker accepts [`Message::ReloadFailedWith`]. A worker exits on an unknown message.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) reports_causes: bool,
 }

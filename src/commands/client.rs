@@ -277,7 +277,7 @@ pub(crate) fn execute(
         _ => {
             sent?;
             Err(io::Error::other(
-                "the connection closed without a status: lb has stopped, or this is no stats socket of lb 0.4 or later",
+                "the connection closed without a status: lb has stopped, or this is no stats socket of lb",
             ))
         }
     }

@@ -44,7 +44,7 @@ fn query(words: &[String]) -> Fallible<u8> {
     let report = target.query("show problems json", TIMEOUT).and_then(|text| {
         serde_json::from_str::<Report>(&text).map_err(|error| format!("Unexpected answer: {error}"))
     });
-    // lb before 0.5 responds with the list of its commands, so keep only the first line of an error.
+    // An unknown command is answered with the list of commands, so keep only the first line of an error.
     let report = report.map_err(|error| error.lines().next().unwrap_or_default().to_owned());
 
     let output = match (&report, is_json) {

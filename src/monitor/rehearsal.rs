@@ -57,9 +57,9 @@ enum Task {
 }
 
 /// The worker's request, a JSON array of the task, the descriptions of the runtime API's changes, and the live state
-/// of the proxies. A worker of version 0.4 sends no state.
+/// of the proxies.
 #[derive(Deserialize)]
-struct TaskFrame(Task, Vec<String>, #[serde(default)] Option<LiveState>);
+struct TaskFrame(Task, Vec<String>, Option<LiveState>);
 
 /// The process of a job, which ends when this is dropped.
 pub(crate) struct Running {
@@ -184,15 +184,4 @@ fn perform() -> Fallible<()> {
     }?;
     crate::cli::message::show(&(serde_json::to_string(&report)? + "\n"));
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn frame_of_format_4_is_read() {
-        let frame = serde_json::from_str(r#"[{"test":""},["weight"]]"#);
-        assert!(matches!(frame, Ok(TaskFrame(Task::Test(_), changes, None)) if changes == ["weight"]));
-    }
 }

@@ -115,7 +115,7 @@ fn load_and_record(
         && parsed.is_valid()
     {
         check_refresh(kind, &reason)?;
-        // The new worker repeats this check, unless the master is older than 0.5 and sends it nothing to compare.
+        // The new worker repeats this check, but failing here saves starting it.
         reloader.fixed.check_new_worker(&parsed.config)?;
         return Ok(ControlFlow::Break(reason));
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 /// Interval between requests for a new worker. One is lost if it arrives during a reload.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(15);
-/// Number of requests without a reaction after which the worker exits. A master before 0.5 ignores them.
+/// Number of requests without a reaction after which the worker exits.
 const MAX_IGNORED_REQUESTS: u32 = 4;
 /// Time for the other threads to finish their connections. Those of the stuck thread hang until the process exits.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);

@@ -47,7 +47,7 @@ pub struct Version {
     /// Whether this configuration version overwrites a node's configuration file even if that was edited
     /// manually.
     pub force: bool,
-    // Releases up to 0.4 neither write nor read the remaining fields.
+    // Records that were stored by 0.4 or older lack the remaining fields.
     /// Set for a store, and `None` for a push.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) storage: Option<Storage>,
@@ -97,7 +97,7 @@ impl Version {
         self.force || self.storage.is_some()
     }
 
-    /// Compares only the fields that every release has, because a leader before 0.5 drops the others.
+    /// Returns whether both describe the same push.
     pub(crate) fn is_same_push(&self, other: &Self) -> bool {
         self.number == other.number
             && self.digest == other.digest
@@ -125,14 +125,14 @@ pub struct Trial {
     pub min_up: u8,
     /// Time in seconds for which the nodes run the new configuration on trial before it is accepted.
     pub watch: u64,
-    // Releases up to 0.3 neither write nor read the remaining fields.
+    // Records that were stored by 0.3 or older lack the remaining fields.
     rollback_on: Option<RollbackOn>,
     /// The user who has pushed the version.
     #[serde(default)]
     by: String,
     /// For a rollback, the earlier version that it restores.
     restores: Option<u64>,
-    /// Whether the level is `lockout`. `rollback_on` then has `failures`, by which releases up to 0.6 judge the trial.
+    /// Whether the level is `lockout`. `rollback_on` then has `failures`, as in the stored records of 0.7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     rolls_back_lockout: bool,
 }

@@ -22,7 +22,7 @@ const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) const LOW_AVAILABILITY_DIVISOR: u32 = 6;
 
 /// Prefix of a failure in a [`TrialStatus`] that was detected after a successful load. Such failures share a field
-/// with load errors, so that leaders before 0.4 roll back for them too.
+/// with load errors.
 pub(super) const REJECTED: &str = "The trial has failed: ";
 
 /// Outcome of a configuration trial.

@@ -32,7 +32,7 @@ pub(super) struct Step {
     number: u32,
     /// The next part of the query, which is empty once all parts have been sent.
     part: Vec<u8>,
-    /// Whether the whole query has been sent. Versions up to 0.6 set this with the last part.
+    /// Whether the whole query has been sent.
     is_complete: bool,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A node sets its own flag in the Raft log and then reads the others' flags. Of two nodes that do so at once, at
 //! least one sees the other's flag and withdraws. The flag of lb1 is stored as the maintenance flag of a made-up node,
-//! `lb1 restarting`, because every released version can store that.
+//! `lb1 restarting`.
 
 use super::Observer;
 use crate::control::{DriverCommand, View};

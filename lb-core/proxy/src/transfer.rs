@@ -33,9 +33,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
 const HEADER: &[u8] = b"lb-state 1\n";
-/// The key of the `cluster` tables' changes among the modules' increments. Releases up to 0.6 ignore it.
+/// The key of the `cluster` tables' changes among the modules' increments.
 const TABLE_CHANGES: &str = "cluster tables";
-/// The key of the sender's [`OpenConnections`] among the modules' increments. Releases up to 0.6 ignore it.
+/// The key of the sender's [`OpenConnections`] among the modules' increments.
 const OPEN_CONNECTIONS: &str = "open connections";
 
 /// Whether a transfer is in progress. The flag is global, because a transfer replaces the whole process.
@@ -71,9 +71,9 @@ pub struct State {
     variables: Vec<VariableRecord>,
     /// The stick tables by name, in base64.
     tables: HashMap<String, String>,
-    /// The `cluster` tables again, with their stamps and the counts of all nodes. Releases up to 0.6 omit them.
+    /// The `cluster` tables again, with their stamps and the counts of all nodes.
     shared_tables: HashMap<String, Vec<String>>,
-    /// The connections that this worker and its predecessors count in `cluster` tables. Releases up to 0.6 omit them.
+    /// The connections that this worker and its predecessors count in `cluster` tables.
     open_connections: Vec<OpenConnections>,
     ticket_seeds: Option<Seeds>,
     /// The opaque state of the `Authority`, which orders runtime changes on a single node or in a cluster, in base64.
@@ -103,7 +103,7 @@ struct ListRecord {
     next: u32,
     /// The version, key and value of each entry, if the list was edited.
     entries: Vec<(u32, String, Option<String>)>,
-    /// The configured entries of an edited file. Releases up to 0.5 omit them.
+    /// The configured entries of an edited file.
     loaded: Option<Vec<(String, Option<String>)>>,
 }
 
@@ -455,9 +455,9 @@ mod tests {
         }
     }
 
-    /// The values are from the state that a worker of 0.4 sent to its successor.
+    /// The values are from the state that a worker of 0.7 sends to its successor.
     #[test]
-    fn hashes_equal_those_of_0_4() {
+    fn hashes_equal_those_of_0_7() {
         let text = "\
             global
                 set-var proc.pinned str(red)

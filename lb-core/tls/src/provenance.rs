@@ -4,7 +4,7 @@
 //! that the certificate still matches the ACME configuration.
 
 const PREFIX: &str = "# acme: ";
-/// Starts the second line. Older versions read only the first.
+/// Starts the second line.
 const OPTIONS_PREFIX: &str = "# acme-options: ";
 
 #[derive(Clone, Debug, PartialEq, Eq)]

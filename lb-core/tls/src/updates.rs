@@ -33,7 +33,7 @@ pub(crate) enum Precedence {
     /// Any other line overrides the setting. Used for a directory, and for `ssl-f-use` without `ocsp-update`.
     Fallback,
     /// Used for `ssl-f-use` with `ocsp-update`. Later lines that omit the option inherit it. An `Equal` line that
-    /// contradicts it wins, with a warning. HAProxy refuses that contradiction, but lb 0.3 accepted it.
+    /// contradicts it wins, with a warning. HAProxy refuses that contradiction, but existing files for lb may have it.
     Preferred,
     /// The other lines must agree. Used for `crt` and crt-list entries.
     Equal,

@@ -22,7 +22,7 @@ several commands separated by ';'. They stop at the first failure. Options may f
 after '--' are never options.
     -f         the configuration that names the socket (default: $LB_CONFIG, or /etc/haproxy/haproxy.cfg)
     --payload  a file to send with the command, such as a certificate; '-' is the standard input
-    --raw      for HAProxy, lb before 0.4 and master sockets, which report no status: any response is a success
+    --raw      for HAProxy and master sockets, which report no status: any response is a success
     @all       run the command on every node of the cluster; @NODE on one
     @sum       add up 'show stat' over the nodes
 

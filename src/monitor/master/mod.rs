@@ -334,14 +334,9 @@ impl Monitor<'_> {
             }
             Err(error) => {
                 self.notify.reload_failed();
-                if origin == ReloadOrigin::Operator && self.settings.tracks_failures {
-                    let message = if self.settings.reports_causes {
-                        Message::ReloadFailedWith(error)
-                    } else {
-                        Message::ReloadFailed
-                    };
+                if origin == ReloadOrigin::Operator && self.settings.reports_causes {
                     // This fails only if the worker has exited, which `reap_workers` reports.
-                    let _ = self.current.channel.send(message, Vec::new());
+                    let _ = self.current.channel.send(Message::ReloadFailedWith(error), Vec::new());
                 }
             }
         }

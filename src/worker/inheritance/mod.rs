@@ -68,7 +68,7 @@ impl Inheritance {
         VipConnections::inherit(self.files.drain(start..), leases)
     }
 
-    /// Returns `None` if the predecessor was killed, or is an older version.
+    /// Returns `None` if the predecessor was killed.
     pub(super) fn take_increments(&mut self) -> Option<Increments> {
         let start = FILE_COUNT.min(self.files.len());
         Increments::inherit(self.files.drain(start..))

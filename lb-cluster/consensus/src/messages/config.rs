@@ -84,30 +84,30 @@ pub enum ConfigRequest {
     State,
     /// Queries which errors and denials have become more frequent since the receiver loaded the given version.
     ///
-    /// Response: `Traffic`. Requires lb 0.4.
+    /// Response: `Traffic`.
     Traffic(u64),
     /// Downloads the *baseline*: the samples of traffic that the receiver took before it loaded the given version.
     ///
-    /// Response: a single `Piece`. Requires lb 0.4.
+    /// Response: a single `Piece`.
     Baseline(u64),
     /// Polls for the end of the given version's rollback on the receiver.
     ///
-    /// Response: `Busy` while the receiver runs that version or may still load it, and then `Noted`. Requires lb 0.5.
+    /// Response: `Busy` while the receiver runs that version or may still load it, and then `Noted`.
     RolledBack(u64),
     /// Compares the two nodes' configurations, to detect a node that has missed an edit. The bytes encode a content
     /// hash and an edit counter for each section of the sender's configuration.
     ///
-    /// Response: a single `Piece` with the receiver's hashes and counters. Requires lb 0.5.
+    /// Response: a single `Piece` with the receiver's hashes and counters.
     #[doc(hidden)]
     Compare(Vec<u8>),
     /// Downloads the lines of the given version that also apply to a witness (a node that only votes).
     ///
-    /// Response: a single `Piece`, which is `None` unless the receiver runs that version. Requires lb 0.5.
+    /// Response: a single `Piece`, which is `None` unless the receiver runs that version.
     #[doc(hidden)]
     SharedLines(u64),
     /// Requests that a witness validate the given lines of a pushed `cluster` section.
     ///
-    /// Response: `Checked`. Requires lb 0.5.
+    /// Response: `Checked`.
     #[doc(hidden)]
     CheckLines(Vec<u8>),
     /// Downloads the hashes of the receiver's ACL, map and PEM files.
@@ -117,23 +117,23 @@ pub enum ConfigRequest {
     Digests(usize),
     /// Downloads the edits that other programs have made to the receiver's ACL, map and certificate files.
     ///
-    /// Response: the `Piece` that starts at the given byte offset. Requires lb 0.5.
+    /// Response: the `Piece` that starts at the given byte offset.
     #[doc(hidden)]
     LocalEdits(usize),
     /// Downloads the receiver's record of which runtime edits of ACL and map files are in force.
     ///
-    /// Response: the `Piece` that starts at the given byte offset. Requires lb 0.6.
+    /// Response: the `Piece` that starts at the given byte offset.
     #[doc(hidden)]
     ListHistory(usize),
     /// Downloads the report on the receiver's last rollback: the number of the version that it undid, and its messages
     /// for the operator about what the rollback discarded.
     ///
-    /// Response: the `Piece` that starts at the given byte offset. Requires lb 0.6.
+    /// Response: the `Piece` that starts at the given byte offset.
     #[doc(hidden)]
     RestoreNotes(usize),
     /// Downloads the clients and servers that the receiver had before the given version.
     ///
-    /// Response: a single `Piece`. Requires lb 0.7.
+    /// Response: a single `Piece`.
     #[doc(hidden)]
     Observations(u64),
 }

@@ -39,7 +39,7 @@ pub struct SelfReport {
     pub holds_alone: bool,
     /// Whether the node holds the VIPs and its `notify` command, if any, has succeeded.
     pub serving: bool,
-    /// The node's faults. They are serialised separately, because older nodes could not decode another field.
+    /// The node's faults. `Response::Fitness` carries them in a field of its own.
     #[serde(skip)]
     pub defects: Defects,
 }

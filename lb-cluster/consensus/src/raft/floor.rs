@@ -173,7 +173,7 @@ pub(super) async fn survey_peers(
                 }
                 None
             }
-            // The peer runs an older version, or has a new ID.
+            // The peer has a new ID.
             Ok(_) | Err(Error::Refused(_)) => None,
             Err(_) => Some((node, link)),
         }

@@ -1,7 +1,6 @@
-//! Cluster-wide records, such as maintenance flags, stored in a form that older versions of lb can replicate.
+//! Cluster-wide records, such as maintenance flags, stored as the configuration hashes of a fake node.
 //!
-//! During a rolling upgrade, an old node cannot decode a new [`Decision`] variant. Every version does know
-//! [`Decision::Sections`], in which a node publishes a hash of each section of its configuration. Nodes store all such
+//! In a [`Decision::Sections`], a node publishes a hash of each section of its configuration. Nodes store all such
 //! entries, but compare only those of members. A [`Record`] is therefore stored as the sections of a fake node, whose
 //! ID no member has. For example, "lb2 is in maintenance" is a node named `(maintenance lb2)` with one section, `on`.
 //!
@@ -19,10 +18,9 @@ const MAX_FORMER_MEMBERS: usize = 64;
 const FORMER_MEMBERS: &str = "(former members)";
 const KEY_PREFIX: &str = "(key) ";
 /// Name of the fake section in which a node advertises its [`FeatureLevel`]. In place of a hash, the section holds the
-/// level minus [`FeatureLevel::V0_4`]. lb 0.4 tests only its presence, and older versions list it as a difference.
+/// level minus [`FeatureLevel::V0_4`].
 pub(super) const LEVEL_SECTION: &str = "(lb 0.4 or later)";
-/// A node without sections, such as a witness, advertises its level in its name instead, as in `lb3 at level 2`. A fake
-/// section would make older versions report configuration differences for that node, whereas they never show its name.
+/// A node without sections, such as a witness, advertises its level in its name instead, as in `lb3 at level 2`.
 const LEVEL_SEPARATOR: &str = " at level ";
 
 /// Cluster-wide record. It replaces the earlier one of the same kind and node name or slot.

@@ -32,7 +32,7 @@ const HANDSHAKE_ATTEMPTS: usize = 4;
 const RETRY_INTERVAL: Duration = Duration::from_millis(400);
 /// Timeout for the whole join. It suffices for a response of `MAX_WELCOME` bytes at about 2 Mbit/s.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(300);
-/// Maximum size of the files that a new node receives, in bytes. Nodes up to 0.5 accept 8 MiB.
+/// Maximum size of the files that a new node receives, in bytes.
 #[doc(hidden)]
 pub const MAX_FILES_SIZE: usize = 64 << 20;
 /// Maximum size of those files together with their names and the list of members.

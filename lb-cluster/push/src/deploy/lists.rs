@@ -79,7 +79,6 @@ impl VersionLoad {
         state: &mut TlsCommandState,
         loaded: &HashMap<String, u64>,
     ) {
-        // A worker of 0.6 passes no hashes to its successor.
         let Some(hashes) = &self.tls_hashes else { return };
         let key = edit.key();
         let change = FileChange {

@@ -37,8 +37,8 @@ use std::{fs, io};
 const BACKUP_FILE: &str = "config.before";
 /// Name of the file with the undo record of the last installed version.
 const UNDO_FILE: &str = "config.undo";
-/// The previous contents of the files that the last push wrote for the first time. lb 0.4 needs it in place of
-/// `UNDO_FILE`.
+/// The previous contents of the files that the last push wrote for the first time. A rollback falls back on it
+/// if `UNDO_FILE` is missing.
 const DISPLACED_FILE: &str = "config.displaced";
 /// Name of the file in the data directory that records which pushed configuration version was installed.
 const INSTALL_RECORD_FILE: &str = "config.mark";

@@ -23,7 +23,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(50);
 const CONNECTIONS_PER_REPORT: usize = 5000;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// Maximum number of attempts to deliver a report to a known holder. Versions up to 0.6 refuse every report.
+/// Maximum number of attempts to deliver a report to a known holder.
 const MAX_ATTEMPTS: usize = 50;
 
 /// Reports the abandoned connections to the holder, which may be this node again.

@@ -14,12 +14,11 @@ use serde::{Deserialize, Serialize};
 pub(super) enum Message {
     Update(Update),
     BatchPart(BatchPart),
-    /// Connections that were closed unnoticed by their clients, for the holder to reset. Versions up to 0.6 refuse it.
+    /// Connections that were closed unnoticed by their clients, for the holder to reset.
     Abandoned(Vec<Connection>),
-    /// The sender has just started, so it may have lost the connections that it was draining. Versions up to 0.6 refuse
-    /// it.
+    /// The sender has just started, so it may have lost the connections that it was draining.
     Started,
-    /// Requests a reply once the receiver has finished its recoveries. Versions up to 0.6 refuse it.
+    /// Requests a reply once the receiver has finished its recoveries.
     AwaitRecoveries,
 }
 

@@ -10,7 +10,7 @@
 //! 4. The session ends on this node after the recovery, because the holder counts it in `conn_cur` only from then on.
 //!
 //! Sessions move in batches, while the others keep running. None is frozen before the holder has accepted an empty
-//! batch. If the holder runs an older lb, the sessions therefore drain like any other connection.
+//! batch. If the holder takes no sessions, the sessions therefore drain like any other connection.
 
 use super::messages::{BatchPart, Key, Message, Transfer};
 use super::supervisor::Sockets;

@@ -1,7 +1,7 @@
 //! The broadcast frames that two nodes exchange while they cannot use the cluster port, or to test a LAN. No I/O.
 //!
-//! A signal is a [`frames::tagged`] ARP frame, whose tag is a hash of its kind and the lowest VIP. Its padding,
-//! which lb 0.3 ignores, carries:
+//! A signal is a [`frames::tagged`] ARP frame, whose tag is a hash of its kind and the lowest VIP. Its padding
+//! carries:
 //!
 //! - a number and its complement, which distinguishes it from padding that a network card has added;
 //! - the tags of two more VIPs, so that nodes still recognise each other while their lists differ.

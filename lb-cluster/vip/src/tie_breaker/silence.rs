@@ -18,7 +18,7 @@ const INCONCLUSIVE_MISSES: u32 = 5;
 #[derive(Debug, Default)]
 pub(super) struct CutOffDetector {
     pub(super) is_cut_off: bool,
-    /// Whether a peer has ever replied on this LAN. Older versions never do, and some switches drop the queries.
+    /// Whether a peer has ever replied on this LAN. Some switches drop the queries.
     pub(super) has_peer_replied: bool,
     misses: u32,
     inconclusive: u32,

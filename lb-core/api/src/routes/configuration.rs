@@ -55,7 +55,7 @@ const CONFIGURATION_TRIAL: TrialDefaults = TrialDefaults { watch_seconds: 3, min
 /// The trial of a single stored file, such as a map or a certificate.
 const FILE_TRIAL: TrialDefaults = TrialDefaults { watch_seconds: 1, min_up_percent: 0 };
 
-/// Start of the author of a push that saves a running map. Released nodes mark and recognise such a push only by it.
+/// Start of the author of a push that saves a running map. Nodes recognise such a push only by it.
 const MAP_SYNC: &str = "force_sync by ";
 const MAP_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,5 +1,5 @@
 //! Commands that a cluster broadcasts to its nodes instead of writing them to the Raft log. The log would store
-//! the secret key of dynamic cookies, and nodes of an earlier version could not read the new entries.
+//! the secret key of dynamic cookies.
 //!
 //! A node that missed a broadcast catches up from its peers' memory. The public items here are for that purpose.
 

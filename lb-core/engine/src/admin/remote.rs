@@ -35,14 +35,13 @@ pub enum Query {
     Read(Invocation),
     /// Answered with `()` once the node has applied all committed changes.
     CatchUp,
-    /// Answered with the JSON of the node's own problems. Since 0.5.
+    /// Answered with the JSON of the node's own problems.
     Problems,
-    /// Like `Command`, for `clear table` on a key that no command can name, such as a binary one. Since 0.7.
+    /// Like `Command`, for `clear table` on a key that no command can name, such as a binary one.
     ClearEntry { table: String, key: Vec<u8> },
-    /// Like `Command`, for `clear table` on a table with `cluster`. Since 0.7. Older versions must not run the command,
-    /// because they overwrite the entries with zeros, which creates them again on the other nodes.
+    /// Like `Command`, for `clear table` on a table with `cluster`.
     ClearClusterTable(Invocation),
-    /// Like `Problems`, for a scrape. The node may reuse its last check of the files on the disk. Since 0.7.
+    /// Like `Problems`, for a scrape. The node may reuse its last check of the files on the disk.
     RecentProblems,
 }
 

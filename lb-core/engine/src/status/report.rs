@@ -13,7 +13,7 @@ pub struct Report {
     pub problems: Vec<Problem>,
     /// These do not affect the state.
     pub silenced: Vec<Problem>,
-    /// Phrases such as "2 frontends". Versions up to 0.5 have none.
+    /// Phrases such as "2 frontends".
     #[serde(default)]
     pub checked: Vec<String>,
 }

@@ -10,14 +10,12 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// First line of an encoded [`Bundle`] with files. Releases before 0.4 reject this line as an unknown keyword, so they
-/// cannot load the configuration without its files.
+/// First line of an encoded [`Bundle`] with files. Stored versions start with it, so it cannot change.
 const MAGIC: &[u8] = b"pushing-files-needs-lb-0.4\n";
 pub const MAX_FILES: usize = 2048;
 
 /// The name of a bundle's metadata entry. The entry records the changes that the operator's push did not make, such as
-/// uploads through the HTTP API, so that later pushes can preserve them. It is not written to disk, except by releases
-/// before 0.5, which treat it as an ordinary data file.
+/// uploads through the HTTP API, so that later pushes can preserve them. It is not written to disk.
 pub const ORIGINS: &str = "general/lb-origins";
 /// The prefix that marks a file outside the configuration's directory, as in `@/etc/ssl/site.pem`.
 pub const OUTSIDE: &str = "@";
@@ -58,7 +56,7 @@ pub fn is_file_name(name: &str) -> bool {
 impl Bundle {
     /// Serialises the bundle as `MAGIC`, one `#<Base64 content> <name>` line per file, an empty line and the
     /// configuration. The content `-` marks a file that must not exist. A bundle without files is encoded as the bare
-    /// configuration, which release 0.3 can also read.
+    /// configuration.
     pub fn encode(&self) -> Vec<u8> {
         if self.files.is_empty() {
             return self.config.clone();
@@ -258,8 +256,8 @@ pub enum RollbackOn {
     None,
     /// Requests without a backend or a server, failed connections, and servers' errors.
     Failures,
-    /// Also a port or route that serves almost none of its clients any more. lb 0.6 cannot decode this variant, so it
-    /// must not be stored or sent.
+    /// Also a port or route that serves almost none of its clients any more. A trial stores it as `Failures` with
+    /// a flag.
     Lockout,
     /// Also denials, error pages and refused handshakes.
     Denials,

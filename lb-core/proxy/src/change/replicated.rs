@@ -16,7 +16,7 @@ impl Change {
     /// - Clearing counters, because each node has its own.
     /// - Editing certificates, because private keys must never enter the log. See
     ///   [`Authority::spread`](crate::change::Authority::spread).
-    /// - `set server ... ssl on|off`, because nodes that run an older version cannot turn TLS off.
+    /// - `set server ... ssl on|off`.
     /// - Shutting down a frontend, because that lasts for the lifetime of this node's process.
     /// - Adding or deleting a backend.
     pub fn is_shared(&self) -> bool {

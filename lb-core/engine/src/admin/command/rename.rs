@@ -1,7 +1,7 @@
 //! `set server ... name`: replaces a server by one with the same settings and a new name.
 //!
 //! A rename is a `del server`, an `add server` and the changes that restore the runtime settings. It has no `Change`
-//! of its own, so that older nodes of a cluster can store and replay it too.
+//! of its own, so that a cluster needs no further type of log entry for it.
 
 use super::{Call, Outcome};
 use haproxy_cfg_parser::setting;
