@@ -5,7 +5,8 @@
 use crate::state::{Decision, Member, NodeId, Outcome, Proposal, RequestId};
 use crate::transport::keygen::Authority;
 use crate::transport::{Credentials, Identity};
-use lb_cluster::raft::{Error, Node, Prepared, Role, Settings, Status};
+use lb_cluster::raft::{Prepared, Settings};
+use lb_consensus::raft::{Error, Node, Role, Status};
 use lb_harness::wait;
 use lb_proxy::change::{Change, Requester};
 use std::net::Ipv4Addr;
@@ -69,7 +70,7 @@ impl Cluster {
                 table_replicator: Default::default(),
             };
             let started = match Prepared::new(settings) {
-                Ok(prepared) => Node::start(prepared).await,
+                Ok(prepared) => prepared.start().await,
                 Err(error) => Err(error),
             };
             match started {

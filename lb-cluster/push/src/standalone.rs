@@ -219,7 +219,10 @@ impl Standalone {
                 let reports = [(None, self.files.traffic_report(number))];
                 let register = register.settled_with(&crate::trial::traffic::findings(trial, reports));
                 self.save_state(&register).await?;
-                Ok(Accepted { version: number, report: format!("Version {number} runs.\n{}", register.notes) })
+                Ok(Accepted {
+                    version: number,
+                    report: format!("Version {number} runs.\n{}", register.notes),
+                })
             }
             Some(Verdict::Undo(reason)) => {
                 // Restore the files even if the verdict cannot be saved.

@@ -1,7 +1,6 @@
 //! The lifecycle of a Raft node: prepares the nodes of lb-consensus, and connects them to this crate's services.
 
 mod group;
-mod node;
 mod prepared;
 mod services;
 
@@ -10,5 +9,4 @@ pub(crate) use group::PreparedGroup;
 pub use lb_consensus::raft::{
     Changes, Error, Line, MIN_ELECTION, Replica, Role, Seat, Status, Types, Undecided,
 };
-pub use node::Node;
 pub use prepared::{Prepared, Settings};

@@ -184,7 +184,10 @@ impl Prepared {
     }
 
     /// Starts Raft on the cluster port.
-    pub(crate) async fn start(self) -> Result<Node, Error> {
+    ///
+    /// # Errors
+    /// Fails if the stored data is corrupt or the disk fails.
+    pub async fn start(self) -> Result<Node, Error> {
         let listen = listen_on(self.listener, self.udp, self.services)?;
         let writer = Writer::start(self.store, self.settings.events)?;
         Node::join(self.setup, self.replica, writer, Some(self.directory), listen).await

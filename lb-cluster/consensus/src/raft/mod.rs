@@ -69,7 +69,9 @@ pub use eligibility::{PeerReport, SelfReport};
 pub use line::Line;
 pub use manager::{Manager, ManagerLink};
 pub use network::is_snapshot;
-pub use node::{Changes, Error, Listen, ListenerConfig, Node, fits_in_entry, listen_on, listen_on_shared_port};
+pub use node::{
+    Changes, Error, Listen, ListenerConfig, Node, fits_in_entry, listen_on, listen_on_shared_port,
+};
 pub use proposals::Undecided;
 pub use relay_inbox::{ConnectionUpdate, HandoverMessage, RelayInbox};
 pub use replica::Replica;

@@ -356,7 +356,9 @@ pub(super) async fn send_hello(stream: &mut Stream, hello: &Hello) -> Result<(),
 /// Receives the peer's name and settings fingerprint.
 pub(super) async fn receive_hello(stream: &mut Stream) -> Result<Hello, Error> {
     match frame::read(stream, HANDSHAKE_TIMEOUT).await? {
-        Some((FrameType::Hello, body)) => Hello::decode(&body).ok_or(Error::Malformed("invalid handshake message")),
+        Some((FrameType::Hello, body)) => {
+            Hello::decode(&body).ok_or(Error::Malformed("invalid handshake message"))
+        }
         Some(_) => Err(Error::Malformed("expected a handshake message")),
         None => Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()),
     }

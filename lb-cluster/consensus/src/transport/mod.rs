@@ -106,7 +106,8 @@ impl Hello {
 
     fn decode(bytes: &[u8]) -> Option<Self> {
         let ((name, terms), rest) = postcard::take_from_bytes::<(String, Vec<u8>)>(bytes).ok()?;
-        let (_mixes_timeouts, version): (bool, Option<Version>) = postcard::from_bytes(rest).unwrap_or_default();
+        let (_mixes_timeouts, version): (bool, Option<Version>) =
+            postcard::from_bytes(rest).unwrap_or_default();
         Some(Self { name, terms, version })
     }
 

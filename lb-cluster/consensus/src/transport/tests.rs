@@ -240,8 +240,7 @@ async fn fingerprint_selects_the_service() {
     let answering = tokio::spawn(services.answer(caller(b"back"), back, Arc::default(), Echo));
 
     let link = |name: &str, host, terms: &[u8]| {
-        let caller =
-            Caller::new(named(&authority, name), member(name, host), terms.to_vec());
+        let caller = Caller::new(named(&authority, name), member(name, host), terms.to_vec());
         Link::new(caller, server.clone())
     };
     assert_eq!(link("lb2", 2, b"front").call(b"hello", TEST_TIMEOUT).await.unwrap(), b"lb2: hello");
@@ -328,8 +327,7 @@ async fn call_reconnects_after_a_dead_connection() {
     let listener = TcpSocket::new_v4().unwrap();
     listener.set_reuseaddr(true).unwrap();
     listener.bind(address).unwrap();
-    let me =
-        Caller::new(named(&authority, "lb1"), first.server.clone(), b"terms".to_vec());
+    let me = Caller::new(named(&authority, "lb1"), first.server.clone(), b"terms".to_vec());
     let again =
         serve(listener.listen(8).unwrap(), me, first.roster.clone(), Arc::clone(&first.counters), Echo);
     let again = tokio::spawn(again);
@@ -496,11 +494,16 @@ async fn announced_version_decides_without_a_probe() {
     let _clock = ManualClock::new();
     let identity = Identity::new(&Credentials::Secret(b"0123456789abcdef".to_vec())).unwrap();
     let client = Caller::new(identity.clone(), member("lb2", 2), Vec::new());
-    let cases = [(Version { major: 0, minor: 6 }, true), (Version::current(), false), (Version { major: 9, minor: 0 }, false)];
+    let cases = [
+        (Version { major: 0, minor: 6 }, true),
+        (Version::current(), false),
+        (Version { major: 9, minor: 0 }, false),
+    ];
     for (version, is_too_old) in cases {
         let listener = TcpListener::bind((source(1), 0)).await.unwrap();
         let server = Member { address: listener.local_addr().unwrap(), ..member("lb1", 1) };
-        let me = Caller { version: Some(version), ..Caller::new(identity.clone(), server.clone(), Vec::new()) };
+        let me =
+            Caller { version: Some(version), ..Caller::new(identity.clone(), server.clone(), Vec::new()) };
         // This handler would never answer a probe.
         let handler = Gated(Arc::new(tokio::sync::Semaphore::new(0)));
         let roster = Roster::new(vec![member("lb2", 2)]);

@@ -301,8 +301,7 @@ impl Driver {
             return;
         };
         let Ok(local) = pending_listing.try_recv() else { return };
-        let mut list: HashSet<Connection> =
-            local.into_iter().take(MAX_RELAYED_CONNECTIONS).collect();
+        let mut list: HashSet<Connection> = local.into_iter().take(MAX_RELAYED_CONNECTIONS).collect();
         let open_sessions = self.config.backend.open_connections();
         let Some(drain) = &mut self.handover.drain else { return };
         drain.pending_listing = None;

@@ -10,7 +10,11 @@ use lb_proxy::compile::Plan;
 
 /// Returns the change to propose, and its base. `latest_base` returns the base of the latest edit that is stored under
 /// a list name.
-pub(super) fn select(plan: &Plan, mut change: Change, latest_base: impl FnOnce(&str) -> Option<u64>) -> (Change, u64) {
+pub(super) fn select(
+    plan: &Plan,
+    mut change: Change,
+    latest_base: impl FnOnce(&str) -> Option<u64>,
+) -> (Change, u64) {
     let base = change.base(plan);
     // The journal compacts edits and counts versions by name, so an edited list keeps its name.
     if let Some(former_base) = change.former_base(plan).filter(|former| *former != base)

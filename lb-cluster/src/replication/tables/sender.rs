@@ -201,8 +201,7 @@ async fn next_requests(
 
     let progress = taken.progress;
     let has_sent_all = taken.is_complete && !syncs.is_due();
-    let acknowledged =
-        if has_sent_all { (progress.incarnation, progress.answered_probe) } else { (0, 0) };
+    let acknowledged = if has_sent_all { (progress.incarnation, progress.answered_probe) } else { (0, 0) };
     // A probe follows the updates before it, so that its answer confirms those too.
     let sequence = if taken.is_complete { progress.probe } else { 0 };
     requests.push(TableUpdatesWithAck { updates, sequence, acknowledged });

@@ -130,8 +130,7 @@ impl Remote {
     /// Sends the agent a command for the connection relay, which forwards packets to a draining node after
     /// a handover. Relay commands are sent in order.
     fn send_relay_command(&mut self, command: Command) {
-        let is_list =
-            matches!(command, Command::Route(..) | Command::Disown(_));
+        let is_list = matches!(command, Command::Route(..) | Command::Disown(_));
         if is_list && self.relay_backlog.len() >= MAX_RELAY_BACKLOG {
             tracing::warn!("cluster: cannot update the connection relay: too many updates are waiting");
             return;

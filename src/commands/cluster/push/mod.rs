@@ -339,11 +339,8 @@ mod tests {
                 .unwrap();
         assert_eq!(read.target.socket.as_deref(), Some("/s"));
         assert_eq!(
-            Request {
-                command: format!("cluster config push{}", read.options),
-                payload: Some("a\nEND0\n")
-            }
-            .text(),
+            Request { command: format!("cluster config push{}", read.options), payload: Some("a\nEND0\n") }
+                .text(),
             "cluster config push min-up 30 force watch 5 json <<END1\na\nEND0\nEND1\n"
         );
         for wrong in ["", "--force", "a b", "--watch", "--watch x a", "--base x a", "-f a"] {

@@ -30,7 +30,9 @@ pub(super) fn submit(target: &Target, request: &Request<'_>, watch: Option<u64>)
     let watch = watch.unwrap_or(WATCH);
     let mut progress = None;
     let result = exchange(target, &request.text(), |socket| {
-        note(&format!("{socket}: waiting for the nodes to validate and load the file and to monitor their servers."));
+        note(&format!(
+            "{socket}: waiting for the nodes to validate and load the file and to monitor their servers."
+        ));
         progress = Progress::start(socket, watch);
     });
 

@@ -86,7 +86,9 @@ async fn empty_node_assumes_that_a_refused_peer_has_a_cluster() {
     let node = start(home.path(), me.clone(), listener, vec![me, old.clone()]).await;
     start_old_node(old, old_listener, &node, &Arc::default());
 
-    wait::until("the refusal is reported", || refusal(&node).is_some() && node.has_found_cluster.load(Relaxed));
+    wait::until("the refusal is reported", || {
+        refusal(&node).is_some() && node.has_found_cluster.load(Relaxed)
+    });
     assert!(node.status().seats.is_empty());
     node.stop().await;
 }

@@ -144,7 +144,8 @@ async fn poll(
             Ok(_) => last_request_failed = false,
             // A node that has lost its data has a new ID, and refuses all requests until it is added again.
             Err(transport::Error::Refused(_)) => {
-                let reason = "its node ID has changed: add it again with 'lb cluster invite' or 'cluster add-node'";
+                let reason =
+                    "its node ID has changed: add it again with 'lb cluster invite' or 'cluster add-node'";
                 return Some(Validation::Unreachable(reason.to_owned()));
             }
             // Retry once: the first error may come from a stale connection.

@@ -51,7 +51,10 @@ impl Broadcasts {
                 let result = match id {
                     Some(id) => self.deliver(&mut connection, &name, id, deadline).await,
                     // This node has no log before its proxy has started.
-                    None => connection.run_command(words.to_vec(), time_until(deadline)).await.map_err(DeliveryError::Failed),
+                    None => connection
+                        .run_command(words.to_vec(), time_until(deadline))
+                        .await
+                        .map_err(DeliveryError::Failed),
                 };
                 let reason = result.err()?.to_string();
                 Some(format!("{name} ({})", reason.trim_end_matches('.')))

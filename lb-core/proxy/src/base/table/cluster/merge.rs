@@ -108,7 +108,8 @@ impl Merge<'_> {
         let layout = &self.table.layout;
         let cleared_at = record.cleared_at;
         self.is_sender_behind |= cleared_at < layout.cleared_at(self.words);
-        self.has_news |= layout.apply_clear(self.words, cleared_at) && layout.has_counts_after(self.words, cleared_at);
+        self.has_news |=
+            layout.apply_clear(self.words, cleared_at) && layout.has_counts_after(self.words, cleared_at);
 
         for (position, (value, stamp)) in record.values.iter().zip(&record.stamps).enumerate() {
             let Some(cell) = layout.cell(value.column.data, value.index) else { continue };
