@@ -19,12 +19,14 @@ pub enum Severity {
 /// whole-configuration checks have no prefix.
 pub(crate) const PARSING_PREFIX: &str = "config : ";
 
-/// Suffix that shows the reader that a warning is [`FindingKind::Advisory`].
+/// Suffix that shows the reader that a warning is [`DiagnosticKind::Advisory`].
 const ADVISORY: &str = " (advisory)";
 
 /// An error, warning or notice about a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
+    /// The property on which a caller branches.
+    pub kind: DiagnosticKind,
     /// Severity, which determines whether the configuration is rejected.
     pub severity: Severity,
     /// File and line that the diagnostic refers to, if any.
@@ -39,24 +41,9 @@ pub struct Diagnostic {
     pub help: Option<String>,
 }
 
-/// A [`Diagnostic`] with its kind, which that released struct cannot gain.
-///
-/// The parser and the compiler produce findings. Their released functions return them as diagnostics.
-#[doc(hidden)]
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
-    pub kind: FindingKind,
-    pub severity: Severity,
-    pub place: Option<Place>,
-    pub span: Option<(u32, u32)>,
-    pub message: String,
-    pub help: Option<String>,
-}
-
-/// The property of a [`Finding`] on which a caller branches.
-#[doc(hidden)]
+/// The property of a [`Diagnostic`] on which a caller branches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FindingKind {
+pub enum DiagnosticKind {
     /// A warning that `zero-warning` tolerates, because HAProxy or an earlier lb accepts the file silently.
     Advisory,
     /// An unknown word, for which the message suggests the same replacement as the help text.
@@ -64,38 +51,23 @@ pub enum FindingKind {
     /// A notice about a keyword that has no effect in lb.
     IgnoredKeyword,
     /// A notice that `lb -c` lists under the heading `subject`, as a difference from HAProxy.
-    Difference { subject: &'static str },
-    /// Any other finding.
+    Difference {
+        /// The heading.
+        subject: &'static str,
+    },
+    /// Any other diagnostic.
     Other,
 }
 
-impl Finding {
-    /// Creates a finding of the kind [`FindingKind::Other`], without a span or help text.
+impl Diagnostic {
+    /// Creates a diagnostic of the kind [`DiagnosticKind::Other`], without a span or help text.
     pub fn new(severity: Severity, place: Option<Place>, message: String) -> Self {
-        Self { kind: FindingKind::Other, severity, place, span: None, message, help: None }
+        Self { kind: DiagnosticKind::Other, severity, place, span: None, message, help: None }
     }
 
     /// Creates a warning that `zero-warning` tolerates, and marks its message accordingly.
     pub fn advisory(place: Option<Place>, message: &str) -> Self {
         let warning = Self::new(Severity::Warning, place, format!("{message}{ADVISORY}"));
-        Self { kind: FindingKind::Advisory, ..warning }
-    }
-
-    /// Restores a finding from its two parts.
-    pub fn from_diagnostic(kind: FindingKind, diagnostic: Diagnostic) -> Self {
-        let Diagnostic { severity, place, span, message, help } = diagnostic;
-        Self { kind, severity, place, span, message, help }
-    }
-
-    /// Converts `findings` for a released function.
-    pub fn into_diagnostics(findings: Vec<Self>) -> Vec<Diagnostic> {
-        findings.into_iter().map(Diagnostic::from).collect()
-    }
-}
-
-impl From<Finding> for Diagnostic {
-    fn from(finding: Finding) -> Self {
-        let Finding { kind: _, severity, place, span, message, help } = finding;
-        Self { severity, place, span, message, help }
+        Self { kind: DiagnosticKind::Advisory, ..warning }
     }
 }

@@ -31,7 +31,7 @@
 //! | `language` | The signatures of fetches, converters and match methods. |
 //! | `tables` | The keyword tables, for other crates. |
 //! | `extension` | The keywords that lb's modules add to the language. |
-//! | `diagnostic`, `render`, `suggest` | Errors and warnings. The parser produces each as a `Finding`, and [`parse`] drops its kind. |
+//! | `diagnostic`, `render`, `suggest` | Errors and warnings.  |
 //! | `world`, `rebased` | Access to the host, and to files under `default-path`. |
 //! | `modernise`, `print` | Rewriting of obsolete keywords, and printing in normalised form. |
 //! | `pinned` | Hashes of configuration values that are equal in every version. |
@@ -82,7 +82,7 @@ mod value;
 mod world;
 
 pub use check::may_serve_http;
-pub use diagnostic::{Diagnostic, Severity};
+pub use diagnostic::{Diagnostic, DiagnosticKind, Severity};
 pub use directive::{ConditionError, evaluate_condition};
 pub use model::Config;
 pub use modernise::modernise;
@@ -93,8 +93,7 @@ pub use source::{LoadError, Source, load};
 pub use world::{SystemWorld, World};
 #[doc(hidden)]
 pub use {
-    diagnostic::Finding, diagnostic::FindingKind, modernise::modernise_with_findings, parse::AddedServer,
-    parse::ParsedCondition, parse::parse_added_server, parse::parse_condition, parse::parse_with_findings,
+    parse::AddedServer, parse::ParsedCondition, parse::parse_added_server, parse::parse_condition,
     parse::parse_with_statements, parse::statements, print::dump, rebased::Rebased, render::PID_SUFFIX,
     value::parse_size, value::parse_time, value::parse_time_with_unit, world::WorldWrapper,
 };

@@ -5,7 +5,7 @@ use crate::context::Edit;
 use crate::lex::Document;
 use crate::model::Place;
 use crate::parse::parse_with_edits;
-use crate::{Diagnostic, Finding, Source, World};
+use crate::{Diagnostic, Source, World};
 use std::collections::HashMap;
 
 /// Rewrites removed keywords that have an exact modern equivalent.
@@ -13,12 +13,6 @@ use std::collections::HashMap;
 /// Returns the rewritten files and diagnostics that refer to the original files. Each rewritten line gets a
 /// warning that shows its replacement. Each line without an exact equivalent gets an error.
 pub fn modernise(sources: &[Source], world: &dyn World) -> (Vec<Source>, Vec<Diagnostic>) {
-    let (written, findings) = modernise_with_findings(sources, world);
-    (written, Finding::into_diagnostics(findings))
-}
-
-/// Rewrites like [`modernise`], but keeps the kind of each diagnostic.
-pub fn modernise_with_findings(sources: &[Source], world: &dyn World) -> (Vec<Source>, Vec<Finding>) {
     let (diagnostics, edits) = parse_with_edits(sources, world);
     let mut edits_by_line: HashMap<&Place, Vec<&Edit>> = HashMap::new();
     for (place, edit) in &edits {

@@ -148,6 +148,7 @@ mod tests {
     fn renders_haproxy_and_caret_formats() {
         let source = Source::new("a.cfg", "global\n    maxcon 10\n");
         let diagnostic = Diagnostic {
+            kind: crate::DiagnosticKind::Other,
             severity: Severity::Alert,
             place: Some(Place { file: "a.cfg".into(), line: 2 }),
             span: Some((4, 10)),

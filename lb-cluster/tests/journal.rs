@@ -34,7 +34,7 @@ backend b
     );
     let world = SystemWorld::default();
     let (config, _) = parse(&[Source::new("test.cfg", text)], &world);
-    let options = Options { threads: 1, maxconn: 100, world: &world, previous: None, held: &[] };
+    let options = Options { maxconn: 100, ..Options::new(&world) };
     compile(&Arc::new(config), &options).unwrap().0
 }
 

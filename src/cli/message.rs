@@ -2,7 +2,7 @@
 
 use super::transcript::Transcript;
 use super::version;
-use haproxy_cfg_parser::{Finding, FindingKind, Severity, raw};
+use haproxy_cfg_parser::{Diagnostic, DiagnosticKind, Severity, raw};
 use nix::sys::stat::fstat;
 use std::fs::File;
 use std::io::{Seek, Write};
@@ -47,7 +47,7 @@ impl Messages {
 
     /// Prints a `[WARNING]` that `zero-warning` tolerates.
     pub(crate) fn advisory(&self, text: &str) {
-        self.emit_uncounted(Severity::Warning, &Finding::advisory(None, text).message);
+        self.emit_uncounted(Severity::Warning, &Diagnostic::advisory(None, text).message);
     }
 
     /// Prints an informational `[NOTICE]`.
@@ -56,18 +56,18 @@ impl Messages {
     }
 
     /// Prints a configuration diagnostic at its own severity, followed by its remedy.
-    pub(crate) fn diagnostic(&self, diagnostic: &Finding) {
+    pub(crate) fn diagnostic(&self, diagnostic: &Diagnostic) {
         let mut text = diagnostic.message.clone();
         if let Some(help) = &diagnostic.help {
             let help = help.replace('`', "'");
             let is_redundant =
-                diagnostic.kind == FindingKind::Misspelling || text.replace('`', "'").contains(&help);
+                diagnostic.kind == DiagnosticKind::Misspelling || text.replace('`', "'").contains(&help);
             if !is_redundant {
                 text = format!("{} (hint: {help})", text.trim_end());
             }
         }
         let text = raw::shown(&text);
-        if diagnostic.kind == FindingKind::Advisory {
+        if diagnostic.kind == DiagnosticKind::Advisory {
             self.emit_uncounted(diagnostic.severity, &text);
         } else {
             self.emit(diagnostic.severity, &text);
@@ -279,10 +279,10 @@ mod tests {
     #[test]
     fn the_kind_decides_whether_a_warning_counts() {
         let messages = Messages::new(true, false);
-        let advisory = Finding::advisory(None, "x");
+        let advisory = Diagnostic::advisory(None, "x");
         messages.diagnostic(&advisory);
         assert_eq!(messages.warnings(), 0);
-        messages.diagnostic(&Finding::new(Severity::Warning, None, advisory.message));
+        messages.diagnostic(&Diagnostic::new(Severity::Warning, None, advisory.message));
         assert_eq!(messages.warnings(), 1);
     }
 }

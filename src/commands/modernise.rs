@@ -4,7 +4,7 @@ use crate::cli::Options;
 use crate::cli::message::Messages;
 use crate::load;
 use crate::load::{HostWorld, LoadError};
-use haproxy_cfg_parser::{Severity, Source, modernise_with_findings};
+use haproxy_cfg_parser::{Severity, Source, modernise};
 use std::io::Write;
 
 /// Writes the rewritten files to stdout and diagnostics to stderr. Returns exit code 1 if a line is
@@ -20,7 +20,7 @@ pub(crate) fn print(options: &Options, messages: &Messages) -> u8 {
         }
     };
 
-    let (rewritten, diagnostics) = modernise_with_findings(&sources, &world);
+    let (rewritten, diagnostics) = modernise(&sources, &world);
     for diagnostic in &diagnostics {
         messages.diagnostic(diagnostic);
     }

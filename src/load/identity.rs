@@ -3,7 +3,7 @@
 
 use crate::sys::{FileId, file_id};
 use haproxy_cfg_parser::model::{Class, Config, Global};
-use haproxy_cfg_parser::{Finding, Severity, setting};
+use haproxy_cfg_parser::{Diagnostic, Severity, setting};
 use nix::sys::prctl;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::unistd::{Gid, Group, Uid, User, chdir, chroot, getgroups, setgid, setgroups, setuid};
@@ -38,7 +38,7 @@ impl Identity {
     ///
     /// # Errors
     /// Fails if a name does not exist on the system.
-    pub(crate) fn resolve(config: &Config) -> Result<Self, Finding> {
+    pub(crate) fn resolve(config: &Config) -> Result<Self, Diagnostic> {
         let global = &config.global;
         let user = match &global.user {
             Some(name) => match User::from_name(name) {
@@ -126,16 +126,16 @@ impl Identity {
 }
 
 /// Returns HAProxy's diagnostic for a user or group that does not exist.
-fn unknown_name_error(config: &Config, keyword: &str, name: &str, error: Option<nix::Error>) -> Finding {
+fn unknown_name_error(config: &Config, keyword: &str, name: &str, error: Option<nix::Error>) -> Diagnostic {
     let place = config
         .uses
         .first(|word| word.class == Class::Keyword && word.section == "global" && word.name == keyword)
         .map(|used| used.place);
     let start = place.as_ref().map_or_else(String::new, |place| format!("config : parsing [{place}] : "));
     let (number, text) = error.map_or((0, "Success"), |error| (error as i32, error.desc()));
-    Finding {
+    Diagnostic {
         help: Some(format!("create the {keyword}, or specify an existing one")),
-        ..Finding::new(
+        ..Diagnostic::new(
             Severity::Alert,
             place,
             format!("{start}cannot find {keyword} id for '{name}' ({number}:{text})"),

@@ -33,7 +33,7 @@ use crate::cli::{Action, Options, version};
 use crate::sys;
 use cluster::{LocalState, Membership, Purpose};
 use haproxy_cfg_parser::model::{Address, Cluster, ClusterOptions, Config, Host, Peers};
-use haproxy_cfg_parser::{self as parser, Finding, Severity, SystemWorld, World, setting};
+use haproxy_cfg_parser::{self as parser, Diagnostic, Severity, SystemWorld, World, setting};
 use identity::Identity;
 use lb_engine::compile;
 use lb_proxy::compile::{Plan, PlanUse};
@@ -214,7 +214,7 @@ pub(crate) fn prepare(options: &Options) -> Result<(), LoadError> {
 /// A configuration that has been read, but whose diagnostics have not been printed.
 pub(crate) struct Parsed {
     pub(crate) config: Config,
-    diagnostics: Vec<Finding>,
+    diagnostics: Vec<Diagnostic>,
     sources: Vec<SavedFile>,
     local_state: LocalState,
 }
@@ -386,8 +386,9 @@ fn build_plan(
     let threads = if matches!(options.action, Action::Check) { 1 } else { threads };
     let passphrase_command = config.global.all(setting::SSL_PASSPHRASE_CMD).next_back().unwrap_or_default();
     let world = &Decrypting::new(world, passphrase_command);
-    let compile_options = lb_proxy::compile::Options { threads, maxconn, world, previous, held: &vips };
-    let (mut plan, warnings) = match compile::compile_with_findings(config, &compile_options, plan_use) {
+    let compile_options =
+        lb_proxy::compile::Options { threads, maxconn, world, previous, held: &vips, plan_use };
+    let (mut plan, warnings) = match compile::compile(config, &compile_options) {
         Ok(compiled) => compiled,
         Err(errors) => {
             print_all(&errors, messages);
@@ -405,14 +406,14 @@ fn build_plan(
     Ok((plan, limits))
 }
 
-fn print_all(diagnostics: &[Finding], messages: &Messages) {
+fn print_all(diagnostics: &[Diagnostic], messages: &Messages) {
     for diagnostic in diagnostics {
         messages.diagnostic(diagnostic);
     }
 }
 
 /// Returns the errors of the `program` sections, and of the files that `acme` sections name.
-fn check_programs_and_acme(config: &Config, options: &Options, stage: Stage<'_>) -> Vec<Finding> {
+fn check_programs_and_acme(config: &Config, options: &Options, stage: Stage<'_>) -> Vec<Diagnostic> {
     let mut errors = Vec::new();
     let has_master = options.worker || config.global.master_worker.is_some();
     if !config.programs.is_empty() && !has_master {
@@ -430,7 +431,7 @@ fn check_programs_and_acme(config: &Config, options: &Options, stage: Stage<'_>)
         }
     }
 
-    let alert = |message| Finding::new(Severity::Alert, None, message);
+    let alert = |message| Diagnostic::new(Severity::Alert, None, message);
     errors.into_iter().map(alert).collect()
 }
 
@@ -479,7 +480,7 @@ pub(crate) fn check_restart(config: &Config, world: &dyn World) -> Result<(), Re
 }
 
 /// Returns a warning for each VIP that no frontend listens on.
-fn unserved_vip_warnings(cluster: &Cluster, plan: &Plan) -> Vec<Finding> {
+fn unserved_vip_warnings(cluster: &Cluster, plan: &Plan) -> Vec<Diagnostic> {
     // Only the listener shows whether an IPv6 wildcard is dual-stack.
     let serves = |ip: &IpAddr| {
         plan.binds.iter().any(|spec| {
@@ -492,7 +493,11 @@ fn unserved_vip_warnings(cluster: &Cluster, plan: &Plan) -> Vec<Finding> {
     let unserved = vips.filter(|(ip, _)| !serves(ip));
     let warning = |(ip, place): (&IpAddr, &parser::model::Place)| {
         let text = format!("no frontend listens on VIP {ip}; add `bind {ip}:PORT` to a frontend.");
-        Finding::new(Severity::Warning, Some(place.clone()), format!("config : parsing [{place}] : {text}"))
+        Diagnostic::new(
+            Severity::Warning,
+            Some(place.clone()),
+            format!("config : parsing [{place}] : {text}"),
+        )
     };
     unserved.map(warning).collect()
 }
@@ -612,7 +617,7 @@ fn apply_overrides(config: &mut Config, options: &Options) {
 
 /// Prints the diagnostics. After the last one for an invalid file, also prints an alert that names the
 /// file. Returns whether there were errors.
-fn print_diagnostics(config: &Config, diagnostics: &[Finding], messages: &Messages) -> bool {
+fn print_diagnostics(config: &Config, diagnostics: &[Diagnostic], messages: &Messages) -> bool {
     // Each invalid file comes with the number of diagnostics up to the end of that file.
     let mut invalid_files = config.wrong_files.iter().peekable();
     for (index, diagnostic) in diagnostics.iter().enumerate() {

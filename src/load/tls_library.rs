@@ -2,12 +2,12 @@
 
 use haproxy_cfg_parser::model::Config;
 use haproxy_cfg_parser::setting::SSL_PROVIDER;
-use haproxy_cfg_parser::{Finding, Severity};
+use haproxy_cfg_parser::{Diagnostic, Severity};
 use lb_tls::{self as tls, installation, providers};
 use std::path::PathBuf;
 
 /// Prepares the library before its first use and before `chroot`. Returns an alert if that fails.
-pub(crate) fn start(config: &Config) -> Option<Finding> {
+pub(crate) fn start(config: &Config) -> Option<Diagnostic> {
     let before = crate::sys::objects::paths();
     let result = providers::load(config);
     // The objects that have just appeared are providers and their dependencies.
@@ -23,7 +23,7 @@ pub(crate) fn start(config: &Config) -> Option<Finding> {
     let advice =
         "this build includes its own OpenSSL; name the provider's directory with `ssl-provider-path` first";
     let help = (tls::SYSTEM_HEADERS.is_none() && is_provider_line).then(|| advice.to_owned());
-    Some(Finding { help, ..Finding::new(Severity::Alert, Some(place), message) })
+    Some(Diagnostic { help, ..Diagnostic::new(Severity::Alert, Some(place), message) })
 }
 
 /// Returns a clause that names an updated file of the library, which only a new process can load.

@@ -2,12 +2,12 @@
 
 use super::fetch_search::FetchSearch;
 use super::names::advisory;
-use crate::Finding;
+use crate::Diagnostic;
 use crate::language::fetch;
 use crate::language::reach::{BUFFER, REQUEST, RESPONSE};
 use crate::model::{Condition, Mode, Place, Proxy};
 
-pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     if proxy.mode != Mode::UDP {
         return;
     }

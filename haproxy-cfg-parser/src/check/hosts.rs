@@ -3,11 +3,11 @@
 use super::names::alert;
 use crate::context::Cx;
 use crate::model::{Address, Host, Proxy, ServerLine};
-use crate::{Finding, Severity};
+use crate::{Diagnostic, Severity};
 use std::collections::HashMap;
 
 /// Reports servers whose host name does not resolve.
-pub(super) fn check(cx: &Cx<'_>) -> Vec<Finding> {
+pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut resolved: HashMap<&str, bool> = HashMap::new();
     let mut diagnostics = Vec::new();
     for proxy in cx.config.proxies.iter().filter(|proxy| !proxy.disabled) {
@@ -28,7 +28,7 @@ pub(super) fn check(cx: &Cx<'_>) -> Vec<Finding> {
 
     if !diagnostics.is_empty() {
         let message = "Failed to initialize server(s) addr.".to_owned();
-        diagnostics.push(Finding::new(Severity::Alert, None, message));
+        diagnostics.push(Diagnostic::new(Severity::Alert, None, message));
     }
     diagnostics
 }
@@ -39,7 +39,7 @@ fn has_init_addr_fallback(server: &ServerLine) -> bool {
     methods.split(',').any(|method| !matches!(method, "" | "libc" | "last"))
 }
 
-fn unresolved(proxy: &Proxy, server: &ServerLine, host: &str) -> Finding {
+fn unresolved(proxy: &Proxy, server: &ServerLine, host: &str) -> Diagnostic {
     let name = match server.template {
         Some((first, _)) => format!("{}{first}", server.name),
         None => server.name.clone(),
@@ -51,5 +51,5 @@ fn unresolved(proxy: &Proxy, server: &ServerLine, host: &str) -> Finding {
         proxy.kind.title(),
         proxy.name
     );
-    Finding { help: Some(help), ..alert(&server.place, message) }
+    Diagnostic { help: Some(help), ..alert(&server.place, message) }
 }

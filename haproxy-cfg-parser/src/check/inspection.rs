@@ -3,7 +3,7 @@
 use super::fetch_search::FetchSearch;
 use super::names::advisory;
 use super::proxies::title;
-use crate::Finding;
+use crate::Diagnostic;
 use crate::language::fetch;
 use crate::language::reach::{BUFFER, REQUEST, RESPONSE, TRANSACTION};
 use crate::model::{ActionArg, Mode, Proxy};
@@ -19,13 +19,13 @@ const BEFORE_RESPONSE: &str = "depends on the response, but there is no 'tcp-res
     rule on the response's head, whereas HAProxy runs it before the response arrives. Set a delay of at least \
     'timeout server'.";
 
-pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     check_request_rules(proxy, diagnostics);
     check_body_rules(proxy, diagnostics);
     check_response_rules(proxy, diagnostics);
 }
 
-fn check_request_rules(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_request_rules(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     if !proxy.kind.is_frontend() || proxy.tcp_request_content.is_empty() {
         return;
     }
@@ -54,7 +54,7 @@ fn check_request_rules(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
     }
 }
 
-fn check_body_rules(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_body_rules(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     if !proxy.kind.is_frontend() || !proxy.options.http_buffer_request {
         return;
     }
@@ -81,7 +81,7 @@ fn derives_from_body(name: &str) -> bool {
     matches!(name, "req.body_len" | "req.body_param" | "req.body_param_val")
 }
 
-fn check_response_rules(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_response_rules(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let has_delay = proxy.tcp_response_delay.is_some_and(|delay| !delay.is_zero());
     if proxy.mode != Mode::Http || proxy.tcp_response_content.is_empty() || has_delay {
         return;

@@ -1,13 +1,13 @@
 //! Warns about rules that write to an ACL or map in a cluster, which does not replicate such writes.
 
 use super::names::advisory;
-use crate::Finding;
+use crate::Diagnostic;
 use crate::context::Cx;
 use crate::model::{Class, Word};
 
 const WRITING_ACTIONS: [&str; 4] = ["add-acl", "del-acl", "set-map", "del-map"];
 
-pub(super) fn check(cx: &Cx<'_>) -> Vec<Finding> {
+pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     if cx.config.cluster.is_none() {
         return Vec::new();
     }

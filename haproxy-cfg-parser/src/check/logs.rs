@@ -4,13 +4,13 @@ use super::names::{advisory, alert};
 use super::proxies::{proxy_diagnostic, title};
 use crate::context::Cx;
 use crate::model::{Address, Config, LogTarget, Mode, Proxy};
-use crate::{Finding, Severity};
+use crate::{Diagnostic, Severity};
 use std::collections::HashSet;
 
-pub(super) fn check(cx: &Cx<'_>) -> Vec<Finding> {
+pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let config = &cx.config;
     let proxies = || config.proxies.iter().filter(|proxy| !proxy.disabled);
-    let mut diagnostics: Vec<Finding> = proxies().filter_map(check_proxy).collect();
+    let mut diagnostics: Vec<Diagnostic> = proxies().filter_map(check_proxy).collect();
     for proxy in proxies().filter(|proxy| proxy.mode == Mode::LOG) {
         check_ignored_rules(proxy, &mut diagnostics);
     }
@@ -29,7 +29,7 @@ pub(super) fn check(cx: &Cx<'_>) -> Vec<Finding> {
     diagnostics
 }
 
-fn check_proxy(proxy: &Proxy) -> Option<Finding> {
+fn check_proxy(proxy: &Proxy) -> Option<Diagnostic> {
     let name = &proxy.name;
     let algorithm = proxy.effective_balance().algorithm;
     let (severity, text) = match proxy.mode {
@@ -61,7 +61,7 @@ fn check_proxy(proxy: &Proxy) -> Option<Finding> {
 }
 
 /// Warns about the rules of a log backend, which never run.
-fn check_ignored_rules(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_ignored_rules(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let counts = [
         ("tcp-request", proxy.tcp_request_content.len()),
         ("tcp-response", proxy.tcp_response_content.len()),

@@ -19,7 +19,7 @@ mod users;
 
 pub use names::may_serve_http;
 
-use crate::Finding;
+use crate::Diagnostic;
 use crate::context::Cx;
 use crate::section::{acme, cache, fcgi_app, log_forward, mailers, peers, program, resolvers, ring};
 
@@ -55,7 +55,7 @@ pub(crate) fn check(cx: &mut Cx<'_>) {
 }
 
 /// Checks the `resolvers` and `track` options of all servers.
-fn check_server_references(cx: &Cx<'_>) -> Vec<Finding> {
+fn check_server_references(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut diagnostics = Vec::new();
     let proxies = cx.config.proxies.iter().filter(|proxy| !proxy.disabled);
     for proxy in proxies.clone() {
@@ -67,7 +67,7 @@ fn check_server_references(cx: &Cx<'_>) -> Vec<Finding> {
 }
 
 /// Checks health check ports and error page references.
-fn check_ports_and_error_pages(cx: &Cx<'_>) -> Vec<Finding> {
+fn check_ports_and_error_pages(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut diagnostics = Vec::new();
     for proxy in cx.config.proxies.iter().filter(|proxy| !proxy.disabled) {
         if proxy.kind.is_backend() {

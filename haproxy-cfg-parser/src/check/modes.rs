@@ -4,7 +4,7 @@ use super::names::{self, Backends, alert};
 use super::proxies::{proxy_diagnostic, title};
 use crate::model::{Mode, Options, Proxy};
 use crate::section::keywords::{BE, BOTH, FE};
-use crate::{Finding, Severity, setting};
+use crate::{Diagnostic, Severity, setting};
 
 /// Predicate that returns true if an option is enabled.
 type IsOn = fn(&Options) -> bool;
@@ -28,16 +28,16 @@ const HTTP_OPTIONS: &[(&str, u8, IsOn)] = &[
 ];
 
 /// Warns about a setting of `proxy` that requires `mode http`.
-fn warn(proxy: &Proxy, text: String, diagnostics: &mut Vec<Finding>) {
+fn warn(proxy: &Proxy, text: String, diagnostics: &mut Vec<Diagnostic>) {
     diagnostics.push(proxy_diagnostic(Severity::Warning, proxy, text, Some("add `mode http`")));
 }
 
-fn warn_ignored(proxy: &Proxy, setting: &str, diagnostics: &mut Vec<Finding>) {
+fn warn_ignored(proxy: &Proxy, setting: &str, diagnostics: &mut Vec<Diagnostic>) {
     warn(proxy, format!("{setting} ignored for {} as it requires HTTP mode.", title(proxy)), diagnostics);
 }
 
 /// Warns that `cookie` and layer 7 `balance` algorithms are ignored in a non-HTTP proxy.
-pub(super) fn check_cookie_and_balance(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+pub(super) fn check_cookie_and_balance(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     if proxy.mode == Mode::Http || !proxy.kind.is_backend() {
         return;
     }
@@ -59,7 +59,7 @@ pub(super) fn check_cookie_and_balance(proxy: &Proxy, diagnostics: &mut Vec<Find
 pub(super) fn check_http_only_settings(
     proxy: &Proxy,
     backends: &Backends<'_>,
-    diagnostics: &mut Vec<Finding>,
+    diagnostics: &mut Vec<Diagnostic>,
 ) {
     if proxy.mode == Mode::Http {
         return;
@@ -81,7 +81,7 @@ pub(super) fn check_http_only_settings(
     }
 }
 
-fn check_rules_and_options(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_rules_and_options(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let is_frontend = proxy.kind.is_frontend();
     if proxy.stats.is_some() {
         warn_ignored(proxy, "'stats' statement", diagnostics);
@@ -118,7 +118,7 @@ fn check_rules_and_options(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
 pub(super) fn check_forwarding_options(
     proxy: &Proxy,
     backends: &Backends<'_>,
-    diagnostics: &mut Vec<Finding>,
+    diagnostics: &mut Vec<Diagnostic>,
 ) {
     if proxy.mode == Mode::Http || names::may_upgrade_to_http(proxy, backends) {
         return;
@@ -137,7 +137,7 @@ pub(super) fn check_forwarding_options(
 }
 
 /// Checks that the `proto` of each `bind` and `server` line is usable in the proxy's mode.
-pub(super) fn check_mux_protocols(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+pub(super) fn check_mux_protocols(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let is_usable = |name: &str, is_bind: bool| match proxy.mode {
         Mode::Http => matches!(name, "h1" | "h2" | "quic" | "spop") || (name == "fcgi" && !is_bind),
         Mode::Tcp => name == "none",

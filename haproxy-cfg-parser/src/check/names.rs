@@ -5,7 +5,7 @@ use crate::context::Cx;
 use crate::model::{
     ActionArg, ErrorPage, FormatPart, HttpErrors, LogFormat, Mode, Place, Proxy, Rule, ServerLine,
 };
-use crate::{Config, Finding, Severity, setting};
+use crate::{Config, Diagnostic, Severity, setting};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub(super) fn backends<'c>(cx: &'c Cx<'_>) -> Backends<'c> {
 }
 
 /// Reports undefined or unusable references in a proxy's rules.
-pub(super) fn check(cx: &Cx<'_>, proxy: &Proxy, backends: &Backends<'_>, diagnostics: &mut Vec<Finding>) {
+pub(super) fn check(cx: &Cx<'_>, proxy: &Proxy, backends: &Backends<'_>, diagnostics: &mut Vec<Diagnostic>) {
     if proxy.kind.is_frontend() {
         check_backend_targets(proxy, backends, diagnostics);
         check_unused_servers(proxy, backends, diagnostics);
@@ -31,16 +31,16 @@ pub(super) fn check(cx: &Cx<'_>, proxy: &Proxy, backends: &Backends<'_>, diagnos
     check_upgrade_without_backend(proxy, diagnostics);
 }
 
-pub(super) fn alert(place: &Place, message: String) -> Finding {
-    Finding::new(Severity::Alert, Some(place.clone()), message)
+pub(super) fn alert(place: &Place, message: String) -> Diagnostic {
+    Diagnostic::new(Severity::Alert, Some(place.clone()), message)
 }
 
 /// Creates a warning that `zero-warning` tolerates.
-pub(super) fn advisory(place: &Place, text: &str) -> Finding {
-    Finding::advisory(Some(place.clone()), text)
+pub(super) fn advisory(place: &Place, text: &str) -> Diagnostic {
+    Diagnostic::advisory(Some(place.clone()), text)
 }
 
-fn check_backend_targets(proxy: &Proxy, backends: &Backends<'_>, diagnostics: &mut Vec<Finding>) {
+fn check_backend_targets(proxy: &Proxy, backends: &Backends<'_>, diagnostics: &mut Vec<Diagnostic>) {
     if let Some((name, place)) = &proxy.default_backend
         && let Err(message) = check_backend_target(proxy, backends, "default_backend", name)
     {
@@ -94,7 +94,7 @@ fn constant_text(format: &LogFormat) -> Option<String> {
 }
 
 /// Warns if a proxy's own servers are never used because `default_backend` takes precedence.
-fn check_unused_servers(proxy: &Proxy, backends: &Backends<'_>, diagnostics: &mut Vec<Finding>) {
+fn check_unused_servers(proxy: &Proxy, backends: &Backends<'_>, diagnostics: &mut Vec<Diagnostic>) {
     let Some((name, place)) = &proxy.default_backend else { return };
     let Some(&backend) = backends.get(name.as_str()) else { return };
     if proxy.servers.is_empty() || std::ptr::eq(backend, proxy) || !modes_compatible(proxy, backend) {
@@ -106,7 +106,7 @@ fn check_unused_servers(proxy: &Proxy, backends: &Backends<'_>, diagnostics: &mu
         proxy.kind.title(),
         proxy.name
     );
-    diagnostics.push(Finding { severity: Severity::Warning, ..alert(place, text) });
+    diagnostics.push(Diagnostic { severity: Severity::Warning, ..alert(place, text) });
 }
 
 /// Returns true if `proxy` may route to `backend`: their modes match, or a TCP proxy routes to an
@@ -157,7 +157,7 @@ fn switch_mode_rule(proxy: &Proxy) -> Option<&Rule> {
 
 /// Warns about `switch-mode http` in a TCP `listen` section that names no backend. The upgraded connections
 /// could only go to the section's own TCP servers, which is not supported.
-fn check_upgrade_without_backend(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_upgrade_without_backend(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let names_backend = proxy.default_backend.is_some() || !proxy.use_backend.is_empty();
     if proxy.mode != Mode::Tcp || proxy.servers.is_empty() || names_backend || !proxy.kind.is_frontend() {
         return;
@@ -168,12 +168,12 @@ fn check_upgrade_without_backend(proxy: &Proxy, diagnostics: &mut Vec<Finding>) 
             "Proxy '{}' : 'switch-mode http' configured for a tcp proxy with no backend. Incoming connections upgraded to HTTP cannot be routed to TCP servers",
             proxy.name
         );
-        diagnostics.push(Finding { severity: Severity::Warning, ..alert(&rule.place, text) });
+        diagnostics.push(Diagnostic { severity: Severity::Warning, ..alert(&rule.place, text) });
     }
 }
 
 /// Checks that the servers named by `use-server` rules exist.
-fn check_use_server(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_use_server(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     for rule in &proxy.use_server {
         let [FormatPart::Text(name)] = &rule.target.parts[..] else { continue };
         if !has_server(proxy, name) {
@@ -199,7 +199,7 @@ pub(super) fn has_server(proxy: &Proxy, name: &str) -> bool {
 }
 
 /// Checks that the `resolvers` sections referenced by servers exist.
-pub(super) fn check_server_resolvers(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+pub(super) fn check_server_resolvers(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     for server in &proxy.servers {
         let Some(name) = &server.resolve.resolvers else { continue };
         if name == "default" || cx.named.contains(&("resolvers", name.clone())) {
@@ -216,7 +216,7 @@ pub(super) fn check_server_resolvers(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &m
 }
 
 /// Checks that the `resolvers` sections referenced by `do-resolve` actions exist.
-fn check_rule_resolvers(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_rule_resolvers(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let rules = proxy.tcp_request_content.iter().chain(&proxy.http_request);
     for rule in rules.filter(|rule| rule.action.name == "do-resolve") {
         let Some(ActionArg::Str(name)) = rule.action.args.get(1) else { continue };
@@ -230,7 +230,7 @@ fn check_rule_resolvers(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Findin
 }
 
 /// Checks that the servers referenced by `track` exist.
-pub(super) fn check_track_targets(proxy: &Proxy, backends: &Backends<'_>, diagnostics: &mut Vec<Finding>) {
+pub(super) fn check_track_targets(proxy: &Proxy, backends: &Backends<'_>, diagnostics: &mut Vec<Diagnostic>) {
     for server in &proxy.servers {
         let Some(name) = &server.check.track else { continue };
         let (backend_name, tracked, backend) = match name.split_once('/') {
@@ -252,7 +252,7 @@ pub(super) fn check_track_targets(proxy: &Proxy, backends: &Backends<'_>, diagno
 
 /// Checks the stick tables referenced by rules in `defaults` sections. A rule without a table name is an
 /// error, because a `defaults` section cannot have a table of its own.
-pub(super) fn check_defaults_tables(cx: &Cx<'_>, diagnostics: &mut Vec<Finding>) {
+pub(super) fn check_defaults_tables(cx: &Cx<'_>, diagnostics: &mut Vec<Diagnostic>) {
     for section in &cx.config.defaults {
         let named = Proxy { name: section.name.clone(), ..Proxy::clone(&section.base) };
         check_tables(cx, &named, diagnostics);
@@ -261,7 +261,7 @@ pub(super) fn check_defaults_tables(cx: &Cx<'_>, diagnostics: &mut Vec<Finding>)
 
 /// Checks that the tables referenced by `stick` and `track-sc` rules, and the `peers` section of
 /// `stick-table`, exist.
-fn check_tables(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_tables(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let exists = |table: &str| cx.named.contains(&("table", table.to_owned()));
     let owner = &proxy.name;
     let rules = [
@@ -319,7 +319,7 @@ fn keyed_arg<'r>(rule: &'r Rule, key: &str) -> Option<&'r ActionArg> {
 }
 
 /// Checks that the slots referenced by `capture ... id` rules are declared.
-fn check_captures(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_captures(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     if !proxy.kind.is_frontend() {
         return;
     }
@@ -343,7 +343,7 @@ fn check_captures(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
 }
 
 /// Checks that referenced `http-errors` sections exist and define the required status codes.
-pub(super) fn check_error_pages(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+pub(super) fn check_error_pages(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let owner = &proxy.name;
     let find_section = |name: &str| cx.config.http_errors.iter().find(|section| section.name == name);
     let has_page =
@@ -360,7 +360,7 @@ pub(super) fn check_error_pages(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Ve
             let text = format!(
                 "config: proxy '{owner}' : status '{status}' not declared in http-errors section '{name}' (at {place})."
             );
-            diagnostics.push(Finding { severity: Severity::Warning, ..alert(place, text) });
+            diagnostics.push(Diagnostic { severity: Severity::Warning, ..alert(place, text) });
         }
     }
 
@@ -389,13 +389,13 @@ pub(super) fn check_error_pages(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Ve
             let text = format!(
                 "Proxy '{owner}': status '{status}' referenced by an http reply not declared in http-errors section '{name}'."
             );
-            diagnostics.push(Finding { severity: Severity::Warning, ..alert(&rule.place, text) });
+            diagnostics.push(Diagnostic { severity: Severity::Warning, ..alert(&rule.place, text) });
         }
     }
 }
 
 /// Checks that the caches referenced by `cache-use`, `cache-store` and `filter cache` exist.
-pub(super) fn check_caches(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+pub(super) fn check_caches(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let title = format!("{} '{}'", proxy.kind.title(), proxy.name);
     let mut check_cache = |name: &str, place: &Place| {
         if !cx.named.contains(&("cache", name.to_owned())) {

@@ -3,9 +3,9 @@
 use super::names::advisory;
 use super::proxies::title;
 use crate::model::{Address, CheckKind, Proxy};
-use crate::{Finding, setting};
+use crate::{Diagnostic, setting};
 
-pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     if proxy.kind.is_backend() {
         check_http_check_flags(proxy, diagnostics);
         check_fast_open(proxy, diagnostics);
@@ -13,7 +13,7 @@ pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
     }
 }
 
-fn check_http_check_flags(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_http_check_flags(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let checks = &proxy.checks;
     if matches!(checks.kind, CheckKind::Http(_) | CheckKind::Connect | CheckKind::External) {
         return;
@@ -27,7 +27,7 @@ fn check_http_check_flags(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
 }
 
 /// With TCP Fast Open, a failure to connect appears only while the response is awaited.
-fn check_fast_open(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_fast_open(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let retries = |event: &'static str| proxy.retry_on.contains(&event);
     if retries("all-retryable-errors") || (retries("empty-response") && retries("response-timeout")) {
         return;
@@ -44,7 +44,7 @@ fn check_fast_open(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
 }
 
 /// An RDP cookie identifies a server by its IP address and port.
-fn check_rdp_ports(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_rdp_ports(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     if !proxy.has(setting::PERSIST_RDP_COOKIE) {
         return;
     }

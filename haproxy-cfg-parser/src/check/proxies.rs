@@ -5,26 +5,26 @@ use crate::context::{Cx, FORMATS, ReportPhase};
 use crate::model::{Capture, Mode, Proxy};
 use crate::section::fcgi_app;
 use crate::section::proxy::timeout;
-use crate::{Finding, Severity};
+use crate::{Diagnostic, Severity};
 use std::collections::HashMap;
 use std::time::Duration;
 
 /// Reports each proxy's missing settings, mode conflicts and undefined references, in the same
 /// order as HAProxy.
-pub(super) fn check(cx: &Cx<'_>) -> Vec<Finding> {
+pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut diagnostics = Vec::new();
     let backends = names::backends(cx);
     names::check_defaults_tables(cx, &mut diagnostics);
     let mut references = references::check(cx);
     diagnostics.extend(references.remove("").unwrap_or_default());
 
-    let mut deferred: HashMap<(usize, ReportPhase), Vec<&Finding>> = HashMap::new();
+    let mut deferred: HashMap<(usize, ReportPhase), Vec<&Diagnostic>> = HashMap::new();
     for (proxy_index, phase, diagnostic) in &cx.deferred {
         deferred.entry((*proxy_index, *phase)).or_default().push(diagnostic);
     }
 
     for (index, proxy) in cx.config.proxies.iter().enumerate().filter(|(_, proxy)| !proxy.disabled) {
-        let mut report_deferred = |phase, diagnostics: &mut Vec<Finding>| {
+        let mut report_deferred = |phase, diagnostics: &mut Vec<Diagnostic>| {
             diagnostics.extend(deferred.remove(&(index, phase)).unwrap_or_default().into_iter().cloned());
         };
 
@@ -81,8 +81,11 @@ pub(super) fn proxy_diagnostic(
     proxy: &Proxy,
     message: String,
     help: Option<&str>,
-) -> Finding {
-    Finding { help: help.map(str::to_owned), ..Finding::new(severity, Some(proxy.place.clone()), message) }
+) -> Diagnostic {
+    Diagnostic {
+        help: help.map(str::to_owned),
+        ..Diagnostic::new(severity, Some(proxy.place.clone()), message)
+    }
 }
 
 /// Formats the proxy as diagnostics refer to it, e.g. `frontend 'web'`.
@@ -90,7 +93,7 @@ pub(super) fn title(proxy: &Proxy) -> String {
     format!("{} '{}'", proxy.kind.title(), proxy.name)
 }
 
-fn check_has_bind(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_has_bind(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     if proxy.kind.is_frontend() && proxy.binds.is_empty() {
         let title = title(proxy);
         let text =
@@ -106,7 +109,7 @@ fn needs_timeouts(cx: &Cx<'_>, proxy: &Proxy) -> bool {
     proxy.kind.is_frontend() || !is_exempt
 }
 
-fn check_timeouts(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_timeouts(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let timeouts = &proxy.timeouts;
     // A zero timeout counts as unset.
     let is_set = |time: Option<Duration>| time.is_some_and(|time| !time.is_zero());
@@ -130,7 +133,7 @@ fn check_timeouts(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
 }
 
 /// Warns if the `capture cookie` length exceeds `tune.http.cookielen`.
-fn check_cookie_capture_length(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_cookie_capture_length(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let max_len = cx.config.global.tune.http_cookielen.unwrap_or(63);
     let is_too_long = |capture: &Capture| u64::from(capture.len) > max_len as u64;
     if proxy.kind.is_frontend() && proxy.capture_cookie.as_ref().is_some_and(is_too_long) {
@@ -145,7 +148,7 @@ fn check_cookie_capture_length(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec
 }
 
 /// Warns that `dispatch` is ignored if `balance` is also set.
-fn check_dispatch(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_dispatch(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     if proxy.kind.is_backend() && proxy.dispatch.is_some() && proxy.balance.is_some() {
         let text = format!("dispatch address of {} will be ignored in balance mode.", title(proxy));
         diagnostics.push(proxy_diagnostic(Severity::Warning, proxy, text, None));
@@ -153,7 +156,7 @@ fn check_dispatch(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
 }
 
 /// Warns about `load-server-state-from-file global` without a global `server-state-file`.
-fn check_server_state_file(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_server_state_file(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let global = proxy.load_server_state.as_deref() == Some("global");
     if proxy.kind.is_backend() && global && cx.config.global.server_state_file.is_none() {
         // HAProxy's message uses the word "backend" even for a `listen` section.
@@ -166,7 +169,7 @@ fn check_server_state_file(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Fin
 }
 
 /// Warns if a frontend has a log format but no log target.
-fn check_log_target(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_log_target(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     // `log global` refers to the targets of the `global` section, which may have none.
     let has_no_target =
         proxy.logs.iter().all(|target| target.address.is_none() && cx.config.global.logs.is_empty());

@@ -3,11 +3,11 @@
 use super::fetch_search::FetchSearch;
 use super::names::advisory;
 use super::proxies::title;
-use crate::Finding;
+use crate::Diagnostic;
 use crate::language::fetch::reads_raw_bytes;
 use crate::model::{ActionArg, Condition, FormatPart, LogFormat, Mode, Proxy};
 
-pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     for rule in proxy.http_request.iter().chain(&proxy.http_response).chain(&proxy.http_after_response) {
         for arg in &rule.action.args {
             check_argument(arg, diagnostics);
@@ -46,7 +46,7 @@ pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
     }
 }
 
-fn check_argument(arg: &ActionArg, diagnostics: &mut Vec<Finding>) {
+fn check_argument(arg: &ActionArg, diagnostics: &mut Vec<Diagnostic>) {
     match arg {
         ActionArg::Format(format) | ActionArg::Header(_, format) => check_format(format, diagnostics),
         ActionArg::Keyed(_, Some(value)) => check_argument(value, diagnostics),
@@ -54,7 +54,7 @@ fn check_argument(arg: &ActionArg, diagnostics: &mut Vec<Finding>) {
     }
 }
 
-fn check_format(format: &LogFormat, diagnostics: &mut Vec<Finding>) {
+fn check_format(format: &LogFormat, diagnostics: &mut Vec<Diagnostic>) {
     for part in &format.parts {
         if let FormatPart::Expr { expr, .. } = part
             && reads_raw_bytes(expr.fetch.name)

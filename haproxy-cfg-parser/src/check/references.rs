@@ -5,12 +5,12 @@ use crate::context::references::Reference;
 use crate::context::{Cx, Inheritors};
 use crate::language::Param;
 use crate::model::Proxy;
-use crate::{Finding, Severity};
+use crate::{Diagnostic, Severity};
 use std::collections::HashMap;
 
 /// Reports fetch and converter arguments that name a missing object, such as an unknown backend. The errors
 /// are grouped by the name of the proxy in which they occur. Errors in `defaults` sections use an empty name.
-pub(super) fn check<'c>(cx: &'c Cx<'_>) -> HashMap<&'c str, Vec<Finding>> {
+pub(super) fn check<'c>(cx: &'c Cx<'_>) -> HashMap<&'c str, Vec<Diagnostic>> {
     if cx.references.is_empty() {
         return HashMap::new();
     }
@@ -19,7 +19,7 @@ pub(super) fn check<'c>(cx: &'c Cx<'_>) -> HashMap<&'c str, Vec<Finding>> {
     for proxy in &cx.config.proxies {
         proxies.entry(proxy.name.as_str()).or_default().push(proxy);
     }
-    let mut diagnostics: HashMap<&str, Vec<Finding>> = HashMap::new();
+    let mut diagnostics: HashMap<&str, Vec<Diagnostic>> = HashMap::new();
     for reference in &cx.references {
         if let Some(diagnostic) = check_reference(cx, reference, &proxies) {
             let owner = if reference.in_defaults { "" } else { &reference.proxy };
@@ -33,7 +33,7 @@ fn check_reference(
     cx: &Cx<'_>,
     reference: &Reference,
     proxies: &HashMap<&str, Vec<&Proxy>>,
-) -> Option<Finding> {
+) -> Option<Diagnostic> {
     // A `defaults` section counts as a frontend or backend if one inherits from it. Skip the section if no
     // proxy inherits from it.
     let inheritors =
@@ -85,7 +85,7 @@ fn check_reference(
 
 /// Builds the error for an omitted argument that defaults to the current proxy, when that proxy is of the
 /// wrong kind. For example, the fetch needs a backend but is used in a frontend.
-fn missing_capability(reference: &Reference, side: &str) -> Finding {
+fn missing_capability(reference: &Reference, side: &str) -> Diagnostic {
     let Reference { proxy, index, .. } = reference;
     let mut diagnostic =
         reference_error(reference, format!("proxy '{proxy}', referenced in arg {} of", index + 1));
@@ -95,7 +95,7 @@ fn missing_capability(reference: &Reference, side: &str) -> Finding {
     diagnostic
 }
 
-fn reference_error(reference: &Reference, text: String) -> Finding {
+fn reference_error(reference: &Reference, text: String) -> Diagnostic {
     let Reference { place, keyword, fetch, expression_context, proxy, .. } = reference;
     let (kind, expression_context) = match *expression_context {
         "" => ("ACL keyword", String::new()),
@@ -106,5 +106,5 @@ fn reference_error(reference: &Reference, text: String) -> Finding {
         None => format!("{kind} '{keyword}'"),
     };
     let message = format!("parsing [{place}]: {text} {subject}{expression_context} in proxy '{proxy}'.");
-    Finding::new(Severity::Alert, Some(place.clone()), message)
+    Diagnostic::new(Severity::Alert, Some(place.clone()), message)
 }

@@ -3,7 +3,7 @@
 use super::names::alert;
 use crate::context::Cx;
 use crate::model::{Address, CheckAction, CheckKind, CheckStep, Host, Place, Proxy, ServerLine};
-use crate::{Finding, Severity};
+use crate::{Diagnostic, Severity};
 use std::collections::{HashMap, HashSet};
 
 fn title(proxy: &Proxy, server: &ServerLine) -> String {
@@ -31,7 +31,7 @@ pub(super) fn check_health_check_port(
     proxy: &Proxy,
     checks: &crate::model::Checks,
     server: &ServerLine,
-    diagnostics: &mut Vec<Finding>,
+    diagnostics: &mut Vec<Diagnostic>,
 ) {
     let check = &server.check;
     let has_check_port =
@@ -76,14 +76,14 @@ pub(super) fn check_health_check_port(
     let title = format!("{} '{}'", proxy.kind.title(), proxy.name);
     let name = &server.name;
     let text = format!("config: {title}: server '{name}' has neither service port nor check port{rule}.");
-    diagnostics.push(Finding {
+    diagnostics.push(Diagnostic {
         help: Some("add a port to the server's address, or set the check port with `port`".to_owned()),
         ..alert(&server.place, text)
     });
 }
 
 /// Reports servers that reuse the cookie value of an earlier non-backup server.
-pub(super) fn check_cookies(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+pub(super) fn check_cookies(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     if !proxy.kind.is_backend() {
         return;
     }
@@ -96,7 +96,7 @@ pub(super) fn check_cookies(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
                 "parsing [{}] : 'server {}' : same cookie value is set for a previous non-backup server in the same backend, it may break connection persistence",
                 server.place, server.name
             );
-            diagnostics.push(Finding { severity: Severity::Diag, ..alert(&server.place, text) });
+            diagnostics.push(Diagnostic { severity: Severity::Diag, ..alert(&server.place, text) });
         }
         if !server.backup {
             known.insert(cookie);
@@ -106,7 +106,7 @@ pub(super) fn check_cookies(proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
 
 /// Checks that each `track` target has a health check, an agent check or its own `track`, and that
 /// tracking chains do not loop.
-pub(super) fn check_tracking(proxies: &[&Proxy], diagnostics: &mut Vec<Finding>) {
+pub(super) fn check_tracking(proxies: &[&Proxy], diagnostics: &mut Vec<Diagnostic>) {
     /// The names of a backend and of one of its servers.
     type Key<'a> = (&'a str, &'a str);
 
@@ -162,7 +162,12 @@ pub(super) fn check_tracking(proxies: &[&Proxy], diagnostics: &mut Vec<Finding>)
 
 /// Checks that `email-alert` has all required settings and that its `mailers` section exists. Missing
 /// settings are not reported if the proxy had parse errors.
-pub(super) fn check_email_alert(cx: &Cx<'_>, proxy: &Proxy, parsed_ok: bool, diagnostics: &mut Vec<Finding>) {
+pub(super) fn check_email_alert(
+    cx: &Cx<'_>,
+    proxy: &Proxy,
+    parsed_ok: bool,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
     let mail = &proxy.email_alert;
     if let Some((name, place)) = &mail.mailers
         && mail.from.is_some()
@@ -189,6 +194,6 @@ pub(super) fn check_email_alert(cx: &Cx<'_>, proxy: &Proxy, parsed_ok: bool, dia
     }
 }
 
-fn warning(place: &Place, message: String) -> Finding {
-    Finding { severity: Severity::Warning, ..alert(place, message) }
+fn warning(place: &Place, message: String) -> Diagnostic {
+    Diagnostic { severity: Severity::Warning, ..alert(place, message) }
 }

@@ -3,7 +3,7 @@
 use super::names::alert;
 use crate::language::group;
 use crate::model::{Bind, Global, Proxy};
-use crate::{Finding, Severity, setting};
+use crate::{Diagnostic, Severity, setting};
 
 /// `bind` options that provide a certificate.
 const CERTIFICATE_OPTIONS: [setting::Key<setting::Line, setting::Flag>; 4] = [
@@ -14,7 +14,7 @@ const CERTIFICATE_OPTIONS: [setting::Key<setting::Line, setting::Flag>; 4] = [
 ];
 
 /// Reports TLS `bind` lines that have no certificate or list unknown `curves`.
-pub(super) fn check(global: &Global, proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+pub(super) fn check(global: &Global, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let has_ssl_f_use = proxy.has(setting::SSL_F_USE);
     for bind in proxy.binds.iter().filter(|bind| bind.options.ssl) {
         if !has_ssl_f_use && !CERTIFICATE_OPTIONS.iter().any(|key| bind.options.has(*key)) {
@@ -25,14 +25,14 @@ pub(super) fn check(global: &Global, proxy: &Proxy, diagnostics: &mut Vec<Findin
             let text = format!("no SSL certificate specified for {}{consequence} (use 'crt')", title(bind));
             let diagnostic = alert(&bind.place, format!("Proxy '{}': {text}.", proxy.name));
             let severity = if is_strict { Severity::Warning } else { diagnostic.severity };
-            diagnostics.push(Finding { severity, ..diagnostic });
+            diagnostics.push(Diagnostic { severity, ..diagnostic });
         }
 
         let curves = bind.options.all(setting::CURVES).filter_map(<[String]>::first);
         // A provider can add groups, which only the TLS library can check.
         for list in curves.filter(|list| !group::is_valid_list(list) && !global.has(setting::SSL_PROVIDER)) {
             let text = format!("unable to set SSL curves list to '{list}' for {}", title(bind));
-            diagnostics.push(Finding {
+            diagnostics.push(Diagnostic {
                 help: Some("use groups that OpenSSL supports, e.g. `X25519:P-256`".to_owned()),
                 ..alert(&bind.place, format!("Proxy '{}': {text}.", proxy.name))
             });

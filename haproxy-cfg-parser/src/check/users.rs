@@ -1,12 +1,12 @@
 //! Checks `userlist` sections (manual 3.4) and the groups named in `http_auth_group` ACLs (manual 7.3.6).
 
 use super::names::alert;
-use crate::Finding;
+use crate::Diagnostic;
 use crate::context::Cx;
 use crate::model::{AclTest, Arg, Condition, Config, Proxy, Test, Userlist};
 
 /// Reports references to users and groups that the userlist does not define.
-pub(super) fn check(cx: &Cx<'_>) -> Vec<Finding> {
+pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut diagnostics = Vec::new();
     for list in &cx.config.userlists {
         let mut report = |text: String| diagnostics.push(alert(&list.place, text));
@@ -37,7 +37,7 @@ fn has_group(list: &Userlist, name: &str) -> bool {
 }
 
 /// Reports `http_auth_group` ACLs that list no group or an undefined one.
-fn check_acl_groups(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+fn check_acl_groups(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let mut check_acl = |name: &str, test: &AclTest| {
         if test.expr.fetch.name != "http_auth_group" {
             return;

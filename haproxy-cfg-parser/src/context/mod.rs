@@ -15,7 +15,7 @@ pub(crate) use edit::Edit;
 pub(crate) use report_phase::{FORMATS, ReportPhase};
 pub(crate) use words::Args;
 
-use crate::diagnostic::{Finding, FindingKind, PARSING_PREFIX, Severity};
+use crate::diagnostic::{Diagnostic, DiagnosticKind, PARSING_PREFIX, Severity};
 use crate::environment::Environment;
 use crate::model::{Address, Class, Config, Host, Place, ProxyKind, Refusal, Word};
 use crate::value::Family;
@@ -67,7 +67,7 @@ pub(crate) struct Cx<'w> {
     pub(crate) proxies: HashMap<String, Vec<(ProxyKind, Place)>>,
     /// Warnings and errors to report only after all lines are parsed. Each comes with the index of its proxy
     /// and a `ReportPhase`, which determines the order of reporting.
-    pub(crate) deferred: Vec<(usize, ReportPhase, Finding)>,
+    pub(crate) deferred: Vec<(usize, ReportPhase, Diagnostic)>,
     /// Words that error messages use for where the current line's expressions appear, e.g.
     /// `log-format string`. See [`references::expression_context`].
     pub(crate) expression_context: &'static str,
@@ -110,7 +110,7 @@ pub(crate) struct Cx<'w> {
     pub(crate) parsing: bool,
     /// The reason for the first error, if that error is in a rule's condition.
     pub(crate) condition_error: Option<String>,
-    diagnostics: Vec<Finding>,
+    diagnostics: Vec<Diagnostic>,
     /// Number of diagnostics with severity `Alert`.
     errors: usize,
     /// The files that [`Self::check_readable`] has read.
@@ -175,7 +175,7 @@ impl<'w> Cx<'w> {
         }
     }
 
-    pub(crate) fn finish(mut self) -> (Config, Vec<Finding>) {
+    pub(crate) fn finish(mut self) -> (Config, Vec<Diagnostic>) {
         // These values span several lines, which would break the output of `show env`.
         for (name, _) in &*crate::language::format::KEY_LOGS {
             self.env.unset(name);
@@ -223,10 +223,10 @@ impl<'w> Cx<'w> {
 
     pub(crate) fn report(&mut self, severity: Severity, span: Option<(u32, u32)>, message: String) {
         let place = Some(self.place.clone());
-        self.push(Finding { span, ..Finding::new(severity, place, message) });
+        self.push(Diagnostic { span, ..Diagnostic::new(severity, place, message) });
     }
 
-    pub(crate) fn push(&mut self, mut diagnostic: Finding) {
+    pub(crate) fn push(&mut self, mut diagnostic: Diagnostic) {
         if self.parsing {
             diagnostic.message.insert_str(0, PARSING_PREFIX);
         }
@@ -271,8 +271,8 @@ impl<'w> Cx<'w> {
     /// Like [`Self::warn`], for a warning that `zero-warning` tolerates.
     pub(crate) fn advise(&mut self, args: &Args<'_>, index: usize, text: impl AsRef<str>) {
         let message = format!("{} : {}", self.location_prefix(), text.as_ref());
-        let finding = Finding::advisory(Some(self.place.clone()), &message);
-        self.push(Finding { span: args.span(index), ..finding });
+        let diagnostic = Diagnostic::advisory(Some(self.place.clone()), &message);
+        self.push(Diagnostic { span: args.span(index), ..diagnostic });
     }
 
     /// Like [`Self::warn_line`], for a warning that `zero-warning` tolerates.
@@ -297,10 +297,10 @@ impl<'w> Cx<'w> {
     pub(crate) fn outdated_line(&mut self, args: &Args<'_>, text: impl AsRef<str>, modern: &str) {
         let message =
             format!("{} : {}; please write '{modern}' instead.", self.location_prefix(), text.as_ref());
-        self.push(Finding {
+        self.push(Diagnostic {
             span: args.span(0),
             help: Some(format!("write `{modern}`")),
-            ..Finding::new(Severity::Warning, Some(self.place.clone()), message)
+            ..Diagnostic::new(Severity::Warning, Some(self.place.clone()), message)
         });
     }
 
@@ -320,7 +320,7 @@ impl<'w> Cx<'w> {
     /// Attaches `word` as help text to the most recent diagnostic, whose message already suggests it.
     pub(crate) fn repeat_suggestion(&mut self, word: &str) {
         if let Some(last) = self.diagnostics.last_mut() {
-            last.kind = FindingKind::Misspelling;
+            last.kind = DiagnosticKind::Misspelling;
             last.help = Some(format!("did you mean `{word}`?"));
         }
     }

@@ -3,7 +3,7 @@
 use crate::context::{Args, Cx};
 use crate::lex::{MAX_WORDS, Word};
 use crate::model::{Mode, Place, ServerLine};
-use crate::{Config, Finding, World, check, section};
+use crate::{Config, Diagnostic, World, check, section};
 
 /// A server that has no line in any file, and the settings on which its meaning depends.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub struct AddedServer<'a> {
 }
 
 /// Returns a configuration that consists of one backend with `server`, and its diagnostics.
-pub fn parse_added_server(server: AddedServer<'_>, world: &dyn World) -> (Config, Vec<Finding>) {
+pub fn parse_added_server(server: AddedServer<'_>, world: &dyn World) -> (Config, Vec<Diagnostic>) {
     let mut cx = Cx::new(&[], world);
     cx.place = Place { file: "CLI".into(), line: 1 };
     cx.server_verify_off = server.skips_verification;

@@ -10,7 +10,7 @@ use crate::lex::{self, Document, LexError, MAX_WORDS, RawLine, Word, Words};
 use crate::model::{Condition, Place, Proxy, Statement};
 use crate::section::Sections;
 use crate::section::preprocessor::preprocessor_directive;
-use crate::{Config, Diagnostic, Finding, Severity, Source, World, raw};
+use crate::{Config, Diagnostic, Severity, Source, World, raw};
 use std::sync::Arc;
 
 /// Maximum size of one configuration file, in bytes. The same limit applies to the total text that
@@ -24,12 +24,6 @@ const MAX_LINE_EXPANSION: usize = 1 << 20;
 /// The configuration is only usable if no diagnostic is a [`Severity::Alert`]. Parsing continues
 /// after an error, so that a single run reports all errors.
 pub fn parse(sources: &[Source], world: &dyn World) -> (Config, Vec<Diagnostic>) {
-    let (config, findings) = parse_with_findings(sources, world);
-    (config, Finding::into_diagnostics(findings))
-}
-
-/// Parses like [`parse`], but keeps the kind of each diagnostic.
-pub fn parse_with_findings(sources: &[Source], world: &dyn World) -> (Config, Vec<Finding>) {
     run(sources, world).finish()
 }
 
@@ -69,7 +63,10 @@ pub fn parse_condition(name: &str, words: &[String], world: &dyn World) -> Resul
 }
 
 /// Parses `sources` and returns the diagnostics and the edits that replace obsolete syntax.
-pub(crate) fn parse_with_edits(sources: &[Source], world: &dyn World) -> (Vec<Finding>, Vec<(Place, Edit)>) {
+pub(crate) fn parse_with_edits(
+    sources: &[Source],
+    world: &dyn World,
+) -> (Vec<Diagnostic>, Vec<(Place, Edit)>) {
     let mut cx = run(sources, world);
     let edits = std::mem::take(&mut cx.edits);
     (cx.finish().1, edits)
@@ -81,11 +78,11 @@ pub fn statements(sources: &[Source], world: &dyn World) -> Vec<Statement> {
     parse_with_statements(sources, world).2
 }
 
-/// Returns the results of [`parse_with_findings`] and [`statements`] from a single pass.
+/// Returns the results of [`parse`] and [`statements`] from a single pass.
 pub fn parse_with_statements(
     sources: &[Source],
     world: &dyn World,
-) -> (Config, Vec<Finding>, Vec<Statement>) {
+) -> (Config, Vec<Diagnostic>, Vec<Statement>) {
     let mut cx = Cx::new(sources, world);
     cx.statements = Some(Vec::new());
     parse_sources(&mut cx, sources);

@@ -4,7 +4,7 @@ use super::modifier::Modifier;
 use super::other::require_argument;
 use crate::context::{Args, Cx};
 use crate::model::Acme;
-use crate::{Finding, Severity};
+use crate::{Diagnostic, Severity};
 
 const CHALLENGES: [&str; 3] = ["dns-01", "dns-persist-01", "http-01"];
 const KEYTYPES: [&str; 2] = ["ECDSA", "RSA"];
@@ -104,15 +104,15 @@ pub(crate) fn time(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
 }
 
 /// Reports `acme` sections that have no `directory` URL.
-pub(crate) fn check(cx: &Cx<'_>) -> Vec<Finding> {
+pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let incomplete = cx
         .config
         .acmes
         .iter()
         .filter(|acme| acme.directory.is_none() && !cx.invalid_sections.contains(&acme.place));
-    let diagnostic = |acme: &Acme| Finding {
+    let diagnostic = |acme: &Acme| Diagnostic {
         help: Some("add `directory URL`".to_owned()),
-        ..Finding::new(
+        ..Diagnostic::new(
             Severity::Alert,
             Some(acme.place.clone()),
             format!("acme: No 'directory' keyword in section '{}'.", acme.name),

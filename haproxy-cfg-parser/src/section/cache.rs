@@ -3,7 +3,7 @@
 use super::modifier::Modifier;
 use crate::context::{Args, Cx};
 use crate::model::{Cache, CacheOptions};
-use crate::{Finding, Severity, value};
+use crate::{Diagnostic, Severity, value};
 use std::time::Duration;
 
 /// Default `timeout` of `collapse-requests`.
@@ -158,7 +158,7 @@ fn set(cache: &mut Cache, word: &str, number: u64, text: &str) {
 }
 
 /// Reports caches that have no size, or whose `max-object-size` exceeds half of their size.
-pub(crate) fn check(cx: &Cx<'_>) -> Vec<Finding> {
+pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut diagnostics = Vec::new();
     for cache in cx.config.caches.iter().filter(|cache| !cache.refused) {
         let message = match (cache.total_max_size, cache.max_object_size) {
@@ -169,7 +169,7 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Finding> {
             _ => continue,
         };
         let place = Some(cache.place.clone());
-        diagnostics.push(Finding::new(Severity::Alert, place, message));
+        diagnostics.push(Diagnostic::new(Severity::Alert, place, message));
     }
     diagnostics
 }

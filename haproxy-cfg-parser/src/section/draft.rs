@@ -4,7 +4,7 @@ use crate::context::{Acls, Args, Cx, NamedAcls, ReportPhase};
 use crate::model::{Place, Proxy, ProxyKind, ServerLine};
 use crate::section::defaults::{Defaults, Inheritor};
 use crate::section::inherit::inherit;
-use crate::{Finding, Severity, value};
+use crate::{Diagnostic, Severity, value};
 use std::collections::{HashMap, HashSet};
 
 /// A proxy or `defaults` section that is still being parsed.
@@ -29,7 +29,7 @@ pub(crate) struct Draft {
     /// Location of the line that set the log option, such as `option httplog`.
     pub(crate) log_option: Option<Place>,
     /// Errors in the log formats of `defaults`. They are reported for each frontend that inherits the format.
-    pub(crate) format_errors: Vec<(ReportPhase, Finding)>,
+    pub(crate) format_errors: Vec<(ReportPhase, Diagnostic)>,
     /// Line number of the first declaration of each server name.
     pub(crate) server_names: HashMap<String, u32>,
     /// Name and location of the server that uses each explicit `id`.

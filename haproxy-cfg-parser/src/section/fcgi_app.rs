@@ -8,7 +8,7 @@ use crate::expr::{self, ExprContext};
 use crate::language::reach::Stage;
 use crate::model::{Condition, FcgiApp, LogTarget, Mode, Proxy};
 use crate::value;
-use crate::{Finding, Severity, setting};
+use crate::{Diagnostic, Severity, setting};
 
 pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
     let place = cx.place.clone();
@@ -159,7 +159,7 @@ pub(crate) fn option(cx: &mut Cx<'_>, modifier: &mut Modifier, args: &Args<'_>) 
 }
 
 /// Reports a `use-fcgi-app` line that names an undefined application.
-pub(crate) fn check_app_reference(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Finding>) {
+pub(crate) fn check_app_reference(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     if !proxy.kind.is_backend() {
         return;
     }
@@ -168,17 +168,17 @@ pub(crate) fn check_app_reference(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut 
         if !cx.named.contains(&("fcgi-app", app.to_owned())) {
             let message = format!("proxy '{}' : fcgi-app '{app}' not found.", proxy.name);
             let place = Some(place.clone());
-            diagnostics.push(Finding::new(Severity::Alert, place, message));
+            diagnostics.push(Diagnostic::new(Severity::Alert, place, message));
         }
     }
 }
 
 /// Reports incomplete FastCGI setups: an `fcgi-app` without `docroot`, and a backend that has only one of
 /// `use-fcgi-app` and a `proto fcgi` server.
-pub(crate) fn check(cx: &Cx<'_>) -> Vec<Finding> {
+pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut diagnostics = Vec::new();
     let mut alert = |place, message| {
-        diagnostics.push(Finding::new(Severity::Alert, Some(place), message));
+        diagnostics.push(Diagnostic::new(Severity::Alert, Some(place), message));
     };
 
     for proxy in cx.config.proxies.iter().filter(|proxy| !proxy.disabled && proxy.kind.is_backend()) {

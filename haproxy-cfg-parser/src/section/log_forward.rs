@@ -7,7 +7,7 @@ use crate::context::{Args, Cx};
 use crate::model::{Address, Bind, BindOptions, LogForward, LogTarget, ProxyKind};
 use crate::section::keywords::bind as table;
 use crate::value::{self, TimeError};
-use crate::{Finding, Severity, suggest};
+use crate::{Diagnostic, Severity, suggest};
 
 /// Valid arguments of `option host` (manual 3.10).
 const HOST_MODES: [&str; 4] = ["append", "fill", "keep", "replace"];
@@ -182,15 +182,15 @@ pub(crate) fn option(cx: &mut Cx<'_>, modifier: &mut Modifier, args: &Args<'_>) 
 }
 
 /// Warns about `log-forward` sections that have neither `bind` nor `dgram-bind`.
-pub(crate) fn check(cx: &Cx<'_>) -> Vec<Finding> {
+pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let unbound = cx.config.log_forwards.iter().filter(|section| {
         section.binds.is_empty()
             && section.datagrams.is_empty()
             && !cx.invalid_sections.contains(&section.place)
     });
-    let diagnostic = |section: &LogForward| Finding {
+    let diagnostic = |section: &LogForward| Diagnostic {
         help: Some("add `bind` or `dgram-bind` with an address".to_owned()),
-        ..Finding::new(
+        ..Diagnostic::new(
             Severity::Warning,
             Some(section.place.clone()),
             format!(

@@ -2,7 +2,7 @@
 
 use crate::context::{Args, Cx};
 use crate::model::{Address, Class, Host, Mailers};
-use crate::{Finding, Severity, value};
+use crate::{Diagnostic, Severity, value};
 use std::collections::HashSet;
 
 /// Opens a `mailers` section. Reports an error and returns false if its name is missing or invalid.
@@ -94,7 +94,7 @@ fn timeout(cx: &mut Cx<'_>, args: &Args<'_>) {
 }
 
 /// Warns about `mailers` sections that no proxy's `email-alert` uses.
-pub(crate) fn check(cx: &Cx<'_>) -> Vec<Finding> {
+pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let alerts = cx.config.proxies.iter().filter(|proxy| !proxy.disabled).map(|proxy| &proxy.email_alert);
     let complete = alerts.filter(|alert| alert.from.is_some() && alert.to.is_some());
     let used: HashSet<&str> = complete.filter_map(|alert| Some(alert.mailers.as_ref()?.0.as_str())).collect();
@@ -102,9 +102,9 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Finding> {
     let unused = cx.config.mailers.iter().filter(|mailers| {
         !used.contains(mailers.name.as_str()) && !cx.invalid_sections.contains(&mailers.place)
     });
-    let diagnostic = |mailers: &Mailers| Finding {
+    let diagnostic = |mailers: &Mailers| Diagnostic {
         help: Some("reference the section with `email-alert mailers` in a proxy".to_owned()),
-        ..Finding::new(
+        ..Diagnostic::new(
             Severity::Warning,
             Some(mailers.place.clone()),
             format!("Removing incomplete section 'mailers {}'.", mailers.name),

@@ -6,7 +6,7 @@ use super::server::{self, Label};
 use super::{bind, log};
 use crate::context::{Args, Cx};
 use crate::model::{Address, Bind, BindOptions, Host, LogTarget, Peer, Peers, Place, ServerLine};
-use crate::{Finding, Severity, value};
+use crate::{Diagnostic, Severity, value};
 use std::collections::HashMap;
 
 pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
@@ -237,7 +237,7 @@ fn address(cx: &mut Cx<'_>, args: &Args<'_>, is_local: bool) -> Result<Option<Ad
 
 /// Checks each `peers` section. Reports a missing local peer, duplicate peer names, `shard` options that have
 /// no effect, and `ssl` set on only one of `bind` and the local peer.
-pub(crate) fn check(cx: &Cx<'_>) -> Vec<Finding> {
+pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let Some(local) = cx.env.get("HAPROXY_LOCALPEER") else { return Vec::new() };
     let mut diagnostics = Vec::new();
     let sections =
@@ -251,7 +251,7 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Finding> {
         let mut warn = |place: &Place, message: String, help: String| {
             let place = Some(place.clone());
             let help = Some(help);
-            diagnostics.push(Finding { help, ..Finding::new(Severity::Warning, place, message) });
+            diagnostics.push(Diagnostic { help, ..Diagnostic::new(Severity::Warning, place, message) });
         };
         let Some(local_peer) = peers.peers.iter().find(|peer| peer.name == local) else {
             let message =
@@ -303,7 +303,7 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Finding> {
     diagnostics
 }
 
-fn check_duplicate_names(peers: &Peers, local: &str, diagnostics: &mut Vec<Finding>) {
+fn check_duplicate_names(peers: &Peers, local: &str, diagnostics: &mut Vec<Diagnostic>) {
     let mut names = HashMap::new();
     for peer in &peers.peers {
         let Some(first) = names.insert(peer.name.as_str(), &peer.place) else { continue };
@@ -312,6 +312,6 @@ fn check_duplicate_names(peers: &Peers, local: &str, diagnostics: &mut Vec<Findi
             peer.name, peer.place
         );
         let place = Some(peer.place.clone());
-        diagnostics.push(Finding::new(Severity::Alert, place, message));
+        diagnostics.push(Diagnostic::new(Severity::Alert, place, message));
     }
 }

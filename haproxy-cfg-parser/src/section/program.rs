@@ -3,7 +3,7 @@
 use super::modifier::Modifier;
 use crate::context::{Args, Cx};
 use crate::model::Program;
-use crate::{Finding, Severity};
+use crate::{Diagnostic, Severity};
 
 pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
     let allowed = cx.config.uses.first(|word| word.name == "expose-deprecated-directives").is_some();
@@ -74,14 +74,14 @@ fn require_argument(cx: &mut Cx<'_>, args: &Args<'_>, expected: &str) -> bool {
 }
 
 /// Reports `program` sections that have no `command`.
-pub(crate) fn check(cx: &Cx<'_>) -> Vec<Finding> {
+pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let incomplete = cx
         .config
         .programs
         .iter()
         .filter(|program| program.command.is_empty() && !cx.invalid_sections.contains(&program.place));
     let diagnostic = |program: &Program| {
-        Finding::new(
+        Diagnostic::new(
             Severity::Alert,
             Some(program.place.clone()),
             format!("The program section '{}' lacks a command to launch.", program.name),

@@ -6,7 +6,7 @@ use crate::model::{Address, Nameserver, Refusal, Resolvers, ServerLine};
 use crate::section::keywords::resolvers as table;
 use crate::suggest;
 use crate::value::{self, TimeError};
-use crate::{Finding, Severity};
+use crate::{Diagnostic, Severity};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
@@ -63,7 +63,7 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>) {
 }
 
 /// Warns about `resolvers` sections that have no name servers.
-pub(crate) fn check(cx: &Cx<'_>) -> Vec<Finding> {
+pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     // After any error, skip the warning: the invalid line may have been a `nameserver`.
     if cx.errors() > 0 {
         return Vec::new();
@@ -74,7 +74,7 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Finding> {
         let message =
             format!("resolvers '{}' [{}] has no nameservers configured!", section.name, section.place);
         let place = Some(section.place.clone());
-        Finding::new(Severity::Warning, place, message)
+        Diagnostic::new(Severity::Warning, place, message)
     };
     empty_sections.map(diagnostic).collect()
 }

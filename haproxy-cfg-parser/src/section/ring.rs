@@ -6,7 +6,7 @@ use super::{log, server};
 use crate::context::{Args, Cx};
 use crate::model::{Ring, ServerLine};
 use crate::value::{self, TimeError};
-use crate::{Finding, Severity};
+use crate::{Diagnostic, Severity};
 use std::time::Duration;
 
 /// Default size of a ring in bytes, equal to the default buffer size.
@@ -148,14 +148,14 @@ fn valid_rings<'c>(cx: &'c Cx<'_>) -> impl Iterator<Item = &'c Ring> {
     cx.config.rings.iter().filter(|ring| !cx.invalid_sections.contains(&ring.place))
 }
 
-fn warning(ring: &Ring, message: String, help: &str) -> Finding {
+fn warning(ring: &Ring, message: String, help: &str) -> Diagnostic {
     let place = Some(ring.place.clone());
     let help = Some(help.to_owned());
-    Finding { help, ..Finding::new(Severity::Warning, place, message) }
+    Diagnostic { help, ..Diagnostic::new(Severity::Warning, place, message) }
 }
 
 /// Warns about rings that have servers but lack `timeout connect` or `timeout server`.
-pub(crate) fn timeouts(cx: &Cx<'_>) -> Vec<Finding> {
+pub(crate) fn timeouts(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let lacks_timeouts =
         |ring: &&Ring| !ring.servers.is_empty() && (ring.connect.is_none() || ring.server.is_none());
     let diagnostic = |ring: &Ring| {
@@ -166,7 +166,7 @@ pub(crate) fn timeouts(cx: &Cx<'_>) -> Vec<Finding> {
 }
 
 /// Warns about rings whose `maxlen` exceeds the available payload size.
-pub(crate) fn check(cx: &Cx<'_>) -> Vec<Finding> {
+pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut diagnostics = Vec::new();
     for ring in valid_rings(cx) {
         if let Some(length) = ring.maxlen

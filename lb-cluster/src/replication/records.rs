@@ -472,7 +472,7 @@ mod tests {
         let world = SystemWorld::default();
         let (config, _) =
             parse(&[Source::new("test.cfg", "listen l\n bind 127.0.0.1:80\n".to_owned())], &world);
-        let options = Options { threads: 1, maxconn: 100, world: &world, previous: None, held: &[] };
+        let options = Options { maxconn: 100, ..Options::new(&world) };
         compile(&Arc::new(config), &options).unwrap().0
     }
 

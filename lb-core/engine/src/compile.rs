@@ -4,8 +4,8 @@
 use crate::stats::file;
 use haproxy_cfg_parser::model::Config;
 use haproxy_cfg_parser::raw::list;
-use haproxy_cfg_parser::{Diagnostic, Finding, Severity};
-use lb_proxy::compile::{Options, Plan, PlanUse};
+use haproxy_cfg_parser::{Diagnostic, Severity};
+use lb_proxy::compile::{Options, Plan};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -17,31 +17,19 @@ pub fn compile(
     config: &Arc<Config>,
     options: &Options<'_>,
 ) -> Result<(Plan, Vec<Diagnostic>), Vec<Diagnostic>> {
-    let (plan, findings) =
-        compile_with_findings(config, options, PlanUse::Traffic).map_err(Finding::into_diagnostics)?;
-    Ok((plan, Finding::into_diagnostics(findings)))
-}
-
-/// Compiles like [`compile`], but keeps the kind of each diagnostic.
-#[doc(hidden)]
-pub fn compile_with_findings(
-    config: &Arc<Config>,
-    options: &Options<'_>,
-    plan_use: PlanUse<'_>,
-) -> Result<(Plan, Vec<Finding>), Vec<Finding>> {
-    let (plan, mut diagnostics) = lb_proxy::compile::compile_with_findings(config, options, plan_use)?;
+    let (plan, mut diagnostics) = lb_proxy::compile::compile(config, options)?;
     diagnostics.extend(preload_counters(&plan, options));
     Ok((plan, diagnostics))
 }
 
 /// Loads initial statistics counters from the `stats-file` (manual 3.1) for the proxies, listeners and
 /// servers that were not in the previous configuration. Returns any warnings.
-fn preload_counters(plan: &Plan, options: &Options<'_>) -> Vec<Finding> {
+fn preload_counters(plan: &Plan, options: &Options<'_>) -> Vec<Diagnostic> {
     let Some(path) = plan.config.global.stats_file.as_deref() else { return Vec::new() };
     let warnings = match options.world.read(Path::new(path)) {
         Ok(text) => file::preload(plan, options.previous, path, &list::decode(&text)),
         Err(_) => vec![format!("config: Can't load stats-file '{path}': cannot open file.")],
     };
-    let warning = |message| Finding::new(Severity::Warning, None, message);
+    let warning = |message| Diagnostic::new(Severity::Warning, None, message);
     warnings.into_iter().map(warning).collect()
 }

@@ -80,7 +80,7 @@
 //! - Names, regular expressions and files are checked at load time, and compilation collects all errors.
 //! - No keyword is silently ignored. `compile::supports` classifies each as implemented, ignored with a notice, or
 //!   rejected. `-dK` and `docs/compatibility.md` are generated from that function.
-//! - The compiler produces each diagnostic as a `Finding`, and callers branch on its kind. Only a `Refusal` is
+//! - The compiler produces diagnostics with a kind, on which callers branch. Only a `Refusal` is
 //!   recognised by its message (`compile::supported::gap`).
 //!
 //! ## Performance

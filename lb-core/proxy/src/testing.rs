@@ -18,7 +18,7 @@ const MAX_HEADERS: usize = 101;
 /// being reloaded, if any.
 pub fn options(previous: Option<&Plan>) -> Options<'_> {
     static WORLD: LazyLock<SystemWorld> = LazyLock::new(SystemWorld::default);
-    Options { threads: 1, maxconn: 100, world: &*WORLD, previous, held: &[] }
+    Options { maxconn: 100, previous, ..Options::new(&*WORLD) }
 }
 
 /// Compiles a configuration, as a reload of `previous` if given. Returns all errors on failure.

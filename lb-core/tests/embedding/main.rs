@@ -43,7 +43,7 @@ fn plan(text: &str) -> Plan {
     let world = SystemWorld::default();
     let (config, findings): (Config, Vec<Diagnostic>) = parse(&[Source::new("program.cfg", text)], &world);
     assert!(findings.iter().all(|finding| finding.severity != Severity::Alert), "{findings:#?}");
-    let options = Options { threads: 2, maxconn: 100, world: &world, previous: None, held: &[] };
+    let options = Options { threads: 2, maxconn: 100, ..Options::new(&world) };
     compile(&Arc::new(config), &options).expect("the configuration is valid").0
 }
 

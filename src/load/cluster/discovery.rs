@@ -8,7 +8,7 @@ use super::section::{diagnostic, find_node};
 use super::{enrollment, host};
 use crate::load::{Fact, Machine};
 use haproxy_cfg_parser::model::{Cluster, Config, Holding, Node};
-use haproxy_cfg_parser::{Finding, Severity};
+use haproxy_cfg_parser::{Diagnostic, Severity};
 use lb_push::disk::tree::write_private;
 use lb_wire::process::hostname;
 use serde::{Deserialize, Serialize};
@@ -45,7 +45,7 @@ pub(crate) enum Purpose {
 /// The state of one run of [`complete`].
 pub(super) struct Discovery {
     pub(super) discovered: Discovered,
-    pub(super) diagnostics: Vec<Finding>,
+    pub(super) diagnostics: Vec<Diagnostic>,
     /// A description of a missing address or interface that may appear once the network is up. A start waits for it.
     pub(super) awaited: Option<String>,
     /// The results that the last discovery has stored.

@@ -9,7 +9,7 @@ use super::{enrollment, host};
 use crate::load::{ClusterChangeError, Fact, Machine};
 use crate::sys::reason;
 use haproxy_cfg_parser::model::{Config, Statement};
-use haproxy_cfg_parser::{Finding, Severity, Source, World, parse, raw};
+use haproxy_cfg_parser::{Diagnostic, Severity, Source, World, parse, raw};
 use lb_push::disk::tree::{hidden, write_private};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -105,7 +105,7 @@ pub(crate) fn restored(file: &Path, sources: &[Source], world: &dyn Machine) -> 
 }
 
 impl Restored {
-    pub(super) fn diagnostic(&self, file: &Path) -> Option<Finding> {
+    pub(super) fn diagnostic(&self, file: &Path) -> Option<Diagnostic> {
         let copy = path(file);
         let copy = copy.display();
         let (severity, text) = match self {
@@ -122,7 +122,7 @@ impl Restored {
             ),
         };
         let message = format!("config : the files have no 'cluster' section; {text}");
-        Some(Finding::new(severity, None, message))
+        Some(Diagnostic::new(severity, None, message))
     }
 }
 

@@ -9,7 +9,7 @@ use super::kept::{self, Restored};
 use crate::cli::message::Messages;
 use crate::load::Machine;
 use haproxy_cfg_parser::model::Config;
-use haproxy_cfg_parser::{Finding, Severity, Source, parse_with_findings, parse_with_statements};
+use haproxy_cfg_parser::{Diagnostic, Severity, Source, parse, parse_with_statements};
 use std::path::{Path, PathBuf};
 
 /// The files that the privileged process updates once a configuration is in use.
@@ -35,7 +35,7 @@ impl LocalState {
         file: Option<&Path>,
         sources: &mut Vec<Source>,
         world: &dyn Machine,
-    ) -> (Config, Vec<Finding>, Self) {
+    ) -> (Config, Vec<Diagnostic>, Self) {
         let restored = match file {
             Some(file) => kept::restore(file, sources, world),
             None => Restored::NotNeeded,
@@ -43,7 +43,7 @@ impl LocalState {
         let (config, mut diagnostics, statements) = if kept::has_section(sources) {
             parse_with_statements(sources, world)
         } else {
-            let (config, diagnostics) = parse_with_findings(sources, world);
+            let (config, diagnostics) = parse(sources, world);
             (config, diagnostics, Vec::new())
         };
 
@@ -68,7 +68,7 @@ impl LocalState {
         config: &mut Config,
         world: &dyn Machine,
         purpose: Purpose,
-        diagnostics: &mut Vec<Finding>,
+        diagnostics: &mut Vec<Diagnostic>,
     ) {
         enrollment::complete(config, world);
         // Without a local node, `data-dir` is probably wrong. A reload tolerates that, so do not overwrite the saved

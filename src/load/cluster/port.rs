@@ -2,13 +2,13 @@
 
 use super::section::{diagnostic, find_node};
 use haproxy_cfg_parser::model::{Address, Host};
-use haproxy_cfg_parser::{Finding, Severity, World, setting};
+use haproxy_cfg_parser::{Diagnostic, Severity, World, setting};
 use lb_proxy::compile::Plan;
 use lb_wire::net::is_dual_stack_by_default;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Returns a diagnostic for each listener of `plan` that overlaps this node's address for peer traffic.
-pub(crate) fn port_collisions(plan: &Plan, world: &dyn World) -> Vec<Finding> {
+pub(crate) fn port_collisions(plan: &Plan, world: &dyn World) -> Vec<Diagnostic> {
     let Some(cluster) = &plan.config.cluster else { return Vec::new() };
     let Some(node) = find_node(cluster, &plan.config) else { return Vec::new() };
     let endpoint = cluster.bind.unwrap_or(node.address);

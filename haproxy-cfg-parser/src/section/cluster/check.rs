@@ -1,7 +1,7 @@
 //! Checks that need the whole `cluster` section.
 
 use crate::model::{Cluster, ClusterOptions, Guard, Holding, Place, Scoped, VirtualAddress};
-use crate::{Finding, Severity};
+use crate::{Diagnostic, Severity};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const MAX_GROUPS: usize = 16;
 const MIN_VOTERS: usize = 3;
 
 /// Validates a complete `cluster` section and returns the diagnostics.
-pub(super) fn check(cluster: &Cluster, options: &ClusterOptions) -> Vec<Finding> {
+pub(super) fn check(cluster: &Cluster, options: &ClusterOptions) -> Vec<Diagnostic> {
     let mut checker = ClusterChecker { cluster, options, diagnostics: Vec::new() };
     checker.check_members();
     checker.check_shared_machines();
@@ -44,7 +44,7 @@ pub(super) fn check(cluster: &Cluster, options: &ClusterOptions) -> Vec<Finding>
 struct ClusterChecker<'a> {
     cluster: &'a Cluster,
     options: &'a ClusterOptions,
-    diagnostics: Vec<Finding>,
+    diagnostics: Vec<Diagnostic>,
 }
 
 impl ClusterChecker<'_> {
@@ -52,7 +52,7 @@ impl ClusterChecker<'_> {
         let message = format!("parsing [{place}] : cluster '{}' {text}", self.cluster.name);
         let place = Some(place.clone());
         let help = help.map(str::to_owned);
-        self.diagnostics.push(Finding { help, ..Finding::new(severity, place, message) });
+        self.diagnostics.push(Diagnostic { help, ..Diagnostic::new(severity, place, message) });
     }
 
     fn error(&mut self, text: String, help: Option<&str>) {

@@ -4,7 +4,7 @@ use crate::context::{Args, Cx, ReportPhase};
 use crate::expr;
 use crate::model::{Forwarded, ForwardedValue};
 use crate::section::draft::Draft;
-use crate::{Finding, Severity};
+use crate::{Diagnostic, Severity};
 
 /// Parses `option forwarded` and its parameters. `off` is true for `no option forwarded`.
 pub(crate) fn forwarded(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, off: bool) {
@@ -81,7 +81,7 @@ fn expression(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, index: usize) -> 
             );
             let place = Some(cx.place.clone());
             let diagnostic =
-                Finding { span: args.span(index), ..Finding::new(Severity::Alert, place, message) };
+                Diagnostic { span: args.span(index), ..Diagnostic::new(Severity::Alert, place, message) };
             cx.deferred.push((cx.config.proxies.len(), ReportPhase::Forwarded, diagnostic));
             None
         }

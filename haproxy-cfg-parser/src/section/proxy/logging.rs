@@ -5,7 +5,7 @@ use crate::expr::{self, ExprContext};
 use crate::language::reach::Stage;
 use crate::model::{Capture, CaptureSlot, LogFormat, Place};
 use crate::section::draft::Draft;
-use crate::{Finding, Severity, value};
+use crate::{Diagnostic, Severity, value};
 
 type Slot = Option<(LogFormat, Place)>;
 
@@ -62,7 +62,7 @@ fn format(
             let place = cx.place.clone();
             let message = format!("Parsing [{place}]: failed to parse {subject} : {reason}.");
             let diagnostic =
-                Finding { span: args.span(1), ..Finding::new(Severity::Alert, Some(place), message) };
+                Diagnostic { span: args.span(1), ..Diagnostic::new(Severity::Alert, Some(place), message) };
             match report_phase(name) {
                 Some(phase) if draft.is_defaults => draft.format_errors.push((phase, diagnostic)),
                 Some(phase) => cx.deferred.push((cx.config.proxies.len(), phase, diagnostic)),

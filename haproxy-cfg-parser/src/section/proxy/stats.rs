@@ -1,6 +1,6 @@
 //! Parses a proxy's `stats` lines.
 
-use crate::Finding;
+use crate::Diagnostic;
 use crate::context::{Args, Cx};
 use crate::expr;
 use crate::language::reach::Stage;
@@ -60,7 +60,7 @@ pub(crate) fn auth(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
     if page(draft).auth.iter().any(|(known, _)| known == user) {
         let text = format!("uri auth: ignoring duplicated user '{user}'.");
-        cx.push(Finding { span: args.span(1), ..Finding::advisory(Some(cx.place.clone()), &text) });
+        cx.push(Diagnostic { span: args.span(1), ..Diagnostic::advisory(Some(cx.place.clone()), &text) });
         return;
     }
     page(draft).auth.push((user.into(), password.into()));

@@ -10,7 +10,7 @@ use crate::section::draft::Draft;
 use crate::section::keywords::server as table;
 use crate::suggest::Words;
 use crate::value;
-use crate::{Finding, Severity, setting};
+use crate::{Diagnostic, Severity, setting};
 use std::collections::HashMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -36,8 +36,10 @@ pub(crate) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
             "{} : {title}, another server named '{name}' was already defined at line {first_line}, please use distinct names.",
             cx.location_prefix()
         );
-        let diagnostic =
-            Finding { span: args.span(1), ..Finding::new(Severity::Alert, Some(cx.place.clone()), message) };
+        let diagnostic = Diagnostic {
+            span: args.span(1),
+            ..Diagnostic::new(Severity::Alert, Some(cx.place.clone()), message)
+        };
         cx.deferred.push((cx.config.proxies.len(), ReportPhase::Servers, diagnostic));
     }
 
@@ -343,7 +345,8 @@ fn check_verification(cx: &mut Cx<'_>, args: &Args<'_>, label: &Label<'_>, serve
              'ssl-server-verify none' in the global section to disable server-side verifications by default."
         );
         let place = Some(cx.place.clone());
-        let diagnostic = Finding { span: args.span(0), ..Finding::new(Severity::Alert, place, message) };
+        let diagnostic =
+            Diagnostic { span: args.span(0), ..Diagnostic::new(Severity::Alert, place, message) };
         cx.deferred.push((cx.config.proxies.len(), ReportPhase::Certificates, diagnostic));
     }
 }

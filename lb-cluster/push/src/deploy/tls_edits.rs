@@ -210,7 +210,7 @@ mod tests {
     fn an_ended_edit_is_kept_only_if_a_rollback_can_reinstate_it() {
         let world = SystemWorld::default();
         let (config, _) = parse(&[Source::new("test.cfg", "listen l\n bind 127.0.0.1:80\n")], &world);
-        let options = Options { threads: 1, maxconn: 100, world: &world, previous: None, held: &[] };
+        let options = Options { maxconn: 100, ..Options::new(&world) };
         let plan = compile(&Arc::new(config), &options).unwrap().0;
 
         for (base, kept) in [(!10, 1), (NO_BASE, 0)] {

@@ -30,7 +30,7 @@ impl WorldWrapper for Testdata {
 fn plan(text: &str, maxconn: u64) -> Plan {
     let world = Testdata(SystemWorld::default());
     let (config, _) = parse(&[Source::new("test.cfg", text)], &world);
-    let options = Options { threads: 1, maxconn, world: &world, previous: None, held: &[] };
+    let options = Options { maxconn, ..Options::new(&world) };
     compile(&Arc::new(config), &options).unwrap().0
 }
 

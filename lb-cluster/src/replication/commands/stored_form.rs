@@ -50,7 +50,7 @@ frontend f
 ";
         let world = SystemWorld::default();
         let (config, _) = parse(&[Source::new("test.cfg", text)], &world);
-        let options = Options { threads: 1, maxconn: 100, world: &world, previous: None, held: &[] };
+        let options = Options { maxconn: 100, ..Options::new(&world) };
         let plan = compile(&Arc::new(config), &options).unwrap().0;
         let clear =
             |list: &str| Change::Patterns { list: list.into(), edit: PatternEdit::Clear { version: None } };

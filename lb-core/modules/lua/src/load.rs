@@ -41,8 +41,7 @@ pub(crate) fn compile(context: &mut Context<'_>, setup: &Setup<'_>) -> State {
     let lines = &context.config.modules.lua;
     let global = &context.config.global;
     let Some(first) = lines.first() else { return Arc::new(()) };
-    let options =
-        Options { threads: setup.threads, maxconn: 0, world: setup.world, previous: None, held: &[] };
+    let options = Options { threads: setup.threads, maxconn: 0, ..Options::new(setup.world) };
     let previous = setup.previous.map(|plan| &plan.variables);
     // Compute the values that the `global` section will assign to `proc` variables, because scripts can read them while
     // loading. Like a health check, these expressions have no request, so they use the health checks' settings.
@@ -203,13 +202,7 @@ fn report_load_messages(shared: &Shared, context: &mut Context<'_>) {
         shared.control.lock().messages.iter().filter(|(level, _)| shared.prints(*level, is_logged))
     {
         let message = format!("Lua [{}] {text}", LEVELS.get(usize::from(*level)).unwrap_or(&""));
-        context.diagnostics.push(Diagnostic {
-            severity: Severity::Notice,
-            place: None,
-            span: None,
-            message,
-            help: None,
-        });
+        context.diagnostics.push(Diagnostic::new(Severity::Notice, None, message));
     }
 }
 

@@ -9,7 +9,7 @@ use crate::base::lease::{Covered, ListenLeases};
 use crate::model::peers::Section;
 use crate::model::plan::{BindSpec, Context, Plan, guid};
 use crate::model::proxy::{Calls, Listener};
-use haproxy_cfg_parser::Finding;
+use haproxy_cfg_parser::Diagnostic;
 use haproxy_cfg_parser::model::{self, Address, Host, ProxyKind};
 use haproxy_cfg_parser::setting;
 use lb_tls::Endpoint;
@@ -55,7 +55,7 @@ pub(super) fn set_socket_options(
     specs: &mut [BindSpec],
     config: &model::Config,
     vips: &[Vip],
-) -> Vec<Finding> {
+) -> Vec<Diagnostic> {
     let mut context = Context::new(config, None);
     for spec in specs {
         let is_v6_wildcard = match &spec.address {
@@ -93,7 +93,7 @@ pub(super) fn set_socket_options(
             || spec.listener.permit.is_some()
             || has_datagram_sessions;
     }
-    context.take_findings()
+    context.take_diagnostics()
 }
 
 /// Returns whether a dual-stack wildcard would accept connections to an IPv4 VIP while another node holds it.
@@ -177,7 +177,7 @@ pub(super) fn peers_listeners(
 
 /// Returns errors for two misplaced options: `cluster-write` on a `bind` line and `ssl` on a `stats socket`
 /// line.
-pub(super) fn check_misplaced_keywords(config: &model::Config) -> Vec<Finding> {
+pub(super) fn check_misplaced_keywords(config: &model::Config) -> Vec<Diagnostic> {
     let log_forward_binds = config.log_forwards.iter().flat_map(|section| &section.binds);
     let lines = config.proxies.iter().flat_map(|proxy| &proxy.binds).chain(log_forward_binds);
     let mut errors = Vec::new();
@@ -198,7 +198,7 @@ pub(super) fn check_misplaced_keywords(config: &model::Config) -> Vec<Finding> {
 }
 
 /// Reports listening addresses of a type that HAProxy supports and lb does not.
-pub(super) fn check_address_families(config: &model::Config) -> Vec<Finding> {
+pub(super) fn check_address_families(config: &model::Config) -> Vec<Diagnostic> {
     let proxies = || config.proxies.iter().filter(|proxy| !proxy.disabled).flat_map(|proxy| &proxy.binds);
     let log_forward_binds = config.log_forwards.iter().flat_map(|section| &section.binds);
     let lines = proxies()

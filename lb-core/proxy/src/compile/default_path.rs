@@ -1,7 +1,7 @@
 //! `default-path`: relative file names start in a directory other than the working directory.
 
 use haproxy_cfg_parser::model::{Config, Directory, Discover, Kubernetes, Place};
-use haproxy_cfg_parser::{Finding, World};
+use haproxy_cfg_parser::{Diagnostic, World};
 use std::path::Path;
 
 /// The `global` keywords whose files are read during compilation.
@@ -43,7 +43,7 @@ pub(super) fn rebase_discover(config: &Config, line: &Discover) -> Discover {
 }
 
 /// Reports `default-path` lines whose directory does not exist.
-pub(super) fn check(config: &Config, world: &dyn World) -> Option<Finding> {
+pub(super) fn check(config: &Config, world: &dyn World) -> Option<Diagnostic> {
     let is_missing = |path: &Path| !path.as_os_str().is_empty() && !world.is_dir(path);
     let (place, path) = config.global.default_paths.iter().find(|(_, path)| is_missing(path))?;
     let text = format!("'default-path' : cannot change to directory '{}'.", path.display());

@@ -74,14 +74,9 @@ fn name_in_use(kind: &str, name: &str) -> String {
 /// error message.
 fn insert(plan: &Plan, proxy: &Proxy, defaults: &str, previous: Option<&Plan>) -> Result<(), String> {
     let world = SystemWorld::default();
-    let options = Options {
-        threads: plan.threads,
-        maxconn: u64::from(plan.maxconn),
-        world: &world,
-        previous,
-        // The list of VIPs only affects listeners, which a backend does not have.
-        held: &[],
-    };
+    // The list of VIPs only affects listeners, which a backend does not have.
+    let options =
+        Options { threads: plan.threads, maxconn: u64::from(plan.maxconn), previous, ..Options::new(&world) };
 
     let mut context = Context::new(&plan.config, Some(proxy));
     context.directory = Arc::clone(&plan.directory);

@@ -2,7 +2,7 @@
 
 use super::fullconn::targets;
 use haproxy_cfg_parser::model::{Address, Config, Guard, Holding, Host, Mode, Place, Proxy, ServerLine};
-use haproxy_cfg_parser::{Finding, Severity, setting};
+use haproxy_cfg_parser::{Diagnostic, Severity, setting};
 use std::collections::HashSet;
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ type Obstacle<'a> = (&'a Place, &'static str);
 
 /// Returns an error for each setting that conflicts with the option. An unsuitable `cluster` section
 /// affects every proxy, so it is reported once and ends the check.
-pub(super) fn check(config: &Config) -> Vec<Finding> {
+pub(super) fn check(config: &Config) -> Vec<Diagnostic> {
     let proxies = || config.proxies.iter().filter(|proxy| !proxy.disabled);
     let with_option: Vec<_> =
         proxies().filter(|proxy| proxy.options.has(setting::OPTION_SESSION_FAILOVER)).collect();
@@ -30,7 +30,7 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     if vips.is_empty() || vips.iter().any(|vip| vip.holding == Holding::BindOnly) {
         let text = "needs a 'cluster' section with 'guard kernel' and every 'virtual-ip' on an interface";
         let help = config.cluster.is_none().then(|| "'lb cluster init' adds that section".to_owned());
-        return vec![Finding { help, ..to_alert(first, (&first.place, text)) }];
+        return vec![Diagnostic { help, ..to_alert(first, (&first.place, text)) }];
     }
 
     let vips: Vec<_> = vips.iter().map(|vip| vip.ip).collect();
@@ -126,10 +126,10 @@ fn transport_obstacle(
         .then_some("cannot move a connection with MPTCP, 'namespace' or 'tcp-md5sig'")
 }
 
-fn to_alert(proxy: &Proxy, (place, text): Obstacle<'_>) -> Finding {
-    Finding {
+fn to_alert(proxy: &Proxy, (place, text): Obstacle<'_>) -> Diagnostic {
+    Diagnostic {
         help: Some("set the option only in the 'listen' and 'backend' sections that allow it".to_owned()),
-        ..Finding::new(
+        ..Diagnostic::new(
             Severity::Alert,
             Some(place.clone()),
             format!("config : parsing [{place}] : proxy '{}' : '{OPTION}' {text}.", proxy.name),

@@ -1,10 +1,10 @@
 //! Tests of the reuse of ACL and map files by a reload, and of their validation without indexes.
 #![allow(clippy::unwrap_used)]
 
-use super::{Plan, PlanUse, compile_with_findings, succeed};
+use super::{Options, Plan, PlanUse, compile, succeed};
 use crate::base::pattern::{ListCache, Reference};
 use crate::testing::options;
-use haproxy_cfg_parser::{Finding, Source, SystemWorld, parse};
+use haproxy_cfg_parser::{Diagnostic, Source, SystemWorld, parse};
 use std::sync::Arc;
 use tempfile::NamedTempFile;
 
@@ -42,8 +42,9 @@ impl MapFile {
                 {rule}\n"
         );
         let (config, _) = parse(&[Source::new("test.cfg", text)], &SystemWorld::default());
-        let messages = |findings: Vec<Finding>| findings.into_iter().map(|finding| finding.message).collect();
-        match compile_with_findings(&Arc::new(config), &options(previous), plan_use) {
+        let messages =
+            |findings: Vec<Diagnostic>| findings.into_iter().map(|finding| finding.message).collect();
+        match compile(&Arc::new(config), &Options { plan_use, ..options(previous) }) {
             Ok((plan, findings)) => (Some(plan), messages(findings)),
             Err(findings) => (None, messages(findings)),
         }

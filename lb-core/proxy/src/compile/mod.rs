@@ -90,7 +90,7 @@ use crate::model::server::Server;
 use haproxy_cfg_parser::model::{self, Config};
 use haproxy_cfg_parser::raw::list;
 use haproxy_cfg_parser::setting;
-use haproxy_cfg_parser::{Diagnostic, Finding, Severity, World};
+use haproxy_cfg_parser::{Diagnostic, Severity, World};
 use ids::IdAllocator;
 use lb_tls::Store;
 use lb_wire::http::h2;
@@ -118,6 +118,15 @@ pub struct Options<'a> {
     /// The cluster's VIPs, whichever node currently holds them. This node listens on a VIP only while it holds the
     /// VIP's lease ([`Plan::permits`]).
     pub held: &'a [Vip],
+    /// Whether the plan will carry traffic.
+    pub plan_use: PlanUse<'a>,
+}
+
+impl<'a> Options<'a> {
+    /// Returns the options of a first plan with one thread and no VIPs.
+    pub fn new(world: &'a dyn World) -> Self {
+        Self { threads: 1, maxconn: 1000, world, previous: None, held: &[], plan_use: PlanUse::Traffic }
+    }
 }
 
 /// The purpose for which a plan is compiled.
@@ -147,18 +156,6 @@ pub fn compile(
     config: &Arc<Config>,
     options: &Options<'_>,
 ) -> Result<(Plan, Vec<Diagnostic>), Vec<Diagnostic>> {
-    let (plan, findings) =
-        compile_with_findings(config, options, PlanUse::Traffic).map_err(Finding::into_diagnostics)?;
-    Ok((plan, Finding::into_diagnostics(findings)))
-}
-
-/// Compiles like [`compile`], but keeps the kind of each diagnostic.
-#[doc(hidden)]
-pub fn compile_with_findings(
-    config: &Arc<Config>,
-    options: &Options<'_>,
-    plan_use: PlanUse<'_>,
-) -> Result<(Plan, Vec<Finding>), Vec<Finding>> {
     // Record the files that are read, so that the plan can list them as its inputs.
     let recording = crate::model::plan::Recording::new(options.world);
     // `Rebased` resolves relative paths against a `default-path`. Each proxy can have its own, so the proxies start
@@ -172,7 +169,7 @@ pub fn compile_with_findings(
     let options = &Options { world: &world, ..*options };
 
     // The proxies use the modules' state and the header spellings, so both must be ready first.
-    let mut compiler = Compiler::new(config, options, unrebased_options.world, plan_use);
+    let mut compiler = Compiler::new(config, options, unrebased_options.world);
     compiler.compile_modules(config, options);
     let ring_servers = compiler.compile_ring_servers(config, options);
     let peers = compiler.link_tables_and_compile_peers(config, options);
@@ -295,7 +292,7 @@ impl ReadBodies {
 }
 
 /// Removes repeated diagnostics. A line in `global` or `defaults` is compiled once per proxy that inherits it.
-fn without_duplicates(mut diagnostics: Vec<Finding>) -> Vec<Finding> {
+fn without_duplicates(mut diagnostics: Vec<Diagnostic>) -> Vec<Diagnostic> {
     let mut seen = HashSet::new();
     diagnostics.retain(|diagnostic| {
         diagnostic.place.is_none() || seen.insert((diagnostic.place.clone(), diagnostic.message.clone()))
@@ -304,8 +301,8 @@ fn without_duplicates(mut diagnostics: Vec<Finding>) -> Vec<Finding> {
 }
 
 /// Returns an error about the line at `place`.
-fn line_error(place: &model::Place, text: &str) -> Finding {
-    Finding::new(Severity::Alert, Some(place.clone()), format!("config : parsing [{place}] : {text}"))
+fn line_error(place: &model::Place, text: &str) -> Diagnostic {
+    Diagnostic::new(Severity::Alert, Some(place.clone()), format!("config : parsing [{place}] : {text}"))
 }
 
 /// Reports a mode that lb does not implement, or not with the proxy's options.
@@ -376,7 +373,7 @@ pub fn condition(
 /// The parts of a plan that are compiled so far.
 #[derive(Default)]
 struct Compiler {
-    diagnostics: Vec<Finding>,
+    diagnostics: Vec<Diagnostic>,
     binds: Vec<BindSpec>,
     frontends: Vec<Arc<Frontend>>,
     backends: Vec<Arc<Backend>>,
@@ -418,15 +415,15 @@ struct Compiler {
 impl Compiler {
     /// Runs the configuration-wide checks and builds the objects that proxies share, such as stick tables and
     /// resolvers. `files` gives file access that ignores `default-path`.
-    fn new(config: &Config, options: &Options<'_>, files: &dyn World, plan_use: PlanUse<'_>) -> Self {
+    fn new(config: &Config, options: &Options<'_>, files: &dyn World) -> Self {
         let mut compiler = Self {
             diagnostics: supported::check(config),
             binds: bind::stats_sockets(&config.global, options.previous),
             tables: Arc::new(Tables::succeed(config, options.previous.map(|plan| &*plan.tables))),
             rings: Ring::all(&config.rings, options.previous.map_or(&[], |plan| &plan.rings)),
             leases: registry::listen_leases(options.previous, config),
-            references: Arc::new(References::with_cache(plan_use.list_cache(options.previous))),
-            is_validating: matches!(plan_use, PlanUse::Validation(_)),
+            references: Arc::new(References::with_cache(options.plan_use.list_cache(options.previous))),
+            is_validating: matches!(options.plan_use, PlanUse::Validation(_)),
             // Proxy IDs start at 2 if there is a `stats socket`, because HAProxy gives ID 1 to its internal
             // proxy for that socket.
             ids: IdAllocator::new(
@@ -454,7 +451,7 @@ impl Compiler {
             context.alert(text);
         }
         compiler.resolvers = registry::resolvers(options.previous, &mut context);
-        compiler.diagnostics.extend(context.take_findings());
+        compiler.diagnostics.extend(context.take_diagnostics());
         compiler
     }
 
@@ -481,7 +478,7 @@ impl Compiler {
         context.rings.clone_from(&self.rings);
         context.directory = Arc::clone(&self.directory);
         self.modules = modules::states(options, &mut context);
-        self.diagnostics.extend(context.take_findings());
+        self.diagnostics.extend(context.take_diagnostics());
         self.scripts = context.scripts;
     }
 
@@ -494,7 +491,7 @@ impl Compiler {
         let mut context = self.context(config, options.world);
         let needs_tls = self.store.updates.is_any_enabled() || self.scripts.is_some();
         let settings = http_client::settings(&self.resolvers, needs_tls, &mut context);
-        self.diagnostics.extend(context.take_findings());
+        self.diagnostics.extend(context.take_diagnostics());
         Arc::new(settings)
     }
 
@@ -504,7 +501,7 @@ impl Compiler {
         let previous = options.previous.map_or(&[][..], |plan| &plan.outlets);
         let outlets =
             Outlet::all(&config.rings, &self.rings, previous, &transport::static_transport, &mut context);
-        self.diagnostics.extend(context.take_findings());
+        self.diagnostics.extend(context.take_diagnostics());
         outlets
     }
 
@@ -528,7 +525,7 @@ impl Compiler {
                 }
                 Err(_) => context.error(place, format!("h1-case-adjust-file: failed to load '{file}'.")),
             }
-            self.diagnostics.extend(context.take_findings());
+            self.diagnostics.extend(context.take_diagnostics());
         }
         let cases = Cases::new(names.iter().map(String::as_bytes));
         (!cases.is_empty()).then(|| Arc::new(cases))
@@ -546,7 +543,7 @@ impl Compiler {
         }
 
         let sections = peers::sections(config, &self.tables, options, &mut context);
-        self.diagnostics.extend(context.take_findings());
+        self.diagnostics.extend(context.take_diagnostics());
         for (section, line) in &sections {
             if let Some(line) = line {
                 self.binds.extend(bind::peers_listeners(section, line, options.previous));
@@ -572,7 +569,7 @@ impl Compiler {
         }
         if self.unresolved {
             let message = "Failed to initialize server(s) addr.".to_owned();
-            self.diagnostics.push(Finding::new(Severity::Alert, None, message));
+            self.diagnostics.push(Diagnostic::new(Severity::Alert, None, message));
         }
     }
 
@@ -612,7 +609,7 @@ impl Compiler {
             state_file::load(config, proxy, &mut self.state_files, unrebased_world);
         context.states = server_states.cloned().unwrap_or_default();
         if let Some((severity, message)) = problem {
-            context.record(Finding::new(severity, None, message));
+            context.record(Diagnostic::new(severity, None, message));
         }
         context.filters = modules::filters(proxy, &mut context);
         check_mode(proxy, &mut context);
@@ -656,7 +653,7 @@ impl Compiler {
             }
         }
 
-        self.diagnostics.extend(context.take_findings());
+        self.diagnostics.extend(context.take_diagnostics());
         self.engines = context.engines;
         self.unresolved |= context.unresolved;
         self.referred.append(&mut context.referred);

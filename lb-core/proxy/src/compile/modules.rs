@@ -5,7 +5,7 @@ use super::filter_sequence::{Sequences, name_of};
 use crate::model::filter::FilterEntry;
 use crate::model::module::{self, FilterLine, FilterSpec, Setup, States};
 use crate::model::plan::{Context, Plan};
-use haproxy_cfg_parser::Finding;
+use haproxy_cfg_parser::Diagnostic;
 use haproxy_cfg_parser::model::{Place, Proxy};
 use std::sync::Arc;
 
@@ -46,14 +46,14 @@ pub(super) fn filters(proxy: &Proxy, context: &mut Context<'_>) -> Box<[Arc<Filt
     filters.into()
 }
 
-/// Lets scripts inspect the compiled configuration, and returns the findings that depend on all proxies.
-pub(super) fn link(plan: &Plan, options: &Options<'_>) -> Vec<Finding> {
+/// Lets scripts inspect the compiled configuration, and returns the diagnostics that depend on all proxies.
+pub(super) fn link(plan: &Plan, options: &Options<'_>) -> Vec<Diagnostic> {
     let mut context = Context { read: Some(options.world), ..Context::new(&plan.config, None) };
     for hooks in module::all().iter().filter_map(|module| module.scripted.as_ref()) {
         (hooks.link)(plan, &mut context);
     }
     check_acme_maps(plan, &mut context);
-    context.take_findings()
+    context.take_diagnostics()
 }
 
 /// Warns about maps for `http-01` responses that do not exist, because no rule or script uses them.

@@ -10,20 +10,20 @@ use crate::model::sample::Expr;
 use haproxy_cfg_parser::model::{
     self, Arg, Bind, Call, CheckAction, CheckKind, CheckStep, Config, FormatPart, Mode, Proxy, ServerLine,
 };
-use haproxy_cfg_parser::{Finding, Severity, SystemWorld, setting};
+use haproxy_cfg_parser::{Diagnostic, Severity, SystemWorld, setting};
 use lb_tls::{
     Connector, Endpoint, EndpointError, EndpointUse, HttpUse, SniExpression, SniSources, Store, needs_capture,
 };
 use std::sync::Arc;
 
 /// Reads the certificates that the global and `crt-store` sections name.
-pub(super) fn store(config: &Config, options: &Options<'_>, diagnostics: &mut Vec<Finding>) -> Arc<Store> {
+pub(super) fn store(config: &Config, options: &Options<'_>, diagnostics: &mut Vec<Diagnostic>) -> Arc<Store> {
     let (store, errors) = Store::new(config, options.world);
     let mut context = Context::new(config, None);
     for (place, reason) in errors {
         context.problem(place.as_ref(), reason);
     }
-    diagnostics.extend(context.take_findings());
+    diagnostics.extend(context.take_diagnostics());
     // TLS session ticket keys are derived from seeds that the cluster shares. Keep the seeds, so that
     // existing tickets remain valid after a reload.
     if let Some(seeds) = options.previous.and_then(|plan| plan.store.derived_ticket_keys.seeds()) {
@@ -33,8 +33,8 @@ pub(super) fn store(config: &Config, options: &Options<'_>, diagnostics: &mut Ve
 }
 
 /// Returns the warnings from loading certificates, such as a skipped `.ocsp` file, as diagnostics.
-pub(super) fn store_diagnostics(store: &Store) -> Vec<Finding> {
-    let to_diagnostic = |(severity, text)| Finding::new(severity, None, format!("config : {text}"));
+pub(super) fn store_diagnostics(store: &Store) -> Vec<Diagnostic> {
+    let to_diagnostic = |(severity, text)| Diagnostic::new(severity, None, format!("config : {text}"));
     store.take_diagnostics().into_iter().map(to_diagnostic).collect()
 }
 
@@ -57,7 +57,7 @@ pub(super) fn endpoint(
     let compiled = Endpoint::compile(line, proxy, usage, &context.store, options.world);
 
     let mut report_proxy_error = |reason: String| {
-        context.record(Finding::new(
+        context.record(Diagnostic::new(
             Severity::Alert,
             Some(line.place.clone()),
             format!("Proxy '{}': {reason}", proxy.name),

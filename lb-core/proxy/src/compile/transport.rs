@@ -126,9 +126,7 @@ pub(super) fn static_transport(
         .ssl
         .then(|| build_connector(line, SniSources::default(), http_use, &mut tls_context))
         .transpose();
-    for finding in tls_context.take_findings() {
-        context.record(finding);
-    }
+    context.diagnostics.append(&mut tls_context.diagnostics);
     Ok((TransportOptions { tls: tls?, fast_open: false, ..transport_options(line, context)? }, sni))
 }
 

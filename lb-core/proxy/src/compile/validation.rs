@@ -35,9 +35,9 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use crate::base::pattern::ListCache;
-    use crate::compile::{Plan, PlanUse, compile_with_findings};
+    use crate::compile::{Options, Plan, PlanUse};
     use crate::testing::options;
-    use haproxy_cfg_parser::{Finding, Source, SystemWorld, parse};
+    use haproxy_cfg_parser::{Diagnostic, Source, SystemWorld, parse};
     use std::sync::Arc;
 
     /// Compiles two backends, the second with `lines`. Returns the plan if it is valid, and all messages.
@@ -52,10 +52,12 @@ mod tests {
                 {lines}\n"
         );
         let (config, _) = parse(&[Source::new("test.cfg", text)], &SystemWorld::default());
-        let messages = |findings: Vec<Finding>| findings.into_iter().map(|finding| finding.message).collect();
-        match compile_with_findings(&Arc::new(config), &options(None), plan_use) {
-            Ok((plan, findings)) => (Some(plan), messages(findings)),
-            Err(findings) => (None, messages(findings)),
+        let messages = |diagnostics: Vec<Diagnostic>| {
+            diagnostics.into_iter().map(|diagnostic| diagnostic.message).collect()
+        };
+        match crate::compile::compile(&Arc::new(config), &Options { plan_use, ..options(None) }) {
+            Ok((plan, diagnostics)) => (Some(plan), messages(diagnostics)),
+            Err(diagnostics) => (None, messages(diagnostics)),
         }
     }
 

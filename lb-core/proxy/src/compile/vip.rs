@@ -6,7 +6,7 @@
 
 use super::Options;
 use haproxy_cfg_parser::model::{Address, Bind, Config, Host};
-use haproxy_cfg_parser::{Finding, Severity};
+use haproxy_cfg_parser::{Diagnostic, Severity};
 use std::net::IpAddr;
 
 /// A virtual IP address (VIP), which this node holds only part of the time.
@@ -21,16 +21,16 @@ pub struct Vip {
 
 /// Reports `bind` and `stats socket` addresses that would accept connections to a VIP even while another node
 /// holds that VIP.
-pub(super) fn check(config: &Config, options: &Options<'_>) -> Vec<Finding> {
+pub(super) fn check(config: &Config, options: &Options<'_>) -> Vec<Diagnostic> {
     if options.held.is_empty() {
         return Vec::new();
     }
 
-    let mut findings = Vec::new();
+    let mut diagnostics = Vec::new();
     let relays: Vec<_> = config.log_forwards.iter().map(|section| section.to_frontend()).collect();
     for proxy in config.proxies.iter().chain(&relays).filter(|proxy| !proxy.disabled) {
         for bind in &proxy.binds {
-            findings.extend(check_line(bind, "bind", options, |vip| {
+            diagnostics.extend(check_line(bind, "bind", options, |vip| {
                 format!("use `bind {vip}:PORT` for the VIP")
             }));
         }
@@ -38,16 +38,16 @@ pub(super) fn check(config: &Config, options: &Options<'_>) -> Vec<Finding> {
 
     for socket in &config.global.stats_sockets {
         let help = |_| "bind it to one of the node's own addresses".to_owned();
-        findings.extend(check_line(&socket.bind, "stats socket", options, help));
+        diagnostics.extend(check_line(&socket.bind, "stats socket", options, help));
         for (address, text) in &socket.bind.addresses {
             if let Address::Inet { host: Host::Ip(ip), .. } = address
                 && options.held.iter().any(|vip| vip.ip == *ip)
             {
-                findings.push(vip_conflict(&socket.bind, "stats socket", text, *ip, &help(*ip)));
+                diagnostics.push(vip_conflict(&socket.bind, "stats socket", text, *ip, &help(*ip)));
             }
         }
     }
-    findings
+    diagnostics
 }
 
 /// Reports each wildcard address or hostname in `bind` that covers a VIP. Such a listener would accept
@@ -57,14 +57,14 @@ fn check_line(
     keyword: &str,
     options: &Options<'_>,
     help: impl Fn(IpAddr) -> String,
-) -> Vec<Finding> {
-    let mut findings = Vec::new();
+) -> Vec<Diagnostic> {
+    let mut diagnostics = Vec::new();
     for (address, text) in &bind.addresses {
         if let Some(vip) = covered_vip(address, bind, options) {
-            findings.push(vip_conflict(bind, keyword, text, vip, &help(vip)));
+            diagnostics.push(vip_conflict(bind, keyword, text, vip, &help(vip)));
         }
     }
-    findings
+    diagnostics
 }
 
 /// Returns the first unguarded VIP that a wildcard address or a host name covers.
@@ -83,11 +83,11 @@ fn covered_vip(address: &Address, bind: &Bind, options: &Options<'_>) -> Option<
     }
 }
 
-fn vip_conflict(bind: &Bind, keyword: &str, text: &str, vip: IpAddr, help: &str) -> Finding {
+fn vip_conflict(bind: &Bind, keyword: &str, text: &str, vip: IpAddr, help: &str) -> Diagnostic {
     let place = &bind.place;
-    Finding {
+    Diagnostic {
         help: Some(help.to_owned()),
-        ..Finding::new(
+        ..Diagnostic::new(
             Severity::Alert,
             Some(place.clone()),
             format!(
@@ -121,7 +121,7 @@ mod tests {
         let (config, _) = parse(&[Source::new("a.cfg", text)], &SystemWorld::default());
         compile(&Arc::new(config), &Options { held: &held, ..options(None) })
             .map(|(plan, _)| plan)
-            .map_err(|found| found.iter().map(|finding| finding.message.clone() + "\n").collect())
+            .map_err(|found| found.iter().map(|diagnostic| diagnostic.message.clone() + "\n").collect())
     }
 
     #[test]

@@ -7,7 +7,7 @@ use crate::isolate::{is_opaque_filter, isolate};
 use crate::secrets::Secrets;
 use crate::written::{self, Lines};
 use haproxy_cfg_parser::model::{Address, Host, Place, Proxy, Statement};
-use haproxy_cfg_parser::{Config, Diagnostic, Finding, Severity, Source, World};
+use haproxy_cfg_parser::{Config, Diagnostic, Severity, Source, World};
 use lb_engine::compile;
 use lb_proxy::compile::Plan;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -90,13 +90,12 @@ fn try_compile(
     node_name: &impl Fn(&Config) -> Option<String>,
 ) -> Attempt {
     world.is_parsing.set(true);
-    let (config, findings, statements) = haproxy_cfg_parser::parse_with_statements(sources, world);
-    let diagnostics = Finding::into_diagnostics(findings);
+    let (config, diagnostics, statements) = haproxy_cfg_parser::parse_with_statements(sources, world);
     world.is_parsing.set(false);
     // `PATTERN_HOSTS` collects the host names that were looked up. It is drained after parsing and after compiling.
     let networks = PATTERN_HOSTS.take();
 
-    let options = lb_proxy::compile::Options { threads: 1, maxconn: 1000, world, previous: None, held: &[] };
+    let options = lb_proxy::compile::Options::new(world);
     let mut warnings = warning_lines(&diagnostics);
     let plan = if diagnostics.iter().all(|diagnostic| diagnostic.severity != Severity::Alert) {
         match compile::compile(&Arc::new(isolate(config.clone(), node_name(&config))), &options) {

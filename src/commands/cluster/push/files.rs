@@ -138,8 +138,7 @@ pub(crate) fn collect(
         Some(cluster) => crate::load::cluster::all_vips(cluster, &parsed.cluster_options),
         None => Vec::new(),
     };
-    let options =
-        lb_proxy::compile::Options { threads: 1, maxconn: 1000, world: &world, previous: None, held: &held };
+    let options = lb_proxy::compile::Options { held: &held, ..lb_proxy::compile::Options::new(&world) };
     if let Ok((plan, _)) = compile::compile(&parsed, &options) {
         // Leave out the files that lb accesses at run time, such as those of ACME and service discovery, because each
         // node keeps them current itself.

@@ -6,7 +6,7 @@ use super::{diagnostic, local_node_name};
 use crate::load::cluster::enrollment;
 use crate::sys::reason;
 use haproxy_cfg_parser::model::{Cluster, Config, Trust};
-use haproxy_cfg_parser::{Finding, Severity, World};
+use haproxy_cfg_parser::{Diagnostic, Severity, World};
 use lb_consensus::transport::{Credentials, Identity};
 use std::path::Path;
 
@@ -18,7 +18,7 @@ pub(crate) fn credentials(
     cluster: &Cluster,
     config: &Config,
     world: &dyn World,
-    diagnostics: &mut Vec<Finding>,
+    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<Identity> {
     match load_identity(cluster, &local_node_name(config), world) {
         Ok((identity, warning)) => {

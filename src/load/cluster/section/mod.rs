@@ -14,7 +14,7 @@ use super::scripts::{Program, Scripts};
 use haproxy_cfg_parser::model::{
     AddressGroup, Cluster, ClusterOptions, Config, Guard, Holding, Node, Place, VirtualAddress,
 };
-use haproxy_cfg_parser::{Finding, Severity, World};
+use haproxy_cfg_parser::{Diagnostic, Severity, World};
 use lb_cluster::Events;
 use lb_cluster::health::Health;
 use lb_cluster::raft::{Group, Settings};
@@ -163,15 +163,19 @@ pub(crate) fn lists_local_node(config: &Config) -> bool {
     config.cluster.as_ref().is_some_and(|cluster| find_node(cluster, config).is_some())
 }
 
-pub(super) fn diagnostic(severity: Severity, cluster: &Cluster, place: &Place, text: &str) -> Finding {
+pub(super) fn diagnostic(severity: Severity, cluster: &Cluster, place: &Place, text: &str) -> Diagnostic {
     let message = format!("config : parsing [{place}] : cluster '{}' {text}", cluster.name);
-    Finding::new(severity, Some(place.clone()), message)
+    Diagnostic::new(severity, Some(place.clone()), message)
 }
 
 impl Membership {
     /// Finds this process in the node list and reads its credentials. Diagnostics are appended to
     /// `diagnostics`.
-    pub(crate) fn read(config: &Config, world: &dyn World, diagnostics: &mut Vec<Finding>) -> Option<Self> {
+    pub(crate) fn read(
+        config: &Config,
+        world: &dyn World,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<Self> {
         let cluster = config.cluster.as_ref()?;
         let options = &config.cluster_options;
         let place = &cluster.place;
@@ -385,7 +389,7 @@ impl Membership {
     }
 }
 
-fn unlisted_node_error(cluster: &Cluster, config: &Config) -> Finding {
+fn unlisted_node_error(cluster: &Cluster, config: &Config) -> Diagnostic {
     let name = local_node_name(config);
     let nodes: Vec<_> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
     let by_address = match config.global.localpeer {

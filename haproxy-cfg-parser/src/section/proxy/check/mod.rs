@@ -11,7 +11,7 @@ use crate::expr;
 use crate::language::reach::Stage;
 use crate::model::{self, CheckAction, CheckKind, CheckRequest, CheckStep, Expr, LogFormat, Mode};
 use crate::section::draft::Draft;
-use crate::{Finding, Severity};
+use crate::{Diagnostic, Severity};
 
 /// Parser state for a section's `http-check` and `tcp-check` rules.
 #[derive(Clone, Debug, Default)]
@@ -292,7 +292,8 @@ pub(crate) fn warn_ineffective_settings(cx: &mut Cx<'_>, draft: &Draft) {
     let checks = &draft.checks;
     let mut warn = |phase: ReportPhase, message: String, help: String| {
         let place = Some(draft.proxy.place.clone());
-        let diagnostic = Finding { help: Some(help), ..Finding::new(Severity::Warning, place, message) };
+        let diagnostic =
+            Diagnostic { help: Some(help), ..Diagnostic::new(Severity::Warning, place, message) };
         cx.deferred.push((cx.config.proxies.len(), phase, diagnostic));
     };
 

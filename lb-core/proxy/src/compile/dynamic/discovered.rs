@@ -15,7 +15,7 @@ use crate::model::proxy::Backend;
 use crate::model::server::{Server, ServerSetting};
 use haproxy_cfg_parser::model::{Config, ServerLine};
 use haproxy_cfg_parser::pinned;
-use haproxy_cfg_parser::{Finding, Rebased, Severity, World, setting};
+use haproxy_cfg_parser::{Diagnostic, Rebased, Severity, World, setting};
 use lb_wire::process;
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -108,7 +108,7 @@ pub fn configures_tiers(plan: &Plan, backend: &Backend) -> bool {
 }
 
 /// Checks that the server options on each `discover` line are valid for dynamic servers, and loads their TLS files.
-pub(in crate::compile) fn check_discoveries(plan: &Plan, world: &dyn World) -> Vec<Finding> {
+pub(in crate::compile) fn check_discoveries(plan: &Plan, world: &dyn World) -> Vec<Diagnostic> {
     let mut diagnostics = Vec::new();
     for backend in plan.backends.load().iter() {
         for discovery in &backend.discoveries {
@@ -123,7 +123,7 @@ pub(in crate::compile) fn check_discoveries(plan: &Plan, world: &dyn World) -> V
             {
                 let message = format!("'discover' in backend '{}' : {reason}", backend.name);
                 let place = Some(discovery.line.place.clone());
-                diagnostics.push(Finding::new(Severity::Alert, place, message));
+                diagnostics.push(Diagnostic::new(Severity::Alert, place, message));
             }
         }
     }

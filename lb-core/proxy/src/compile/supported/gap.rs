@@ -7,7 +7,7 @@ use crate::base::pattern::ListCache;
 use crate::compile::{self, Options, PlanUse};
 use haproxy_cfg_parser::model::{Config, Place, Refusal};
 use haproxy_cfg_parser::tables::section_of;
-use haproxy_cfg_parser::{Finding, FindingKind, Severity, World, WorldWrapper};
+use haproxy_cfg_parser::{Diagnostic, DiagnosticKind, Severity, World, WorldWrapper};
 use std::borrow::Cow;
 use std::collections::HashSet;
 use std::io;
@@ -79,17 +79,18 @@ pub fn gaps(config: &Arc<Config>, world: &dyn World) -> Vec<Gap> {
 
 /// Finds supported keywords used with unsupported values, by compiling the configuration.
 fn unsupported_values(config: &Arc<Config>, world: &dyn World) -> Vec<Gap> {
-    let options = Options { threads: 1, maxconn: 1000, world: &Offline(world), previous: None, held: &[] };
+    let world = Offline(world);
     let config = with_small_templates(config);
     let no_lists = ListCache::default();
-    let findings = match compile::compile_with_findings(&config, &options, PlanUse::Validation(&no_lists)) {
-        Ok((_, findings)) | Err(findings) => findings,
+    let options = Options { plan_use: PlanUse::Validation(&no_lists), ..Options::new(&world) };
+    let diagnostics = match compile::compile(&config, &options) {
+        Ok((_, diagnostics)) | Err(diagnostics) => diagnostics,
     };
 
     let mut seen = HashSet::new();
-    findings
+    diagnostics
         .into_iter()
-        .filter_map(|finding| gap_from_finding(&finding))
+        .filter_map(|diagnostic| gap_from_diagnostic(&diagnostic))
         .filter(|gap| seen.insert((gap.place.clone(), gap.reason.clone())))
         .collect()
 }
@@ -112,15 +113,15 @@ fn with_small_templates(config: &Arc<Config>) -> Arc<Config> {
     Arc::new(config)
 }
 
-/// Converts a finding of the compiler into an incompatibility. Returns `None` for ordinary configuration errors.
-fn gap_from_finding(finding: &Finding) -> Option<Gap> {
-    let place = finding.place.clone()?;
+/// Converts a diagnostic of the compiler into an incompatibility. Returns `None` for ordinary configuration errors.
+fn gap_from_diagnostic(diagnostic: &Diagnostic) -> Option<Gap> {
+    let place = diagnostic.place.clone()?;
     let start = format!("{place}] : ");
-    let text = finding.message.split_once(&start).map_or(finding.message.as_str(), |(_, text)| text);
-    let (kind, subject) = match (finding.kind, finding.severity) {
+    let text = diagnostic.message.split_once(&start).map_or(diagnostic.message.as_str(), |(_, text)| text);
+    let (kind, subject) = match (diagnostic.kind, diagnostic.severity) {
         // `gaps` has already listed the ignored keywords.
-        (FindingKind::IgnoredKeyword, _) => return None,
-        (FindingKind::Difference { subject }, _) => (Kind::Differs, subject),
+        (DiagnosticKind::IgnoredKeyword, _) => return None,
+        (DiagnosticKind::Difference { subject }, _) => (Kind::Differs, subject),
         (_, Severity::Notice) => (Kind::Differs, "Other"),
         (_, Severity::Alert) => (Kind::Unbuilt, quoted_refusal(text)?.subject()),
         _ => return None,
@@ -130,7 +131,7 @@ fn gap_from_finding(finding: &Finding) -> Option<Gap> {
 
 /// Returns the refusal whose whole message `text` includes.
 ///
-/// A refusal has no [`FindingKind`], because many reach the compiler as the `String` error of a released signature,
+/// A refusal has no [`DiagnosticKind`], because many reach the compiler as the `String` error of a module's callback,
 /// such as a converter's `build` function.
 fn quoted_refusal(text: &str) -> Option<Refusal> {
     Refusal::ALL.iter().copied().find(|refusal| text.contains(&refusal.to_string()))

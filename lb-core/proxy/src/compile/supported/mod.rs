@@ -19,7 +19,7 @@ pub use gap::{Gap, Kind, gaps};
 use crate::model::module;
 use haproxy_cfg_parser::model::{Class, Config, Use, Word};
 use haproxy_cfg_parser::tables::{CoreSupport, core_support, section_of};
-use haproxy_cfg_parser::{Finding, FindingKind, Severity};
+use haproxy_cfg_parser::{Diagnostic, DiagnosticKind, Severity};
 use std::collections::HashSet;
 
 /// The level of support for a configuration keyword.
@@ -126,16 +126,16 @@ fn unsupported_uses(config: &Config) -> impl Iterator<Item = Use> {
 
 /// Returns a diagnostic for each use of an ignored or rejected keyword, and for each unsupported argument that the
 /// parser has recorded.
-pub(super) fn check(config: &Config) -> Vec<Finding> {
+pub(super) fn check(config: &Config) -> Vec<Diagnostic> {
     let mut context = crate::model::plan::Context::new(config, None);
     for (place, refusal) in &config.modules.refusals {
         context.error(place, format!("{refusal}."));
     }
     let keywords = unsupported_uses(config).filter_map(|used| diagnostic(&used, support(&used.word)));
-    keywords.chain(context.take_findings()).collect()
+    keywords.chain(context.take_diagnostics()).collect()
 }
 
-fn diagnostic(used: &Use, support: Support) -> Option<Finding> {
+fn diagnostic(used: &Use, support: Support) -> Option<Diagnostic> {
     let Use { word: Word { class, name, section }, place } = used;
     let kind = match class {
         Class::Section => "section",
@@ -163,11 +163,12 @@ fn diagnostic(used: &Use, support: Support) -> Option<Finding> {
         ),
     };
 
-    let finding = Finding::new(severity, Some(place.clone()), format!("config : parsing [{place}] : {text}"));
+    let diagnostic =
+        Diagnostic::new(severity, Some(place.clone()), format!("config : parsing [{place}] : {text}"));
     if support == Support::Ignored {
-        return Some(Finding { kind: FindingKind::IgnoredKeyword, ..finding });
+        return Some(Diagnostic { kind: DiagnosticKind::IgnoredKeyword, ..diagnostic });
     }
-    Some(finding)
+    Some(diagnostic)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::model::filter::FilterEntry;
 use crate::model::module;
 use crate::model::resolve::Resolvers;
 use crate::model::server::Server;
-use haproxy_cfg_parser::{Diagnostic, Finding, FindingKind, Severity, SystemWorld, World, model, raw};
+use haproxy_cfg_parser::{Diagnostic, DiagnosticKind, Severity, SystemWorld, World, model, raw};
 use lb_tls::Store;
 use lb_wire::http::HeaderKey;
 use std::collections::HashMap;
@@ -97,9 +97,6 @@ pub struct Context<'a> {
     pub read: Option<&'a dyn World>,
     /// The diagnostics recorded so far.
     pub diagnostics: Vec<Diagnostic>,
-    /// The kinds of the recorded findings, by message. They are stored apart, because modules may edit the released
-    /// field `diagnostics`.
-    pub(crate) kinds: HashMap<String, FindingKind>,
     /// Set while the proxies of a file are compiled.
     pub(crate) memo: Option<Arc<Memo>>,
     /// Whether the proxy will carry no traffic, because its plan is only validated.
@@ -167,7 +164,6 @@ impl<'a> Context<'a> {
             hash_rules: Default::default(),
             read: None,
             diagnostics: Vec::new(),
-            kinds: HashMap::new(),
             memo: None,
             is_validating: false,
         }
@@ -257,22 +253,14 @@ impl<'a> Context<'a> {
         addresses.unwrap_or_default()
     }
 
-    /// Records a finding with its kind.
-    pub(crate) fn record(&mut self, finding: Finding) {
-        if finding.kind != FindingKind::Other {
-            self.kinds.insert(finding.message.clone(), finding.kind);
-        }
-        self.diagnostics.push(finding.into());
+    /// Records a diagnostic that is complete.
+    pub(crate) fn record(&mut self, diagnostic: Diagnostic) {
+        self.diagnostics.push(diagnostic);
     }
 
-    /// Removes the recorded diagnostics, and returns them with their kinds.
-    pub(crate) fn take_findings(&mut self) -> Vec<Finding> {
-        let mut findings = Vec::new();
-        for diagnostic in std::mem::take(&mut self.diagnostics) {
-            let kind = self.kinds.get(&diagnostic.message).copied().unwrap_or(FindingKind::Other);
-            findings.push(Finding::from_diagnostic(kind, diagnostic));
-        }
-        findings
+    /// Removes and returns the recorded diagnostics.
+    pub(crate) fn take_diagnostics(&mut self) -> Vec<Diagnostic> {
+        std::mem::take(&mut self.diagnostics)
     }
 
     /// Records an error, prefixing `message` with its location in HAProxy's format.
@@ -289,19 +277,13 @@ impl<'a> Context<'a> {
     #[doc(hidden)]
     pub fn advise(&mut self, place: &model::Place, message: impl std::fmt::Display) {
         let message = format!("config : parsing [{place}] : {message}");
-        self.record(Finding::advisory(Some(place.clone()), &message));
+        self.record(Diagnostic::advisory(Some(place.clone()), &message));
     }
 
     /// Records a diagnostic without the `config : parsing` prefix. HAProxy omits that prefix for problems
     /// that it finds after parsing.
     pub fn found(&mut self, severity: Severity, place: &model::Place, message: impl std::fmt::Display) {
-        self.diagnostics.push(Diagnostic {
-            severity,
-            place: Some(place.clone()),
-            span: None,
-            message: format!("[{place}] : {message}"),
-            help: None,
-        });
+        self.record(Diagnostic::new(severity, Some(place.clone()), format!("[{place}] : {message}")));
     }
 
     /// Records a notice like [`Self::found`], which `lb -c` lists under the heading `subject` instead of `Other`.
@@ -312,19 +294,13 @@ impl<'a> Context<'a> {
         place: &model::Place,
         message: impl std::fmt::Display,
     ) {
-        let notice = Finding::new(Severity::Notice, Some(place.clone()), format!("[{place}] : {message}"));
-        self.record(Finding { kind: FindingKind::Difference { subject }, ..notice });
+        let notice = Diagnostic::new(Severity::Notice, Some(place.clone()), format!("[{place}] : {message}"));
+        self.record(Diagnostic { kind: DiagnosticKind::Difference { subject }, ..notice });
     }
 
     /// Records an error without a location.
     pub fn alert(&mut self, message: String) {
-        self.diagnostics.push(Diagnostic {
-            severity: Severity::Alert,
-            place: None,
-            span: None,
-            message,
-            help: None,
-        });
+        self.record(Diagnostic::new(Severity::Alert, None, message));
     }
 
     /// Records an error whose location may be unknown.
@@ -336,13 +312,11 @@ impl<'a> Context<'a> {
     }
 
     fn report(&mut self, severity: Severity, place: &model::Place, message: impl std::fmt::Display) {
-        self.diagnostics.push(Diagnostic {
+        self.record(Diagnostic::new(
             severity,
-            place: Some(place.clone()),
-            span: None,
-            message: format!("config : parsing [{place}] : {message}"),
-            help: None,
-        });
+            Some(place.clone()),
+            format!("config : parsing [{place}] : {message}"),
+        ));
     }
 }
 

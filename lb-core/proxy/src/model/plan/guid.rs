@@ -5,7 +5,7 @@ use super::Plan;
 use crate::model::proxy::Backend;
 use crate::model::server::Server;
 use haproxy_cfg_parser::model::{Address, Bind, Config, Place, Proxy, ServerLine};
-use haproxy_cfg_parser::{Finding, Severity, setting};
+use haproxy_cfg_parser::{Diagnostic, Severity, setting};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::OnceLock;
@@ -108,7 +108,7 @@ fn proxy_declarations(proxy: &Proxy) -> Vec<GuidDeclaration<'_>> {
 }
 
 /// Reports invalid and duplicate GUIDs.
-pub(crate) fn check(config: &Config) -> Vec<Finding> {
+pub(crate) fn check(config: &Config) -> Vec<Diagnostic> {
     let mut owners: HashMap<String, String> = HashMap::new();
     let mut diagnostics = Vec::new();
     for GuidDeclaration { guid, owner, place, keyword } in declarations(config) {
@@ -121,7 +121,7 @@ pub(crate) fn check(config: &Config) -> Vec<Finding> {
             continue;
         };
 
-        diagnostics.push(Finding::new(
+        diagnostics.push(Diagnostic::new(
             Severity::Alert,
             Some(place.clone()),
             format!("config : parsing [{place}] : {keyword}: {reason}"),

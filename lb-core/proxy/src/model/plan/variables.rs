@@ -9,7 +9,7 @@ use crate::model::exchange::Exchange;
 use crate::model::log::{Format, Style};
 use crate::model::sample::{Expr, VarKey, stage_process_variables};
 use haproxy_cfg_parser::model::{self, ActionArg, Config};
-use haproxy_cfg_parser::{Finding, World, pinned};
+use haproxy_cfg_parser::{Diagnostic, World, pinned};
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
@@ -32,7 +32,7 @@ pub struct Variables {
 
 impl Variables {
     /// Compiles the `set-var` lines and returns any diagnostics.
-    pub(crate) fn compile(config: &Config, world: &dyn World) -> (Self, Vec<Finding>) {
+    pub(crate) fn compile(config: &Config, world: &dyn World) -> (Self, Vec<Diagnostic>) {
         let lines = &config.global.set_vars;
         let mut context = Context::new(config, None);
         context.read = Some(world);
@@ -46,7 +46,7 @@ impl Variables {
         }
         let map_hashes: Vec<u64> = maps.iter().map(|(_, hash)| *hash).collect();
         let config_hash = pinned::hash(&(named_environment(config, &text), &text, map_hashes));
-        (Self { config_hash, values, maps, precomputed: OnceLock::new() }, context.take_findings())
+        (Self { config_hash, values, maps, precomputed: OnceLock::new() }, context.take_diagnostics())
     }
 
     /// Returns a hash of what `config` sets the variable `name` from: its `set-var` lines, and the earlier lines,
