@@ -3,7 +3,8 @@
 //! A module can add filters, services, actions, fetches and converters. A keyword that HAProxy already has is
 //! not added. The parser treats the arguments as plain text and leaves their validation to the module.
 
-use crate::language::{Ruleset, Type};
+use crate::language::Type;
+use crate::model::rule::Kind;
 use std::sync::LazyLock;
 
 /// Description shown for every keyword that a plug-in module adds.
@@ -17,7 +18,7 @@ pub(crate) const ARGUMENTS: &str = "[string,string,string,string,string]";
 pub enum Word {
     Filter(&'static str),
     Service(&'static str),
-    Action(&'static str, Ruleset),
+    Action(&'static str, Kind),
     Fetch(&'static str, Type),
     Converter { name: &'static str, input: Type, output: Type },
 }

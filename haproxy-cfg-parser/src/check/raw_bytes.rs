@@ -5,6 +5,7 @@ use super::names::advisory;
 use super::proxies::title;
 use crate::Diagnostic;
 use crate::language::fetch::reads_raw_bytes;
+use crate::model::rule::Kind;
 use crate::model::{ActionArg, Condition, FormatPart, LogFormat, Mode, Proxy};
 
 pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
@@ -70,21 +71,13 @@ fn check_format(format: &LogFormat, diagnostics: &mut Vec<Diagnostic>) {
 
 /// Lists the conditions that HAProxy checks for layer 6 fetches.
 fn conditions(proxy: &Proxy) -> impl Iterator<Item = &Condition> {
-    let rulesets = [
-        &proxy.tcp_request_connection,
-        &proxy.tcp_request_session,
-        &proxy.tcp_request_content,
-        &proxy.tcp_response_content,
-        &proxy.http_request,
-        &proxy.http_response,
-        &proxy.http_after_response,
-    ];
+    let rules = Kind::ALL.into_iter().flat_map(|kind| proxy.ruleset(kind));
     proxy
         .use_backend
         .iter()
         .map(|rule| &rule.condition)
         .chain(proxy.use_server.iter().map(|rule| &rule.condition))
         .chain(proxy.stick.iter().map(|rule| &rule.condition))
-        .chain(rulesets.into_iter().flatten().map(|rule| &rule.condition))
+        .chain(rules.map(|rule| &rule.condition))
         .flatten()
 }

@@ -70,18 +70,7 @@ fn check_acl_groups(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic
 
 /// Returns the conditions of all lines of `proxy`.
 fn conditions<'a>(config: &'a Config, proxy: &'a Proxy) -> Vec<&'a Condition> {
-    let rulesets = [
-        &proxy.tcp_request_connection,
-        &proxy.tcp_request_session,
-        &proxy.tcp_request_content,
-        &proxy.http_request,
-        &proxy.redirects,
-        &proxy.tcp_response_content,
-        &proxy.http_response,
-        &proxy.http_after_response,
-    ];
-    let mut all: Vec<&Condition> =
-        rulesets.into_iter().flatten().filter_map(|rule| rule.condition.as_ref()).collect();
+    let mut all: Vec<&Condition> = proxy.rules().filter_map(|rule| rule.condition.as_ref()).collect();
     all.extend(proxy.use_backend.iter().filter_map(|rule| rule.condition.as_ref()));
     all.extend(proxy.use_server.iter().filter_map(|rule| rule.condition.as_ref()));
     all.extend(proxy.stick.iter().filter_map(|rule| rule.condition.as_ref()));

@@ -6,13 +6,11 @@ pub mod fetch;
 pub mod format;
 pub(crate) mod group;
 pub mod reach;
-mod ruleset;
 mod signature;
 mod traits;
 
 pub use converter::Converter;
 pub use fetch::Fetch;
-pub use ruleset::Ruleset;
 pub(crate) use signature::{Param, Signature};
 #[doc(hidden)]
 pub use traits::Traits;

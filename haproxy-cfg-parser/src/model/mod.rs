@@ -20,7 +20,7 @@ mod peers;
 mod proxy;
 mod refusal;
 mod resolvers;
-mod rule;
+pub mod rule;
 mod section;
 mod server;
 pub(crate) mod server_origin;
@@ -57,7 +57,7 @@ pub use proxy::*;
 #[doc(hidden)]
 pub use refusal::Refusal;
 pub use resolvers::*;
-pub use rule::*;
+pub use rule::{Action, ActionArg, Rule, UseBackend, UseServer};
 pub use section::*;
 pub use server::*;
 #[doc(hidden)]

@@ -1,6 +1,97 @@
 //! Rules, each consisting of an action, its arguments and an optional condition.
 
-use super::{Condition, Expr, LogFormat, Place, VarName};
+use super::{Condition, Expr, LogFormat, Place, Proxy, VarName};
+
+/// Type of a ruleset, which determines when its rules run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Kind {
+    /// `tcp-request connection` rules.
+    TcpConnection,
+    /// `tcp-request session` rules.
+    TcpSession,
+    /// `tcp-request content` rules.
+    TcpContent,
+    /// `tcp-response content` rules.
+    TcpResponse,
+    /// `http-request` rules.
+    HttpRequest,
+    /// `http-response` rules.
+    HttpResponse,
+    /// `http-after-response` rules.
+    HttpAfterResponse,
+}
+
+impl Kind {
+    /// All ruleset types.
+    pub const ALL: [Self; 7] = [
+        Self::TcpConnection,
+        Self::TcpSession,
+        Self::TcpContent,
+        Self::TcpResponse,
+        Self::HttpRequest,
+        Self::HttpResponse,
+        Self::HttpAfterResponse,
+    ];
+
+    /// Returns the configuration keyword that introduces rules of this type.
+    pub fn keyword(self) -> &'static str {
+        match self {
+            Self::TcpConnection => "tcp-request connection",
+            Self::TcpSession => "tcp-request session",
+            Self::TcpContent => "tcp-request content",
+            Self::TcpResponse => "tcp-response content",
+            Self::HttpRequest => "http-request",
+            Self::HttpResponse => "http-response",
+            Self::HttpAfterResponse => "http-after-response",
+        }
+    }
+
+    /// Returns the ruleset type for a configuration keyword.
+    pub fn of(keyword: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.keyword() == keyword)
+    }
+
+    /// Returns whether the ruleset's actions operate on the response.
+    pub fn is_response(self) -> bool {
+        matches!(self, Self::TcpResponse | Self::HttpResponse | Self::HttpAfterResponse)
+    }
+
+    pub(crate) const fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
+impl Proxy {
+    /// Returns the section's rules of one type.
+    pub fn ruleset(&self, kind: Kind) -> &[Rule] {
+        match kind {
+            Kind::TcpConnection => &self.tcp_request_connection,
+            Kind::TcpSession => &self.tcp_request_session,
+            Kind::TcpContent => &self.tcp_request_content,
+            Kind::TcpResponse => &self.tcp_response_content,
+            Kind::HttpRequest => &self.http_request,
+            Kind::HttpResponse => &self.http_response,
+            Kind::HttpAfterResponse => &self.http_after_response,
+        }
+    }
+
+    pub(crate) fn ruleset_mut(&mut self, kind: Kind) -> &mut Vec<Rule> {
+        match kind {
+            Kind::TcpConnection => &mut self.tcp_request_connection,
+            Kind::TcpSession => &mut self.tcp_request_session,
+            Kind::TcpContent => &mut self.tcp_request_content,
+            Kind::TcpResponse => &mut self.tcp_response_content,
+            Kind::HttpRequest => &mut self.http_request,
+            Kind::HttpResponse => &mut self.http_response,
+            Kind::HttpAfterResponse => &mut self.http_after_response,
+        }
+    }
+
+    /// Returns the rules of all rulesets, followed by the `redirect` lines.
+    pub fn rules(&self) -> impl Iterator<Item = &Rule> {
+        Kind::ALL.into_iter().flat_map(|kind| self.ruleset(kind)).chain(&self.redirects)
+    }
+}
 
 /// A line of `http-request`, `http-response`, `http-after-response`, `tcp-request ...` or `tcp-response ...`.
 #[derive(Clone, Debug)]

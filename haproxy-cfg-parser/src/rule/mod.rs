@@ -31,13 +31,13 @@ mod parsers {
 use crate::context::{Acls, Args, Cx};
 use crate::expr::{ExprContext, condition};
 use crate::language::reach::Stage;
+use crate::model::rule::Kind;
 use crate::model::{Action, ActionArg, Class, Condition, ProxyKind, Rule};
-use action::Ruleset;
 
 /// The rule set and the section in which a rule appears.
 #[derive(Clone, Copy)]
 pub(crate) struct RuleContext<'a> {
-    pub(crate) ruleset: Ruleset,
+    pub(crate) ruleset: Kind,
     pub(crate) kind: ProxyKind,
     /// The section as diagnostics refer to it, e.g. `frontend 'x'`.
     pub(crate) section: &'a str,
@@ -53,14 +53,14 @@ impl RuleContext<'_> {
 
 /// Returns the points in a stream's processing at which a rule set runs. For example, `http-request` rules in
 /// a `listen` section run at `FrontendRequest` and `BackendRequest`.
-pub(crate) fn stages(ruleset: Ruleset, kind: ProxyKind) -> Vec<Stage> {
+pub(crate) fn stages(ruleset: Kind, kind: ProxyKind) -> Vec<Stage> {
     let (frontend_stage, backend_stage) = match ruleset {
-        Ruleset::TcpConnection => (Some(Stage::FrontendConnection), None),
-        Ruleset::TcpSession => (Some(Stage::FrontendSession), None),
-        Ruleset::TcpContent => (Some(Stage::FrontendContent), Some(Stage::BackendContent)),
-        Ruleset::TcpResponse => (None, Some(Stage::BackendResponseContent)),
-        Ruleset::HttpRequest => (Some(Stage::FrontendRequest), Some(Stage::BackendRequest)),
-        Ruleset::HttpResponse | Ruleset::HttpAfterResponse => {
+        Kind::TcpConnection => (Some(Stage::FrontendConnection), None),
+        Kind::TcpSession => (Some(Stage::FrontendSession), None),
+        Kind::TcpContent => (Some(Stage::FrontendContent), Some(Stage::BackendContent)),
+        Kind::TcpResponse => (None, Some(Stage::BackendResponseContent)),
+        Kind::HttpRequest => (Some(Stage::FrontendRequest), Some(Stage::BackendRequest)),
+        Kind::HttpResponse | Kind::HttpAfterResponse => {
             (Some(Stage::FrontendResponse), Some(Stage::BackendResponse))
         }
     };
@@ -205,7 +205,7 @@ fn unknown_action(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, context: RuleCont
     let keyword = ruleset.keyword();
     let names = names.join(", ");
     let text = match ruleset {
-        Ruleset::HttpRequest | Ruleset::HttpResponse | Ruleset::HttpAfterResponse => {
+        Kind::HttpRequest | Kind::HttpResponse | Kind::HttpAfterResponse => {
             format!("{here}: '{keyword}' expects {names}, but got '{word}'{missing}.")
         }
         _ => format!("{here} : '{keyword}' expects {names} in {} (got '{word}').", context.section),

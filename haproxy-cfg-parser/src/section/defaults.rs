@@ -209,17 +209,8 @@ impl DefaultsEntry {
 }
 
 impl Proxy {
-    /// Returns true if the section has any TCP or HTTP rules.
+    /// Returns true if the section has any rules.
     pub(crate) fn has_rules(&self) -> bool {
-        let sets = [
-            &self.http_request,
-            &self.http_response,
-            &self.http_after_response,
-            &self.tcp_request_connection,
-            &self.tcp_request_session,
-            &self.tcp_request_content,
-            &self.tcp_response_content,
-        ];
-        sets.iter().any(|set| !set.is_empty())
+        self.rules().next().is_some()
     }
 }

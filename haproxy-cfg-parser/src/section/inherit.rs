@@ -1,6 +1,7 @@
 //! Inheritance of settings from a `defaults` section (manual 4).
 
-use crate::model::{Acl, Mode, NamedDefaults, Place, Proxy, ProxyKind, Rule, Test};
+use crate::model::rule::Kind;
+use crate::model::{Acl, Mode, NamedDefaults, Place, Proxy, ProxyKind, Test};
 use crate::value;
 use std::collections::HashSet;
 
@@ -43,8 +44,8 @@ pub(super) fn inherit(proxy: &mut Proxy, kind: ProxyKind, is_defaults: bool, pla
     proxy.description = None;
     if is_defaults {
         // When one `defaults` section inherits from another, rules and ACLs are not passed on.
-        for rules in rulesets(proxy) {
-            rules.clear();
+        for ruleset in Kind::ALL {
+            proxy.ruleset_mut(ruleset).clear();
         }
         proxy.acls.clear();
         return;
@@ -62,18 +63,6 @@ pub(super) fn inherit(proxy: &mut Proxy, kind: ProxyKind, is_defaults: bool, pla
     }
 }
 
-fn rulesets(proxy: &mut Proxy) -> [&mut Vec<Rule>; 7] {
-    [
-        &mut proxy.http_request,
-        &mut proxy.http_response,
-        &mut proxy.http_after_response,
-        &mut proxy.tcp_request_connection,
-        &mut proxy.tcp_request_session,
-        &mut proxy.tcp_request_content,
-        &mut proxy.tcp_response_content,
-    ]
-}
-
 /// Renames the ACLs inherited from `defaults`, so that only rules from `defaults` can reference them. The new
 /// names contain spaces, so they cannot clash with the ACLs that the proxy declares.
 fn namespace_acls(proxy: &mut Proxy) {
@@ -88,9 +77,9 @@ fn namespace_acls(proxy: &mut Proxy) {
         *name = qualified(name);
     }
 
-    for rule in rulesets(proxy).into_iter().flatten() {
-        let Some(condition) = &mut rule.condition else { continue };
-        for term in condition.any_of.iter_mut().flatten() {
+    for ruleset in Kind::ALL {
+        let conditions = proxy.ruleset_mut(ruleset).iter_mut().filter_map(|rule| rule.condition.as_mut());
+        for term in conditions.flat_map(|condition| &mut condition.any_of).flatten() {
             if let Test::Named(name) = &mut term.test
                 && names.contains(name)
             {

@@ -7,7 +7,7 @@
 #[doc(hidden)]
 pub use crate::language::Traits;
 pub use crate::language::{Converter, Fetch, Row, Type, acl, converter, fetch, format, reach, section_of};
-pub use crate::rule::action::{self, Ruleset};
+pub use crate::rule::action;
 #[doc(hidden)]
 pub use crate::section::keywords::{
     CoreSupport, Demands, core_support, global_demands, is_shared_in_cluster,

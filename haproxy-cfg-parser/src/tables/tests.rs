@@ -2,9 +2,10 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use super::{Ruleset, Type, action, converter, fetch, rows};
+use super::{Type, action, converter, fetch, rows};
 use crate::language::{Param, Signature};
 use crate::model::Class;
+use crate::model::rule::Kind;
 use crate::section::keywords::{
     bind, cluster, global, option, other, proxy, resolvers, server, timeout, tune, userlist,
 };
@@ -189,7 +190,7 @@ fn examples_of_actions_parse() {
         assert!(found.is_empty(), "{line}: {found:?}");
         assert!(row.full_name.starts_with(row.ruleset.keyword()), "{}", row.full_name);
     }
-    assert_eq!(Ruleset::ALL.len(), 7);
+    assert_eq!(Kind::ALL.len(), 7);
 }
 
 /// Returns a valid argument of the given type.

@@ -7,19 +7,19 @@ mod shared;
 
 use super::Reader;
 use crate::extension::{self, Word};
-pub use crate::language::Ruleset;
 use crate::model::ActionArg;
+use crate::model::rule::Kind;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-const CONNECTION: u8 = Ruleset::TcpConnection.bit();
-const SESSION: u8 = Ruleset::TcpSession.bit();
-const CONTENT: u8 = Ruleset::TcpContent.bit();
-const TCP_RESPONSE: u8 = Ruleset::TcpResponse.bit();
+const CONNECTION: u8 = Kind::TcpConnection.bit();
+const SESSION: u8 = Kind::TcpSession.bit();
+const CONTENT: u8 = Kind::TcpContent.bit();
+const TCP_RESPONSE: u8 = Kind::TcpResponse.bit();
 const TCP: u8 = CONNECTION | SESSION | CONTENT;
-const REQUEST: u8 = Ruleset::HttpRequest.bit();
-const RESPONSE: u8 = Ruleset::HttpResponse.bit();
-const AFTER: u8 = Ruleset::HttpAfterResponse.bit();
+const REQUEST: u8 = Kind::HttpRequest.bit();
+const RESPONSE: u8 = Kind::HttpResponse.bit();
+const AFTER: u8 = Kind::HttpAfterResponse.bit();
 const HTTP: u8 = REQUEST | RESPONSE | AFTER;
 
 type Parse = fn(&mut Reader<'_, '_, '_>) -> Result<Vec<ActionArg>, String>;
@@ -52,7 +52,7 @@ pub struct Action {
     /// Action name without numeric suffix or parentheses, e.g. `track-sc` or `sc-inc-gpc`.
     pub name: &'static str,
     /// Rule set in which the action is used.
-    pub ruleset: Ruleset,
+    pub ruleset: Kind,
     /// Whether the name is followed by arguments in parentheses.
     pub parens: bool,
     /// Synopsis of the arguments, e.g. `NAME FORMAT`.
@@ -84,7 +84,7 @@ static ACTIONS: LazyLock<Vec<Action>> = LazyLock::new(|| {
 
     let mut actions = Vec::new();
     for row in builtin.chain(&extensions) {
-        for ruleset in Ruleset::ALL.into_iter().filter(|ruleset| row.rulesets & ruleset.bit() != 0) {
+        for ruleset in Kind::ALL.into_iter().filter(|ruleset| row.rulesets & ruleset.bit() != 0) {
             actions.push(Action {
                 // The table is built once per process, so the leak is bounded.
                 full_name: Box::leak(format!("{} {}", ruleset.keyword(), row.name).into_boxed_str()),
@@ -107,13 +107,13 @@ pub fn all() -> impl Iterator<Item = &'static Action> {
 }
 
 /// Returns the actions allowed in a rule set.
-pub fn of(ruleset: Ruleset) -> impl Iterator<Item = &'static Action> {
+pub fn of(ruleset: Kind) -> impl Iterator<Item = &'static Action> {
     all().filter(move |action| action.ruleset == ruleset)
 }
 
 /// Looks up the action named by `word`. Also returns the text in its parentheses, if any.
-pub(crate) fn find(ruleset: Ruleset, word: &str) -> Option<(&'static Action, Option<&str>)> {
-    static INDEX: LazyLock<HashMap<(Ruleset, &str), &Action>> =
+pub(crate) fn find(ruleset: Kind, word: &str) -> Option<(&'static Action, Option<&str>)> {
+    static INDEX: LazyLock<HashMap<(Kind, &str), &Action>> =
         LazyLock::new(|| all().map(|action| ((action.ruleset, action.name), action)).collect());
     let (name, paren) = match word.split_once('(') {
         Some((name, rest)) => (name, Some(rest.strip_suffix(')').unwrap_or(rest))),

@@ -4,26 +4,20 @@
 use super::order::{self, RuleKind};
 use crate::Severity;
 use crate::context::{Args, Cx};
+use crate::model::rule::Kind;
 use crate::model::{Action, ActionArg, CaptureSlot, Class, Proxy, Rule};
-use crate::rule::action::Ruleset;
 use crate::rule::{self, Reader, RuleContext};
 use crate::section::draft::Draft;
 use crate::value;
 
-fn add(
-    cx: &mut Cx<'_>,
-    draft: &mut Draft,
-    args: &Args<'_>,
-    ruleset: Ruleset,
-    list: fn(&mut Proxy) -> &mut Vec<Rule>,
-) {
+fn add(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, ruleset: Kind) {
     if draft.is_defaults && draft.proxy.name.is_empty() {
         let word = ruleset.keyword();
         cx.error(args, 0, format!("'{word}' not allowed in anonymous 'defaults' section."));
         return;
     }
 
-    warn_if_unreachable(cx, draft, args, ruleset, list);
+    warn_if_unreachable(cx, draft, args, ruleset);
     let at = ruleset.keyword().split(' ').count();
     let title = draft.title();
     let context = RuleContext { ruleset, kind: draft.proxy.kind, section: &title, acls: &draft.acls };
@@ -31,22 +25,22 @@ fn add(
     let Some(mut rule) = rule::rule(cx, args, at, context) else { return };
     check_capture_length(cx, draft, args, ruleset, &rule);
     allocate_capture_slot(&mut rule, &mut draft.proxy);
-    list(&mut draft.proxy).push(rule);
+    draft.proxy.ruleset_mut(ruleset).push(rule);
 
     let kind = match ruleset {
-        Ruleset::HttpRequest => RuleKind::HttpRequest,
-        Ruleset::TcpConnection => RuleKind::TcpConnection,
-        Ruleset::TcpSession => RuleKind::TcpSession,
-        Ruleset::TcpContent => RuleKind::TcpContent,
-        Ruleset::HttpResponse => {
+        Kind::HttpRequest => RuleKind::HttpRequest,
+        Kind::TcpConnection => RuleKind::TcpConnection,
+        Kind::TcpSession => RuleKind::TcpSession,
+        Kind::TcpContent => RuleKind::TcpContent,
+        Kind::HttpResponse => {
             draft.order.record_http_response();
             return;
         }
-        Ruleset::TcpResponse => {
+        Kind::TcpResponse => {
             order::check_tcp_response(cx, draft, args);
             return;
         }
-        Ruleset::HttpAfterResponse => return,
+        Kind::HttpAfterResponse => return,
     };
     // HAProxy warns about a rule's order before it warns about its condition.
     let before_order_warning = cx.diagnostic_count();
@@ -56,18 +50,11 @@ fn add(
 
 /// Warns if the section's previous HTTP rule is final and unconditional, which makes this rule
 /// unreachable.
-fn warn_if_unreachable(
-    cx: &mut Cx<'_>,
-    draft: &mut Draft,
-    args: &Args<'_>,
-    ruleset: Ruleset,
-    list: fn(&mut Proxy) -> &mut Vec<Rule>,
-) {
+fn warn_if_unreachable(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, ruleset: Kind) {
     let start = draft.proxy.place.line;
-    let Some(last) = list(&mut draft.proxy).last() else { return };
+    let Some(last) = draft.proxy.ruleset(ruleset).last() else { return };
     let is_own = last.place.file == cx.place.file && last.place.line > start;
-    let is_http =
-        matches!(ruleset, Ruleset::HttpRequest | Ruleset::HttpResponse | Ruleset::HttpAfterResponse);
+    let is_http = matches!(ruleset, Kind::HttpRequest | Kind::HttpResponse | Kind::HttpAfterResponse);
     let conditional = |arg: &ActionArg| matches!(arg, ActionArg::Keyed("ignore-empty", _));
     let is_final = matches!(last.action.name, "allow" | "auth" | "deny" | "redirect" | "return" | "tarpit")
         && !last.action.args.iter().any(conditional);
@@ -82,10 +69,10 @@ fn warn_if_unreachable(
 }
 
 /// Warns about `capture ... len` where it cannot declare a slot. HAProxy rejects such a rule.
-fn check_capture_length(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, ruleset: Ruleset, rule: &Rule) {
+fn check_capture_length(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, ruleset: Kind, rule: &Rule) {
     let declares_slot =
         rule.action.name == "capture" && rule.action.args.iter().any(|arg| arg.keyed("len").is_some());
-    let is_request = matches!(ruleset, Ruleset::HttpRequest | Ruleset::TcpContent);
+    let is_request = matches!(ruleset, Kind::HttpRequest | Kind::TcpContent);
     let may_declare = is_request && draft.proxy.kind.is_frontend();
     if declares_slot && !may_declare {
         let text =
@@ -112,31 +99,31 @@ fn allocate_capture_slot(rule: &mut Rule, proxy: &mut Proxy) {
 }
 
 pub(crate) fn http_request(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    add(cx, draft, args, Ruleset::HttpRequest, |proxy| &mut proxy.http_request);
+    add(cx, draft, args, Kind::HttpRequest);
 }
 
 pub(crate) fn http_response(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    add(cx, draft, args, Ruleset::HttpResponse, |proxy| &mut proxy.http_response);
+    add(cx, draft, args, Kind::HttpResponse);
 }
 
 pub(crate) fn http_after_response(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    add(cx, draft, args, Ruleset::HttpAfterResponse, |proxy| &mut proxy.http_after_response);
+    add(cx, draft, args, Kind::HttpAfterResponse);
 }
 
 pub(crate) fn tcp_connection(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    add(cx, draft, args, Ruleset::TcpConnection, |proxy| &mut proxy.tcp_request_connection);
+    add(cx, draft, args, Kind::TcpConnection);
 }
 
 pub(crate) fn tcp_session(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    add(cx, draft, args, Ruleset::TcpSession, |proxy| &mut proxy.tcp_request_session);
+    add(cx, draft, args, Kind::TcpSession);
 }
 
 pub(crate) fn tcp_content(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    add(cx, draft, args, Ruleset::TcpContent, |proxy| &mut proxy.tcp_request_content);
+    add(cx, draft, args, Kind::TcpContent);
 }
 
 pub(crate) fn tcp_response(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    add(cx, draft, args, Ruleset::TcpResponse, |proxy| &mut proxy.tcp_response_content);
+    add(cx, draft, args, Kind::TcpResponse);
 }
 
 pub(crate) fn inspect_delay(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
@@ -184,7 +171,7 @@ pub(crate) fn redirect(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 }
 
 fn redirect_rule(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>) -> Result<Rule, String> {
-    let stages = rule::stages(Ruleset::HttpRequest, draft.proxy.kind);
+    let stages = rule::stages(Kind::HttpRequest, draft.proxy.kind);
     let site = crate::expr::ExprContext::new(stages.iter().fold(0, |mask, stage| mask | stage.bit()));
     let mut reader = Reader::new(cx, *args, 1, site, None, "redirect");
     let action = Action { name: "redirect", args: rule::redirect_line(&mut reader)? };

@@ -5,7 +5,7 @@ use crate::context::{Args, Cx};
 use crate::expr;
 use crate::language::reach::Stage;
 use crate::model::StatsPage;
-use crate::rule::action::Ruleset;
+use crate::model::rule::Kind;
 use crate::rule::{self, RuleContext};
 use crate::section::draft::Draft;
 use crate::value::{self, TimeError};
@@ -158,7 +158,7 @@ pub(crate) fn http_request(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) 
 
     let title = draft.title();
     let context = RuleContext {
-        ruleset: Ruleset::HttpRequest,
+        ruleset: Kind::HttpRequest,
         kind: draft.proxy.kind,
         section: &title,
         acls: &draft.acls,

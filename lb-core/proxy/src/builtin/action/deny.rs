@@ -3,7 +3,7 @@
 use super::{REQUEST, REQUEST_RESPONSE};
 use crate::model::exchange::{Cause, Phase};
 use crate::model::rule::action::{ActionBuilder, ActionSpec, BuildResult, Payload, act, action};
-use crate::model::rule::{Reply, Verdict};
+use crate::model::rule::{Reply, Verdict, reply_phase};
 
 pub(super) const ROWS: &[ActionSpec] =
     &[action("deny", REQUEST_RESPONSE, deny), action("tarpit", REQUEST, tarpit)];
@@ -11,7 +11,7 @@ pub(super) const ROWS: &[ActionSpec] =
 fn deny(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let default_status = if build.kind.is_response() { 502 } else { 403 };
     act((Payload::for_deny(build, default_status)?, build.kind), |(payload, kind), exchange| {
-        let message = payload.final_message(exchange, Cause::Proxy, kind.reply_phase());
+        let message = payload.final_message(exchange, Cause::Proxy, reply_phase(*kind));
         Verdict::Reply(Reply::denied(message, *kind))
     })
 }

@@ -6,7 +6,7 @@ use crate::base::sample::Type;
 use crate::model::rule::action::ActionSpec;
 use crate::model::sample::converter::{ConverterSpec, Output};
 use haproxy_cfg_parser::extension::{Provider, Word};
-use haproxy_cfg_parser::tables::{self, Ruleset};
+use haproxy_cfg_parser::tables;
 
 inventory::submit! { Provider(words) }
 
@@ -23,13 +23,7 @@ fn words() -> Vec<Word> {
 
 /// Returns one word for each ruleset that allows the action.
 fn action_words(spec: &ActionSpec) -> Vec<Word> {
-    let mut words = Vec::new();
-    for ruleset in Ruleset::ALL {
-        if spec.kinds.iter().any(|kind| kind.keyword() == ruleset.keyword()) {
-            words.push(Word::Action(spec.name, ruleset));
-        }
-    }
-    words
+    spec.kinds.iter().map(|kind| Word::Action(spec.name, *kind)).collect()
 }
 
 fn converter_word(spec: &ConverterSpec) -> Word {

@@ -107,17 +107,7 @@ pub(crate) type ListKey<'a> = (Option<&'a str>, &'a str, u64);
 /// Returns the lines of `proxy` that can have inline patterns, each with a description that identifies the line
 /// across reloads. The descriptions are hashed and stored, so their format must not change.
 fn pattern_lines(proxy: &Proxy) -> Vec<(&Place, String)> {
-    let rulesets = [
-        &proxy.tcp_request_connection,
-        &proxy.tcp_request_session,
-        &proxy.tcp_request_content,
-        &proxy.tcp_response_content,
-        &proxy.http_request,
-        &proxy.http_response,
-        &proxy.http_after_response,
-        &proxy.redirects,
-    ];
-    let rules = rulesets.into_iter().flatten().map(|rule| (rule.action.name, rule.condition.as_ref()));
+    let rules = proxy.rules().map(|rule| (rule.action.name, rule.condition.as_ref()));
     let conditions = rules
         .chain(proxy.use_backend.iter().map(|rule| ("use_backend", rule.condition.as_ref())))
         .chain(proxy.use_server.iter().map(|rule| ("use-server", rule.condition.as_ref())))

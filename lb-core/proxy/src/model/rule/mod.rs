@@ -6,9 +6,11 @@ mod replies;
 mod room;
 mod ruleset;
 
+pub use haproxy_cfg_parser::model::rule::Kind;
 pub use replies::{Replies, error_reply};
 pub use room::Room;
-pub use ruleset::{Kind, Reply, Ruleset, Verdict, Wait};
+pub(crate) use ruleset::reply_phase;
+pub use ruleset::{Reply, Ruleset, Verdict, Wait};
 
 /// Returns whether an action, qualified by its ruleset (`http-request set-header`), is implemented.
 pub fn supports(full_name: &str) -> bool {

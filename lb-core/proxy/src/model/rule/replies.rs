@@ -2,6 +2,7 @@
 
 use super::Kind;
 use super::action::{ActionBuilder, Error, Payload};
+use super::ruleset::evaluation_place;
 use crate::base::http::message::Message;
 use crate::base::http::pages as builtin;
 use crate::model::exchange::Exchange;
@@ -118,7 +119,12 @@ fn compile_http_error(
 ) -> Option<Payload> {
     let kind = Kind::HttpRequest;
     let proxy = context.proxy.map(|proxy| proxy.kind);
-    match Payload::for_return(&mut ActionBuilder { args, kind, place: kind.place(proxy), context }) {
+    match Payload::for_return(&mut ActionBuilder {
+        args,
+        kind,
+        place: evaluation_place(kind, proxy),
+        context,
+    }) {
         // `default-errorfiles` selects the built-in page.
         Ok(Payload::Page(_)) => Some(Payload::Fixed(Replies::builtin(status))),
         Ok(payload) => Some(payload),

@@ -19,77 +19,23 @@ use crate::model::exchange::{Cause, Exchange, Phase};
 use crate::model::plan::Context;
 use crate::model::recorder::StandIns;
 use crate::model::service::Choice;
+use haproxy_cfg_parser::model::rule::Kind;
 use haproxy_cfg_parser::model::{self, ProxyKind};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Type of a ruleset, which determines when its rules run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Kind {
-    /// `tcp-request connection` rules.
-    TcpConnection,
-    /// `tcp-request session` rules.
-    TcpSession,
-    /// `tcp-request content` rules.
-    TcpContent,
-    /// `tcp-response content` rules.
-    TcpResponse,
-    /// `http-request` rules.
-    HttpRequest,
-    /// `http-response` rules.
-    HttpResponse,
-    /// `http-after-response` rules.
-    HttpAfterResponse,
-}
-
-impl Kind {
-    /// All ruleset types.
-    pub const ALL: [Self; 7] = [
-        Self::TcpConnection,
-        Self::TcpSession,
-        Self::TcpContent,
-        Self::TcpResponse,
-        Self::HttpRequest,
-        Self::HttpResponse,
-        Self::HttpAfterResponse,
-    ];
-
-    /// Returns the configuration keyword that introduces rules of this type.
-    pub fn keyword(self) -> &'static str {
-        match self {
-            Self::TcpConnection => "tcp-request connection",
-            Self::TcpSession => "tcp-request session",
-            Self::TcpContent => "tcp-request content",
-            Self::TcpResponse => "tcp-response content",
-            Self::HttpRequest => "http-request",
-            Self::HttpResponse => "http-response",
-            Self::HttpAfterResponse => "http-after-response",
-        }
-    }
-
-    /// Returns the ruleset type for a configuration keyword.
-    pub fn of(keyword: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.keyword() == keyword)
-    }
-
-    /// Returns the processing stage at which this ruleset's expressions are evaluated. For `http-request`
-    /// rules, the stage depends on whether `section` is a frontend.
-    pub fn place(self, section: Option<ProxyKind>) -> Place {
-        match self {
-            Self::TcpConnection => Place::TcpConnection,
-            Self::TcpSession => Place::TcpSession,
-            Self::TcpContent => Place::TcpRequest,
-            Self::TcpResponse => Place::TcpResponse,
-            Self::HttpRequest if section == Some(ProxyKind::Frontend) => Place::HttpRequestFrontend,
-            Self::HttpRequest => Place::HttpRequestBackend,
-            Self::HttpResponse | Self::HttpAfterResponse => Place::HttpResponse,
-        }
-    }
-
-    /// Returns whether the ruleset's actions operate on the response.
-    pub fn is_response(self) -> bool {
-        matches!(self, Self::TcpResponse | Self::HttpResponse | Self::HttpAfterResponse)
+/// Returns the processing stage at which a ruleset's expressions are evaluated. For `http-request`
+/// rules, the stage depends on whether `section` is a frontend.
+pub(super) fn evaluation_place(kind: Kind, section: Option<ProxyKind>) -> Place {
+    match kind {
+        Kind::TcpConnection => Place::TcpConnection,
+        Kind::TcpSession => Place::TcpSession,
+        Kind::TcpContent => Place::TcpRequest,
+        Kind::TcpResponse => Place::TcpResponse,
+        Kind::HttpRequest if section == Some(ProxyKind::Frontend) => Place::HttpRequestFrontend,
+        Kind::HttpRequest => Place::HttpRequestBackend,
+        Kind::HttpResponse | Kind::HttpAfterResponse => Place::HttpResponse,
     }
 }
 
@@ -155,31 +101,29 @@ pub struct Reply {
 impl Reply {
     /// Creates a denial, logged as `PR--` in request rules and `PH--` in response rules.
     pub fn denied(message: Arc<Message>, kind: Kind) -> Self {
-        Self { message, denied: true, cause: Cause::Proxy, phase: kind.reply_phase() }
+        Self { message, denied: true, cause: Cause::Proxy, phase: reply_phase(kind) }
     }
 
     /// Creates a local response, logged as `LR--` in request rules and `LH--` in response rules.
     pub fn local(message: Arc<Message>, kind: Kind) -> Self {
-        Self { message, denied: false, cause: Cause::Local, phase: kind.reply_phase() }
+        Self { message, denied: false, cause: Cause::Local, phase: reply_phase(kind) }
     }
 }
 
-impl Kind {
-    /// Returns the phase in which a reply of these rules ends the exchange.
-    pub(crate) fn reply_phase(self) -> Phase {
-        if self.is_response() { Phase::Headers } else { Phase::Request }
-    }
+/// Returns the phase in which a reply from a ruleset ends the exchange.
+pub(crate) fn reply_phase(kind: Kind) -> Phase {
+    if kind.is_response() { Phase::Headers } else { Phase::Request }
+}
 
-    /// Takes the exchange's failure, and returns the verdict with which these rules refuse the request.
-    #[cold]
-    fn refuse(self, rule: Option<&model::Place>, exchange: &mut Exchange) -> Verdict {
-        exchange.take_failure(rule);
-        match self {
-            Self::HttpRequest | Self::HttpResponse | Self::HttpAfterResponse => {
-                Verdict::Reply(Reply { denied: false, ..Reply::denied(error_reply(exchange, 500), self) })
-            }
-            Self::TcpConnection | Self::TcpSession | Self::TcpContent | Self::TcpResponse => Verdict::Reject,
+/// Takes the exchange's failure, and returns the verdict with which a ruleset refuses the request.
+#[cold]
+fn refuse(kind: Kind, rule: Option<&model::Place>, exchange: &mut Exchange) -> Verdict {
+    exchange.take_failure(rule);
+    match kind {
+        Kind::HttpRequest | Kind::HttpResponse | Kind::HttpAfterResponse => {
+            Verdict::Reply(Reply { denied: false, ..Reply::denied(error_reply(exchange, 500), kind) })
         }
+        Kind::TcpConnection | Kind::TcpSession | Kind::TcpContent | Kind::TcpResponse => Verdict::Reject,
     }
 }
 
@@ -233,7 +177,7 @@ impl Rule {
     fn fail(&self, exchange: &mut Exchange) -> Verdict {
         let place = self.condition.as_ref().map_or(self.unconditional_place.as_ref(), Condition::place);
         exchange.ended_by(self.place.as_ref());
-        self.kind.refuse(place, exchange)
+        refuse(self.kind, place, exchange)
     }
 
     /// Runs the action, and reports it to the exchange's recorder, if any.
@@ -435,7 +379,7 @@ impl Ruleset {
 
         // The selector may have failed to fetch a sample, and then skipped the rules that test it.
         match self.rules.first() {
-            Some(rule) if exchange.has_failure() => rule.kind.refuse(None, exchange),
+            Some(rule) if exchange.has_failure() => refuse(rule.kind, None, exchange),
             _ => Verdict::Continue,
         }
     }
@@ -518,7 +462,7 @@ fn take_hash_rules(kind: Kind, context: &mut Context<'_>) -> Vec<Rule> {
 }
 
 fn compile(rule: &model::Rule, kind: Kind, context: &mut Context<'_>) -> Option<Rule> {
-    let place = kind.place(context.proxy.map(|proxy| proxy.kind));
+    let place = evaluation_place(kind, context.proxy.map(|proxy| proxy.kind));
     let condition = match &rule.condition {
         Some(condition) => Some(Condition::compile(condition, context, place)?),
         None => None,

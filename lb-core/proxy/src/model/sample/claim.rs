@@ -43,7 +43,7 @@ fn variable_of<'a>(call: &'a Call, keyword: &str) -> Option<&'a VarName> {
 fn sources<'a>(proxy: &'a Proxy, variable: &VarName) -> Vec<&'a Expr> {
     let mut sources = scan::expressions(proxy);
     sources.retain(|expr| expr.converters.iter().any(|call| variable_of(call, "set-var") == Some(variable)));
-    for rule in scan::rules(proxy) {
+    for rule in proxy.rules() {
         if matches!(rule.action.args.first(), Some(ActionArg::Var(name)) if name == variable) {
             sources.extend(rule.action.args.iter().flat_map(scan::in_argument));
         }

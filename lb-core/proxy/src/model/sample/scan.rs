@@ -1,26 +1,11 @@
 //! Lists the sample expressions in parsed rules, for analyses at load time.
 
-use haproxy_cfg_parser::model::{ActionArg, Condition, Expr, FormatPart, LogFormat, Proxy, Rule, Test};
-
-pub(crate) fn rules(proxy: &Proxy) -> impl Iterator<Item = &Rule> {
-    [
-        &proxy.tcp_request_connection,
-        &proxy.tcp_request_session,
-        &proxy.tcp_request_content,
-        &proxy.http_request,
-        &proxy.redirects,
-        &proxy.tcp_response_content,
-        &proxy.http_response,
-        &proxy.http_after_response,
-    ]
-    .into_iter()
-    .flatten()
-}
+use haproxy_cfg_parser::model::{ActionArg, Condition, Expr, FormatPart, LogFormat, Proxy, Test};
 
 /// Returns the expressions in the ACLs, rules and switching rules of `proxy`.
 pub fn expressions(proxy: &Proxy) -> Vec<&Expr> {
     let mut all: Vec<&Expr> = proxy.acls.iter().map(|acl| &acl.test.expr).collect();
-    for rule in rules(proxy) {
+    for rule in proxy.rules() {
         all.extend(rule.action.args.iter().flat_map(in_argument));
         if let Some(condition) = &rule.condition {
             all.extend(in_condition(condition));

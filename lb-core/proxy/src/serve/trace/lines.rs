@@ -1,5 +1,6 @@
 //! The lines of a configuration that can appear in a trace.
 
+use crate::model::rule::Kind;
 use haproxy_cfg_parser::model::{ActionArg, Condition, Config, Expr, FormatPart, LogFormat, Place, Proxy};
 
 /// A rule, or another directive that a request can match.
@@ -46,18 +47,15 @@ pub fn rule_lines(config: &Config) -> Vec<RuleLine<'_>> {
             expressions: Vec::new(),
         };
 
-        let mut rulesets = vec![
-            ("tcp-request connection", &proxy.tcp_request_connection),
-            ("tcp-request session", &proxy.tcp_request_session),
-            ("tcp-request content", &proxy.tcp_request_content),
-            ("http-request", &proxy.http_request),
-            ("", &proxy.redirects),
-            ("tcp-response content", &proxy.tcp_response_content),
-            ("http-response", &proxy.http_response),
-            ("http-after-response", &proxy.http_after_response),
-        ];
+        let mut rulesets = Vec::new();
+        for kind in Kind::ALL {
+            rulesets.push((kind.keyword(), proxy.ruleset(kind)));
+            if kind == Kind::HttpRequest {
+                rulesets.push(("", proxy.redirects.as_slice()));
+            }
+        }
         if let Some(page) = &proxy.stats {
-            rulesets.push(("stats http-request", &page.http_request));
+            rulesets.push(("stats http-request", page.http_request.as_slice()));
         }
         for (keyword, rules) in rulesets {
             for rule in rules {

@@ -2,7 +2,7 @@
 
 mod payload;
 
-use super::ruleset::{Kind, Verdict};
+use super::{Kind, Verdict};
 use crate::base::sample::Place;
 use crate::model::exchange::Exchange;
 use crate::model::log::{Format, Style};
