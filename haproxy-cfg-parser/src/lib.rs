@@ -31,7 +31,7 @@
 //! | `language` | The signatures of fetches, converters and match methods. |
 //! | `tables` | The keyword tables, for other crates. |
 //! | `extension` | The keywords that lb's modules add to the language. |
-//! | `diagnostic`, `render`, `suggest` | Errors and warnings.  |
+//! | `diagnostic`, `render`, `suggest` | Errors and warnings. |
 //! | `world`, `rebased` | Access to the host, and to files under `default-path`. |
 //! | `modernise`, `print` | Rewriting of obsolete keywords, and printing in normalised form. |
 //! | `pinned` | Hashes of configuration values that are equal in every version. |

@@ -9,7 +9,7 @@ mod terms;
 pub(crate) use terms::RejoinSettings;
 
 use super::{ClusterChangeError, PushError, cluster, limits};
-use haproxy_cfg_parser::model::{Cluster, ClusterOptions, Config, CpuMap, Global, Holding};
+use haproxy_cfg_parser::model::{Cluster, Config, CpuMap, Global, Holding};
 use haproxy_cfg_parser::setting;
 use lb_rehearsal::{Comparison, Report, Subject, diff};
 use lb_tls::providers;
@@ -27,7 +27,6 @@ pub(crate) struct FixedSettings {
     environment: Vec<(String, String)>,
     pub(crate) threads: usize,
     pub(crate) cluster: Option<Cluster>,
-    pub(crate) cluster_options: ClusterOptions,
     /// The names and addresses on the `node` lines that were loaded last. `cluster` may be older, because a reload
     /// cannot apply every change.
     node_addresses: Vec<(String, SocketAddr)>,
@@ -42,7 +41,6 @@ impl FixedSettings {
             environment: config.environment.clone(),
             threads,
             cluster: config.cluster.clone(),
-            cluster_options: config.cluster_options.clone(),
             node_addresses: listed_addresses(config),
             is_restricted: config.shared_config() == setting::SharedConfig::Restricted,
         }
@@ -95,16 +93,14 @@ impl FixedSettings {
 
     /// Returns a clause for each changed setting of the `cluster` section.
     pub(crate) fn cluster_changes(&self, config: &Config) -> Vec<String> {
-        let keywords = cluster::changed(self.cluster.as_ref(), config.cluster.as_ref())
-            .into_iter()
-            .chain(cluster::changed_options(&self.cluster_options, &config.cluster_options));
-        keywords.map(|name| format!("cluster setting '{name}' has changed")).collect()
+        let keywords = cluster::changed(self.cluster.as_ref(), config.cluster.as_ref());
+        keywords.iter().map(|name| format!("cluster setting '{name}' has changed")).collect()
     }
 
     /// Returns whether the `cluster` section of `config` differs in a way that the running node can adopt.
     pub(crate) fn changes_only_vips(&self, config: &Config) -> bool {
         let (Some(old), Some(new)) = (&self.cluster, &config.cluster) else { return false };
-        cluster::changes_only_vips((old, &self.cluster_options), (new, &config.cluster_options))
+        cluster::changes_only_vips(old, new)
     }
 
     /// Returns whether a node that restarts with `config` could not rejoin the nodes that have not restarted yet.
@@ -120,14 +116,14 @@ impl FixedSettings {
     /// now.
     pub(crate) fn rejoin_settings(&self) -> Option<RejoinSettings> {
         let cluster = self.cluster.as_ref()?;
-        Some(RejoinSettings::new(cluster, &self.cluster_options, &self.global).with_credentials(cluster))
+        Some(RejoinSettings::new(cluster, &self.global).with_credentials(cluster))
     }
 
     /// Fails if the `cluster` section of `config` shows that a new worker could not rejoin the cluster.
     pub(crate) fn check_new_worker(&self, config: &Config) -> Result<(), ClusterChangeError> {
         let (Some(old), Some(new)) = (&self.cluster, &config.cluster) else { return Ok(()) };
-        let new = RejoinSettings::new(new, &config.cluster_options, &config.global);
-        RejoinSettings::new(old, &self.cluster_options, &self.global).check_change(&new, true)
+        let new = RejoinSettings::new(new, &config.global);
+        RejoinSettings::new(old, &self.global).check_change(&new, true)
     }
 
     /// Fails if a push of `config` would cut this node off from the cluster, or change a member's address.
@@ -158,9 +154,7 @@ impl FixedSettings {
     /// Fails if `config` makes this node's own address a VIP, which the node would give up or block.
     pub(crate) fn check_own_address(&self, config: &Config) -> Result<(), ClusterChangeError> {
         let (Some(old), Some(new)) = (&self.cluster, &config.cluster) else { return Ok(()) };
-        let own = RejoinSettings::new(old, &self.cluster_options, &self.global)
-            .address()
-            .map(|address| address.ip());
+        let own = RejoinSettings::new(old, &self.global).address().map(|address| address.ip());
         let mut on_interfaces = new.addresses.iter().filter(|vip| vip.holding != Holding::BindOnly);
         let Some(vip) = on_interfaces.find(|vip| Some(vip.ip) == own) else { return Ok(()) };
         Err(ClusterChangeError::OwnAddressAsVip {
@@ -178,8 +172,8 @@ impl FixedSettings {
             return Ok(());
         }
 
-        let running = interfaces(old, &self.cluster_options);
-        let configured = interfaces(new, &config.cluster_options);
+        let running = interfaces(old);
+        let configured = interfaces(new);
         match configured.difference(&running).find(|name| if_nametoindex(**name).is_err()) {
             Some(name) => Err(ClusterChangeError::UnknownInterface {
                 cluster: new.name.clone(),
@@ -211,12 +205,13 @@ impl FixedSettings {
     /// Returns whether a variable has changed that a library, a C module or a child process could read. lb's own
     /// code reads variables from the configuration.
     fn changes_process_environment(&self, config: &Config) -> bool {
-        let has_scripts = |cluster: &Cluster| cluster.notify.is_some() || !cluster.scripts.is_empty();
+        let has_scripts = |cluster: &Cluster| {
+            cluster.notify.is_some() || !cluster.scripts.is_empty() || !cluster.state_scripts.is_empty()
+        };
         let runs_foreign_code = !config.modules.lua.is_empty()
             || config.global.external_check == Some(true)
             || config.global.has(setting::SSL_PROVIDER)
             || config.global.has(setting::SSL_PASSPHRASE_CMD)
-            || !config.cluster_options.state_scripts.is_empty()
             || config.cluster.as_ref().is_some_and(has_scripts);
 
         let old = &self.environment;
@@ -233,18 +228,17 @@ impl FixedSettings {
 /// Returns the name and address of each `node` line with a literal IP address. Lines with a host name are left out,
 /// because their address can change without an edit.
 fn listed_addresses(config: &Config) -> Vec<(String, SocketAddr)> {
-    let hosts = &config.cluster_options.node_hosts;
     let Some(cluster) = &config.cluster else { return Vec::new() };
-    let literal = cluster.nodes.iter().filter(|node| hosts.iter().all(|(name, _)| *name != node.name));
+    let literal = cluster.nodes.iter().filter(|node| node.host.is_none());
     literal.map(|node| (node.name.clone(), node.address)).collect()
 }
 
-fn interfaces<'a>(cluster: &'a Cluster, options: &'a ClusterOptions) -> BTreeSet<&'a str> {
+fn interfaces(cluster: &Cluster) -> BTreeSet<&str> {
     let on_interfaces = cluster.addresses.iter().filter_map(|vip| match &vip.holding {
         Holding::Interface(name) => Some(name),
         Holding::BindOnly => None,
     });
-    let per_group = options.group_interfaces.iter().map(|name| &name.value);
+    let per_group = cluster.group_interfaces.iter().map(|name| &name.value);
     on_interfaces.chain(&cluster.interfaces).chain(per_group).map(String::as_str).collect()
 }
 

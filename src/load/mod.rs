@@ -32,7 +32,7 @@ use crate::cli::message::Messages;
 use crate::cli::{Action, Options, version};
 use crate::sys;
 use cluster::{LocalState, Membership, Purpose};
-use haproxy_cfg_parser::model::{Address, Cluster, ClusterOptions, Config, Host, Peers};
+use haproxy_cfg_parser::model::{Address, Cluster, Config, Host, Peers};
 use haproxy_cfg_parser::{self as parser, Diagnostic, Severity, SystemWorld, World, setting};
 use identity::Identity;
 use lb_engine::compile;
@@ -129,7 +129,7 @@ pub(crate) enum Stage<'a> {
         previous: Option<&'a Plan>,
         plan_use: PlanUse<'a>,
         /// The `cluster` section with which the node runs after the reload. It may differ from the one in the files.
-        cluster: Option<(&'a Cluster, &'a ClusterOptions)>,
+        cluster: Option<&'a Cluster>,
         /// Reads the node's cluster credentials. The `world` of a pushed configuration is not permitted to read them.
         credential_files: &'a dyn World,
     },
@@ -292,7 +292,7 @@ pub(crate) fn compile(
 ) -> Result<Loaded, LoadError> {
     let is_valid = parsed.is_valid();
     let Parsed { mut config, mut diagnostics, sources, local_state } = parsed;
-    if is_valid && let Stage::Reload { cluster: Some((running, _)), credential_files, .. } = stage {
+    if is_valid && let Stage::Reload { cluster: Some(running), credential_files, .. } = stage {
         cluster::kept::check_retained(Some(&running.data_dir), &config, credential_files)?;
     }
     messages.set_quiet(config.global.quiet && !options.verbose && !options.debug);
@@ -317,7 +317,7 @@ pub(crate) fn compile(
         Stage::Reload { .. } => None,
     };
     let renewed_credentials = match stage {
-        Stage::Reload { cluster: Some((cluster, _)), credential_files, .. } => {
+        Stage::Reload { cluster: Some(cluster), credential_files, .. } => {
             cluster::credentials(cluster, &config, credential_files, &mut diagnostics)
         }
         _ => None,
@@ -328,7 +328,7 @@ pub(crate) fn compile(
 
     let active_cluster = match stage {
         Stage::Start => config.cluster.clone(),
-        Stage::Reload { cluster, .. } => cluster.map(|(cluster, _)| cluster.clone()),
+        Stage::Reload { cluster, .. } => cluster.cloned(),
     };
     let is_witness = active_cluster.as_ref().is_some_and(|cluster| cluster::is_witness(cluster, &config));
     if is_witness {
@@ -438,13 +438,13 @@ fn check_programs_and_acme(config: &Config, options: &Options, stage: Stage<'_>)
 /// Returns the VIPs that `bind` lines may name: those of the running node and those of `config`.
 fn managed_vips(config: &Config, stage: Stage<'_>) -> Vec<lb_proxy::compile::Vip> {
     let configured = match &config.cluster {
-        Some(cluster) => cluster::all_vips(cluster, &config.cluster_options),
+        Some(cluster) => cluster::all_vips(cluster),
         None => Vec::new(),
     };
     let mut vips = match stage {
         Stage::Start => return configured,
         Stage::Reload { cluster: None, .. } => return Vec::new(),
-        Stage::Reload { cluster: Some((cluster, options)), .. } => cluster::all_vips(cluster, options),
+        Stage::Reload { cluster: Some(cluster), .. } => cluster::all_vips(cluster),
     };
 
     // Without a monitor, some new VIPs are not managed until the next restart. Count them already, so that
@@ -488,7 +488,7 @@ fn unserved_vip_warnings(cluster: &Cluster, plan: &Plan) -> Vec<Diagnostic> {
                 || covers(&spec.address, ip)
         })
     };
-    let anycast = plan.config.cluster_options.anycast.iter().map(|ip| (ip, &cluster.place));
+    let anycast = cluster.anycast.iter().map(|ip| (ip, &cluster.place));
     let vips = cluster.addresses.iter().map(|address| (&address.ip, &address.place)).chain(anycast);
     let unserved = vips.filter(|(ip, _)| !serves(ip));
     let warning = |(ip, place): (&IpAddr, &parser::model::Place)| {

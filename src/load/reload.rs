@@ -83,12 +83,12 @@ impl Reloader {
     ) -> Result<Loaded, ReloadError> {
         messages.reset_warnings();
         // The running node keeps its `cluster` section, unless only the VIPs have changed.
-        let (cluster, options) = if self.fixed.changes_only_vips(&parsed.config) {
-            (parsed.config.cluster.clone(), parsed.config.cluster_options.clone())
+        let cluster = if self.fixed.changes_only_vips(&parsed.config) {
+            parsed.config.cluster.clone()
         } else {
-            (self.fixed.cluster.clone(), self.fixed.cluster_options.clone())
+            self.fixed.cluster.clone()
         };
-        let cluster = cluster.as_ref().map(|cluster| (cluster, &options));
+        let cluster = cluster.as_ref();
 
         let valid_lists = Arc::clone(&self.valid_lists.lock());
         let plan_use = if previous.is_some() { PlanUse::Traffic } else { PlanUse::Validation(&valid_lists) };
@@ -285,7 +285,6 @@ impl Reloader {
         let is_adopted = self.fixed.changes_only_vips(config);
         if is_adopted {
             self.fixed.cluster.clone_from(&config.cluster);
-            self.fixed.cluster_options.clone_from(&config.cluster_options);
         }
         is_adopted
     }

@@ -89,7 +89,7 @@ impl ConfigWriter {
             None => tree.hidden("state"),
         };
         let file = (access != SharedConfig::Off).then(|| ConfigFile::new(path, &state_directory));
-        let enrolled = config.cluster_options.local_node.as_ref().map(|node| node.name.clone());
+        let enrolled = config.local_node().map(|node| node.name.clone());
 
         let mut writer = Self {
             socket,

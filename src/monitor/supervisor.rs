@@ -65,11 +65,7 @@ impl Supervisor {
         let addresses = listen::addresses(&loaded.plan);
         let mut settings = MasterSettings::new(&loaded);
         let local_state = std::mem::take(&mut loaded.local_state);
-        let cluster_section = Config {
-            cluster: loaded.config.cluster.clone(),
-            cluster_options: loaded.config.cluster_options.clone(),
-            ..Config::default()
-        };
+        let cluster_section = Config { cluster: loaded.config.cluster.clone(), ..Config::default() };
         run_yielding(|| load::free(loaded));
 
         let reply = worker.call(Message::Reload { hard }, fds, LOAD_TIMEOUT, signals)?;

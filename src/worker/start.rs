@@ -191,7 +191,7 @@ impl Resources {
         let helpers = std::mem::take(&mut self.helpers);
         let Some(node) = self.node.prepared.take() else { return Ok(None) };
         let addresses = match &self.config.cluster {
-            Some(section) => cluster::vip_guards(section, &self.config.cluster_options),
+            Some(section) => cluster::vip_guards(section),
             None => Vec::new(),
         };
 

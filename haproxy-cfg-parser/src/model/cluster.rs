@@ -1,11 +1,11 @@
 //! The `cluster` section: the nodes that elect a leader, and the VIPs that they manage.
 
-use super::Place;
+use super::{Config, Place};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 /// A `cluster` section. This is an lb extension.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
     /// Name of the cluster.
     pub name: String,
@@ -36,30 +36,19 @@ pub struct Cluster {
     /// `notify`: command run when a VIP moves.
     pub notify: Option<Notify>,
     /// `track-script`: commands that must succeed for this node to hold the VIPs.
-    pub scripts: Vec<TrackedScript>,
+    pub scripts: Vec<Scoped<TrackedScript>>,
     /// `track-interface`: interfaces that must be up for this node to hold the VIPs.
     pub interfaces: Vec<String>,
     /// `shared-health`: share health check results between the nodes.
     pub shared_health: bool,
     /// `shared-config`: allow other nodes to replace this node's configuration file.
     pub shared_config: bool,
-}
-
-/// Further settings of the `cluster` section. They are not in [`Cluster`], because new fields there would
-/// break programs that construct that struct.
-#[doc(hidden)]
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ClusterOptions {
     /// `membership invited`: nodes join by token, and the section has no `node` lines.
     pub is_invited: bool,
     /// This node, with `membership invited`. The program reads it from the data directory.
-    pub local_node: Option<super::Node>,
+    pub local_node: Option<Node>,
     /// `bootstrap auto`: listed nodes form and repair the cluster without commands.
     pub bootstraps_automatically: bool,
-    /// The name and host name of each `node` line that has a host name. That node's address is the wildcard
-    /// address until the program has resolved the name.
-    pub node_hosts: Vec<(String, String)>,
     /// Whether `shared-config restricted` is set, which limits what a pushed configuration may do.
     pub is_restricted: bool,
     /// The argument of `rollback-on`, if the section has that line.
@@ -72,17 +61,15 @@ pub struct ClusterOptions {
     /// `notify-verify`: a command and the interval between its runs. The command checks that the `notify`
     /// script has really routed the VIPs to this node.
     pub verify: Option<(String, Duration)>,
-    /// The `routed` VIPs. [`Cluster::addresses`] lists them too, as `bind-only`.
+    /// The `routed` VIPs. [`Self::addresses`] lists them too, as `bind-only`.
     pub routed: Vec<IpAddr>,
-    /// The `anycast` addresses. They have no holder, so [`Cluster::addresses`] does not list them.
+    /// The `anycast` addresses. They have no holder, so [`Self::addresses`] does not list them.
     pub anycast: Vec<IpAddr>,
     /// `script-user`: the account of every script that does not name its own.
     pub script_user: Option<ScriptUser>,
-    /// The group and account of each entry of [`Cluster::scripts`].
-    pub script_scopes: Vec<Scoped<Option<ScriptUser>>>,
     /// `notify-master`, `notify-backup`, `notify-fault` and `notify-stop` lines, in order.
     pub state_scripts: Vec<Scoped<StateScript>>,
-    /// `track-interface ... for VIP`. [`Cluster::interfaces`] lists the interfaces that all groups track.
+    /// `track-interface ... for VIP`. [`Self::interfaces`] lists the interfaces that all groups track.
     pub group_interfaces: Vec<Scoped<String>>,
     /// `track-bgp on` or `off`; `None` for `auto`.
     pub track_bgp: Option<bool>,
@@ -98,12 +85,15 @@ pub struct ClusterOptions {
     pub labels: Vec<(IpAddr, String)>,
 }
 
-impl ClusterOptions {
-    /// Returns whether a command runs when this node becomes the holder. Such a command can move an address that has no
-    /// `virtual-ip` line, for example through a cloud provider's API.
-    pub fn has_move_script(&self, cluster: &Cluster) -> bool {
-        cluster.notify.is_some()
-            || self.state_scripts.iter().any(|script| script.value.state == GroupState::Master)
+impl Config {
+    /// Returns the node that the program has selected for this machine, if it has selected one.
+    pub fn local_node(&self) -> Option<&Node> {
+        self.cluster.as_ref()?.local_node.as_ref()
+    }
+
+    /// Returns the cluster's `anycast` addresses.
+    pub fn anycast(&self) -> &[IpAddr] {
+        self.cluster.as_ref().map(|cluster| cluster.anycast.as_slice()).unwrap_or_default()
     }
 }
 
@@ -174,6 +164,8 @@ pub struct Node {
     pub name: String,
     /// Address at which the other nodes connect to this one.
     pub address: SocketAddr,
+    /// The host name, if the line has one. `address` is the wildcard address until the program has resolved it.
+    pub host: Option<String>,
     /// Whether the node only votes: it runs no proxies or health checks and never holds a VIP.
     pub witness: bool,
     /// Location of the `node` line.
@@ -207,6 +199,13 @@ pub struct AddressGroup<'a> {
 }
 
 impl Cluster {
+    /// Returns whether a command runs when this node becomes the holder. Such a command can move an address that has no
+    /// `virtual-ip` line, for example through a cloud provider's API.
+    pub fn has_move_script(&self) -> bool {
+        self.notify.is_some()
+            || self.state_scripts.iter().any(|script| script.value.state == GroupState::Master)
+    }
+
     /// Groups the VIPs that are always held by the same node. The groups are in configuration order.
     ///
     /// Without `spread`, all VIPs form one group. With `spread`, the groups are distributed over the nodes:
@@ -302,6 +301,8 @@ pub struct TrackedScript {
     pub rise: u32,
     /// Consecutive failures needed to become unhealthy.
     pub fall: u32,
+    /// `user`: the account, if it is not that of `script-user`.
+    pub user: Option<ScriptUser>,
 }
 
 /// A `notify` command, which is run when a VIP moves.

@@ -48,9 +48,7 @@ pub use global::*;
 #[doc(hidden)]
 pub use metric::MetricLine;
 #[doc(hidden)]
-pub use module_settings::{
-    BandwidthFilter, BandwidthScope, CacheOptions, CompressionLimits, LuaScript, ModuleSettings,
-};
+pub use module_settings::{BandwidthFilter, BandwidthScope, CompressionLimits, LuaScript, ModuleSettings};
 pub use otel::*;
 pub use peers::*;
 pub use proxy::*;
@@ -114,8 +112,6 @@ pub struct Config {
     pub mailers: Vec<Mailers>,
     /// The `cluster` section.
     pub cluster: Option<Cluster>,
-    #[doc(hidden)]
-    pub cluster_options: ClusterOptions,
     #[doc(hidden)]
     pub modules: ModuleSettings,
     #[doc(hidden)]

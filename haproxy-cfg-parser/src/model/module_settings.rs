@@ -1,4 +1,4 @@
-//! Settings of lb's modules that the released configuration types have no fields for.
+//! The settings of lb's modules that apply to the whole configuration.
 
 use super::{Condition, Expr, LogForward, Mode, Place, Proxy, ProxyKind, ServerLine};
 use std::collections::HashMap;
@@ -12,8 +12,6 @@ pub struct ModuleSettings {
     pub is_rehearsal: bool,
     /// The `filter bwlim-in` and `filter bwlim-out` lines of all proxies.
     pub bandwidth: Vec<BandwidthFilter>,
-    /// Optional features of each `cache` section, in the same order as `Config::caches`.
-    pub caches: Vec<CacheOptions>,
     /// The compression keywords of the `global` section.
     pub compression: CompressionLimits,
     /// The `filter spoe` lines of all proxies.
@@ -80,28 +78,6 @@ pub enum BandwidthScope {
         /// `table`: name of the stick table; `None` selects the proxy's own table.
         table: Option<String>,
     },
-}
-
-/// Optional features of a `cache` section. All are off by default.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CacheOptions {
-    /// `collapse-requests`: how long a request may wait while another request fetches the same object.
-    pub collapse: Option<Duration>,
-    /// `stale-while-revalidate`: how long an expired object may still be served while it is refreshed.
-    pub stale_while_revalidate: Duration,
-    /// `stale-if-error`: how long an expired object may still be served if the server fails.
-    pub stale_if_error: Duration,
-    /// Whether `stale-while-revalidate` applies only to responses that have the directive of that name.
-    pub is_stale_while_revalidate_explicit: bool,
-    /// Whether `stale-if-error` applies only to responses that have the directive of that name.
-    pub is_stale_if_error_explicit: bool,
-    /// `revalidate`: whether the cache revalidates expired objects with conditional requests.
-    pub revalidate: bool,
-    /// Whether `Range` requests get partial responses from cached objects.
-    pub range_requests: bool,
-    /// `early-hints`: percentage of the cache reserved for the `Link` headers of 103 Early Hints. At 100, the
-    /// cache stores no responses.
-    pub hints_percent: u8,
 }
 
 /// Process-wide compression settings.

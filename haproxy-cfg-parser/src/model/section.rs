@@ -20,6 +20,23 @@ pub struct Cache {
     pub max_secondary_entries: Option<u64>,
     /// `process-vary`: whether responses with a `Vary` header are cached as variants.
     pub process_vary: Option<bool>,
+    /// `collapse-requests`: how long a request may wait while another request fetches the same object.
+    pub collapse: Option<Duration>,
+    /// `stale-while-revalidate`: how long an expired object may still be served while it is refreshed.
+    pub stale_while_revalidate: Duration,
+    /// `stale-if-error`: how long an expired object may still be served if the server fails.
+    pub stale_if_error: Duration,
+    /// Whether `stale-while-revalidate` applies only to responses that have the directive of that name.
+    pub is_stale_while_revalidate_explicit: bool,
+    /// Whether `stale-if-error` applies only to responses that have the directive of that name.
+    pub is_stale_if_error_explicit: bool,
+    /// `revalidate`: whether the cache revalidates expired objects with conditional requests.
+    pub revalidate: bool,
+    /// Whether `Range` requests get partial responses from cached objects.
+    pub range_requests: bool,
+    /// `early-hints`: percentage of the cache reserved for the `Link` headers of 103 Early Hints. At 100, the
+    /// cache stores no responses.
+    pub hints_percent: u8,
     /// Whether the section has an error, such as an invalid size. Its size checks are then skipped.
     pub refused: bool,
 }

@@ -2,7 +2,7 @@
 
 use super::modifier::Modifier;
 use crate::context::{Args, Cx};
-use crate::model::{Cache, CacheOptions};
+use crate::model::Cache;
 use crate::{Diagnostic, Severity, value};
 use std::time::Duration;
 
@@ -20,32 +20,31 @@ pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
     let refused = name.is_empty();
     let place = cx.place.clone();
     cx.config.caches.push(Cache { name: name.to_owned(), place, refused, ..Cache::default() });
-    cx.config.modules.caches.push(CacheOptions::default());
 }
 
 /// Parses a line that enables an optional feature of the current `cache` section.
 pub(crate) fn option(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
-    let Some(options) = cx.config.modules.caches.last_mut() else { return };
-    if let Err(expected) = set_option(options, args.get(0), &args.rest(1)) {
+    let Some(cache) = cx.config.caches.last_mut() else { return };
+    if let Err(expected) = set_option(cache, args.get(0), &args.rest(1)) {
         cx.error(args, 0, format!("'{}' expects {expected}.", args.get(0)));
     }
 }
 
-/// Applies the keyword `word` to `options`. If `args` are invalid, returns a description of the expected
+/// Applies the keyword `word` to `cache`. If `args` are invalid, returns a description of the expected
 /// arguments.
-fn set_option(options: &mut CacheOptions, word: &str, args: &[&str]) -> Result<(), &'static str> {
+fn set_option(cache: &mut Cache, word: &str, args: &[&str]) -> Result<(), &'static str> {
     match word {
-        "collapse-requests" => options.collapse = parse_collapse_timeout(args)?,
-        "early-hints" => options.hints_percent = parse_hints_percent(args)?,
-        "range-requests" => options.range_requests = parse_on_off(args)?,
-        "revalidate" => options.revalidate = parse_on_off(args)?,
+        "collapse-requests" => cache.collapse = parse_collapse_timeout(args)?,
+        "early-hints" => cache.hints_percent = parse_hints_percent(args)?,
+        "range-requests" => cache.range_requests = parse_on_off(args)?,
+        "revalidate" => cache.revalidate = parse_on_off(args)?,
         "stale-if-error" => {
-            options.stale_if_error = parse_stale_period(args)?;
-            options.is_stale_if_error_explicit = args.ends_with(&["explicit"]);
+            cache.stale_if_error = parse_stale_period(args)?;
+            cache.is_stale_if_error_explicit = args.ends_with(&["explicit"]);
         }
         _ => {
-            options.stale_while_revalidate = parse_stale_period(args)?;
-            options.is_stale_while_revalidate_explicit = args.ends_with(&["explicit"]);
+            cache.stale_while_revalidate = parse_stale_period(args)?;
+            cache.is_stale_while_revalidate_explicit = args.ends_with(&["explicit"]);
         }
     }
     Ok(())

@@ -77,21 +77,18 @@ impl Config {
     /// Returns who may replace the configuration. A `cluster` section that allows pushes overrides `global`.
     #[doc(hidden)]
     pub fn shared_config(&self) -> setting::SharedConfig {
-        if !self.cluster.as_ref().is_some_and(|cluster| cluster.shared_config) {
-            return self.global.get(setting::SHARED_CONFIG).unwrap_or(setting::SharedConfig::Off);
-        }
-        if self.cluster_options.is_restricted {
-            setting::SharedConfig::Restricted
-        } else {
-            setting::SharedConfig::On
+        match self.cluster.as_ref().filter(|cluster| cluster.shared_config) {
+            Some(cluster) if cluster.is_restricted => setting::SharedConfig::Restricted,
+            Some(_) => setting::SharedConfig::On,
+            None => self.global.get(setting::SHARED_CONFIG).unwrap_or(setting::SharedConfig::Off),
         }
     }
 
     /// Returns the argument of `rollback-on`. A line in the `cluster` section overrides one in `global`.
     #[doc(hidden)]
     pub fn rollback_on(&self) -> Option<setting::RollbackLevel> {
-        let in_cluster = self.cluster_options.rollback_on.as_deref().and_then(setting::RollbackLevel::parse);
-        in_cluster.or(self.global.get(setting::ROLLBACK_ON))
+        let in_cluster = self.cluster.as_ref().and_then(|cluster| cluster.rollback_on.as_deref());
+        in_cluster.and_then(setting::RollbackLevel::parse).or(self.global.get(setting::ROLLBACK_ON))
     }
 
     /// Returns the section that defines the health check of `server`: its `healthcheck`, or else `backend`. Returns

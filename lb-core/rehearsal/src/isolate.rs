@@ -41,7 +41,6 @@ pub(crate) fn isolate(mut config: Config, node: Option<String>) -> Config {
     config.global.stats_sockets.clear();
     config.global.stats_file = None;
     config.cluster = None;
-    config.cluster_options = Default::default();
     config.log_forwards.clear();
     for proxy in &mut config.proxies {
         isolate_proxy(proxy);

@@ -11,7 +11,7 @@ use crate::cli::Fallible;
 use crate::cli::message::show;
 use crate::commands::client::default_file;
 use crate::commands::errors::wrong_usage;
-use crate::load::cluster::{Network, changed, changed_options, enrollment, kept};
+use crate::load::cluster::{Network, changed, enrollment, kept};
 use crate::sys::reason;
 use haproxy_cfg_parser::model::{Config, Holding, Statement};
 use lb_consensus::state::Member;
@@ -243,7 +243,6 @@ impl Section {
             }
         }
         changed(expected.cluster.as_ref(), cluster.as_ref()).is_empty()
-            && changed_options(&expected.cluster_options, &installed.cluster_options).next().is_none()
     }
 
     fn text(&self) -> String {

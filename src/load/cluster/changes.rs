@@ -1,42 +1,6 @@
 //! Detects changes to the `cluster` section on reload. Most of them restart the node.
 
-use haproxy_cfg_parser::model::{Cluster, ClusterOptions, GroupState, Holding, VirtualAddress};
-
-/// Returns the keywords of `ClusterOptions` whose values differ.
-pub(crate) fn changed_options(
-    old: &ClusterOptions,
-    new: &ClusterOptions,
-) -> impl Iterator<Item = &'static str> + use<> {
-    let scripts_differ = |state: GroupState| {
-        let old_scripts = old.state_scripts.iter().filter(|script| script.value.state == state);
-        let new_scripts = new.state_scripts.iter().filter(|script| script.value.state == state);
-        old_scripts.ne(new_scripts)
-    };
-
-    let differs = [
-        ("shared-config", old.is_restricted != new.is_restricted),
-        ("bootstrap", old.bootstraps_automatically != new.bootstraps_automatically),
-        ("pair", old.pair != new.pair),
-        ("tie-breaker", old.tie_breaker != new.tie_breaker),
-        ("virtual-ip", (&old.routed, &old.anycast) != (&new.routed, &new.anycast)),
-        ("notify-verify", old.verify != new.verify),
-        ("virtual-ip", old.labels != new.labels),
-        ("virtual-mac", old.macs != new.macs),
-        ("virtual-route", old.routes != new.routes),
-        ("pause-grace", old.pause_grace != new.pause_grace),
-        ("preempt-delay", old.preempt_delays != new.preempt_delays),
-        ("script-user", old.script_user != new.script_user),
-        // `changed` reports a different number of scripts.
-        ("track-script", old.script_scopes.iter().zip(&new.script_scopes).any(|(old, new)| old != new)),
-        ("track-interface", old.group_interfaces != new.group_interfaces),
-        ("track-bgp", old.track_bgp != new.track_bgp),
-        ("notify-master", scripts_differ(GroupState::Master)),
-        ("notify-backup", scripts_differ(GroupState::Backup)),
-        ("notify-fault", scripts_differ(GroupState::Fault)),
-        ("notify-stop", scripts_differ(GroupState::Stop)),
-    ];
-    differs.into_iter().filter_map(|(name, differs)| differs.then_some(name))
-}
+use haproxy_cfg_parser::model::{Cluster, GroupState, Holding, VirtualAddress};
 
 /// Returns the keywords whose values differ from the running settings, or `cluster` if the section
 /// was added or removed.
@@ -56,11 +20,22 @@ pub(crate) fn changed(old: Option<&Cluster>, new: Option<&Cluster>) -> Vec<&'sta
             |vip: &VirtualAddress| (vip.ip, vip.prefix, vip.holding.clone(), vip.with, vip.preferred.clone());
         cluster.addresses.iter().map(address).collect()
     };
+    let scripts_differ = |state: GroupState| {
+        let old_scripts = old.state_scripts.iter().filter(|script| script.value.state == state);
+        let new_scripts = new.state_scripts.iter().filter(|script| script.value.state == state);
+        old_scripts.ne(new_scripts)
+    };
 
     let differs = [
         ("cluster", old.name != new.name),
         ("node", nodes(old) != nodes(new)),
-        ("virtual-ip", addresses(old) != addresses(new)),
+        (
+            "virtual-ip",
+            addresses(old) != addresses(new)
+                || old.routed != new.routed
+                || old.anycast != new.anycast
+                || old.labels != new.labels,
+        ),
         ("spread", old.spread != new.spread),
         ("data-dir", old.data_dir != new.data_dir),
         ("bind", old.bind != new.bind),
@@ -70,32 +45,41 @@ pub(crate) fn changed(old: Option<&Cluster>, new: Option<&Cluster>) -> Vec<&'sta
         ("prefer", old.preferred != new.preferred),
         ("notify", old.notify != new.notify),
         ("track-script", old.scripts != new.scripts),
-        ("track-interface", old.interfaces != new.interfaces),
-        ("shared-config", old.shared_config != new.shared_config),
+        ("track-interface", old.interfaces != new.interfaces || old.group_interfaces != new.group_interfaces),
+        ("shared-config", old.shared_config != new.shared_config || old.is_restricted != new.is_restricted),
         ("shared-health", old.shared_health != new.shared_health),
         ("heartbeat", old.heartbeat != new.heartbeat),
+        ("bootstrap", old.bootstraps_automatically != new.bootstraps_automatically),
+        ("pair", old.pair != new.pair),
+        ("tie-breaker", old.tie_breaker != new.tie_breaker),
+        ("notify-verify", old.verify != new.verify),
+        ("virtual-mac", old.macs != new.macs),
+        ("virtual-route", old.routes != new.routes),
+        ("pause-grace", old.pause_grace != new.pause_grace),
+        ("preempt-delay", old.preempt_delays != new.preempt_delays),
+        ("script-user", old.script_user != new.script_user),
+        ("track-bgp", old.track_bgp != new.track_bgp),
+        ("notify-master", scripts_differ(GroupState::Master)),
+        ("notify-backup", scripts_differ(GroupState::Backup)),
+        ("notify-fault", scripts_differ(GroupState::Fault)),
+        ("notify-stop", scripts_differ(GroupState::Stop)),
     ];
     differs.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name).collect()
 }
 
-type Section<'a> = (&'a Cluster, &'a ClusterOptions);
-
 /// Returns whether the sections differ, and only in settings that a running node can adopt.
-pub(crate) fn changes_only_vips(old: Section<'_>, new: Section<'_>) -> bool {
+pub(crate) fn changes_only_vips(old: &Cluster, new: &Cluster) -> bool {
     // With `spread`, the VIPs identify a group's Raft instance. With `notify`, the script has moved exactly
     // the old VIPs. Neither can follow a change while the node runs.
-    let is_simple = |(cluster, options): Section<'_>| {
+    let is_simple = |cluster: &Cluster| {
         !cluster.spread
             && cluster.notify.is_none()
-            && options.anycast.is_empty()
+            && cluster.anycast.is_empty()
             && !cluster.addresses.is_empty()
             && cluster.addresses.iter().all(|vip| vip.holding != Holding::BindOnly)
     };
 
-    let (old_cluster, old_options) = old;
-    let (new_cluster, new_options) = new;
-    let mut keywords = changed(Some(old_cluster), Some(new_cluster));
-    keywords.extend(changed_options(old_options, new_options));
+    let keywords = changed(Some(old), Some(new));
     is_simple(old)
         && is_simple(new)
         && !keywords.is_empty()
@@ -145,8 +129,7 @@ mod tests {
             ("notify /bin/true", "virtual-ip 10.0.0.2 interface e", false),
         ] {
             let configs = [config(common), config(&format!("{common}\n{added}"))];
-            let [a, b] =
-                configs.each_ref().map(|config| (config.cluster.as_ref().unwrap(), &config.cluster_options));
+            let [a, b] = configs.each_ref().map(|config| config.cluster.as_ref().unwrap());
             assert_eq!([changes_only_vips(a, b), changes_only_vips(b, a)], [expected; 2], "{added}");
         }
     }

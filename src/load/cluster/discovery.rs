@@ -66,13 +66,13 @@ pub(super) fn complete(config: &mut Config, world: &dyn Machine, purpose: Purpos
     // A `virtual-ip` line without `interface` has an empty interface name.
     let lacks_interface =
         cluster.addresses.iter().any(|vip| vip.holding == Holding::Interface(String::new()));
-    if !lacks_name && !lacks_interface && config.cluster_options.node_hosts.is_empty() {
+    if !lacks_name && !lacks_interface && cluster.nodes.iter().all(|node| node.host.is_none()) {
         return None;
     }
 
     let previous = Discovered::read(&cluster.data_dir, world);
     let mut vips: BTreeSet<IpAddr> = cluster.addresses.iter().map(|vip| vip.ip).collect();
-    vips.extend(&config.cluster_options.anycast);
+    vips.extend(&cluster.anycast);
     let encoded = world.fact(&Fact::Network).unwrap_or_default();
     let network = serde_json::from_slice::<Network>(&encoded).unwrap_or_default().without(&vips);
     let mut discovery = Discovery::new(previous, purpose);
@@ -84,16 +84,11 @@ pub(super) fn complete(config: &mut Config, world: &dyn Machine, purpose: Purpos
         let is_usable = |ip: &IpAddr| !(ip.is_unspecified() || ip.is_multicast() || is_link_local(*ip));
         found.filter(|ip| is_usable(ip) && !vips.contains(ip)).collect::<Vec<_>>()
     };
-    discovery.resolve_nodes(
-        config.cluster.as_mut()?,
-        &config.cluster_options.node_hosts,
-        &name,
-        &lookup,
-        &network,
-    );
+    discovery.resolve_nodes(config.cluster.as_mut()?, &name, &lookup, &network);
 
     if lacks_name {
-        config.cluster_options.local_node = discovery.select_node(config.cluster.as_ref()?, &network);
+        let cluster = config.cluster.as_mut()?;
+        cluster.local_node = discovery.select_node(cluster, &network);
     }
     if find_node(config.cluster.as_ref()?, config).is_some_and(|node| !node.witness) {
         discovery.place_vips(config.cluster.as_mut()?, &network);
@@ -110,18 +105,15 @@ impl Discovery {
     fn resolve_nodes(
         &mut self,
         cluster: &mut Cluster,
-        hosts: &[(String, String)],
         own_name: &str,
         lookup: &dyn Fn(&str) -> Vec<IpAddr>,
         network: &Network,
     ) {
-        let host_of =
-            |node: &Node| hosts.iter().find(|(name, _)| *name == node.name).map(|(_, host)| host.clone());
         // Collect the candidates of all nodes first, because each selection depends on the other nodes.
         let mut should_resolve_stored = self.purpose == Purpose::Start;
         let mut candidates = Vec::new();
         for node in &cluster.nodes {
-            let Some(host) = host_of(node) else {
+            let Some(host) = node.host.clone() else {
                 candidates.push(vec![node.address.ip()]);
                 continue;
             };
@@ -148,7 +140,7 @@ impl Discovery {
 
         for index in 0..cluster.nodes.len() {
             let node = &cluster.nodes[index];
-            let Some(host) = host_of(node) else { continue };
+            let Some(host) = node.host.clone() else { continue };
             let Some(ip) = select_address(index, &candidates, network) else {
                 let text = format!(
                     "has no address for node '{}': '{host}' does not resolve to one that other nodes can reach; \
@@ -342,7 +334,7 @@ mod tests {
         };
         let mut discovery = Discovery::new(previous, purpose);
         let network = network(&["docker0 9.0.0.1/16", "eth0 10.0.0.1/24"]);
-        discovery.resolve_nodes(&mut cluster, &config.cluster_options.node_hosts, "a", &lookup, &network);
+        discovery.resolve_nodes(&mut cluster, "a", &lookup, &network);
         let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.address.ip().to_string()).collect();
         (addresses.join(" "), discovery)
     }

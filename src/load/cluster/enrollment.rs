@@ -76,13 +76,14 @@ pub(crate) fn set_removed(data_dir: &str, is_removed: bool) -> Result<(), String
 
 /// Sets the configuration's local node. `Membership::read` reports a missing file.
 pub(super) fn complete(config: &mut Config, world: &dyn World) {
-    if config.cluster_options.is_invited
-        && let Some(cluster) = &config.cluster
+    if let Some(cluster) = &mut config.cluster
+        && cluster.is_invited
         && let Ok(Enrollment { me, .. }) = read(&cluster.data_dir, world)
     {
-        config.cluster_options.local_node = Some(Node {
+        cluster.local_node = Some(Node {
             name: me.name,
             address: me.address,
+            host: None,
             witness: me.witness,
             place: cluster.place.clone(),
         });

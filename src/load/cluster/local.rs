@@ -52,7 +52,7 @@ impl LocalState {
             diagnostics.push(diagnostic);
         }
         let section = match &config.cluster {
-            Some(cluster) if config.cluster_options.is_invited => {
+            Some(cluster) if cluster.is_invited => {
                 Some(SectionUpdate::Save { file, text: kept::extract(&statements, &cluster.data_dir) })
             }
             Some(_) => Some(SectionUpdate::Delete { file }),
@@ -73,7 +73,7 @@ impl LocalState {
         enrollment::complete(config, world);
         // Without a local node, `data-dir` is probably wrong. A reload tolerates that, so do not overwrite the saved
         // section, which still works.
-        if config.cluster_options.is_invited && config.cluster_options.local_node.is_none() {
+        if config.cluster.as_ref().is_some_and(|cluster| cluster.is_invited && cluster.local_node.is_none()) {
             self.section = None;
         }
 
@@ -114,5 +114,5 @@ pub(crate) fn node_name(config: &Config, world: &dyn Machine) -> Option<String> 
     config.cluster.as_ref()?;
     let mut config = config.clone();
     LocalState::default().complete(&mut config, world, Purpose::Check, &mut Vec::new());
-    config.cluster_options.local_node.map(|node| node.name)
+    config.cluster?.local_node.map(|node| node.name)
 }

@@ -12,7 +12,7 @@ mod port;
 mod scripts;
 mod section;
 
-pub(crate) use changes::{changed, changed_options, changes_only_vips};
+pub(crate) use changes::{changed, changes_only_vips};
 pub(crate) use discovery::{Discovered, Purpose};
 pub(crate) use local::{LocalState, node_name};
 pub(crate) use network::Network;

@@ -1,6 +1,6 @@
 //! Resolves the scripts of the `cluster` section: their accounts, and the VIP groups to which they apply.
 
-use haproxy_cfg_parser::model::{Cluster, ClusterOptions, GroupState, Scoped, ScriptUser};
+use haproxy_cfg_parser::model::{Cluster, GroupState, Scoped, ScriptUser};
 use lb_vip::notify::{State, StateScript};
 use lb_vip::track::{Account, Script};
 use std::net::IpAddr;
@@ -45,14 +45,15 @@ pub(super) struct Scripts {
 
 impl Scripts {
     /// Looks up the account of each script. The error names an unknown user or group.
-    pub(super) fn resolve(cluster: &Cluster, options: &ClusterOptions) -> Result<Self, String> {
+    pub(super) fn resolve(cluster: &Cluster) -> Result<Self, String> {
         let account = |own: Option<&ScriptUser>| {
-            let user = own.or(options.script_user.as_ref());
+            let user = own.or(cluster.script_user.as_ref());
             user.map(|user| Account::find(&user.user, user.group.as_deref())).transpose()
         };
 
         let mut scripts = Self { account: account(None)?, ..Self::default() };
-        for (script, Scoped { vip, value: user }) in cluster.scripts.iter().zip(&options.script_scopes) {
+        for Scoped { vip, value: script } in &cluster.scripts {
+            let account = account(script.user.as_ref())?;
             let script = Script {
                 words: script.words.clone(),
                 interval: script.interval,
@@ -60,10 +61,10 @@ impl Scripts {
                 rise: script.rise,
                 fall: script.fall,
             };
-            scripts.tracked.push(Scoped { vip: *vip, value: (script, account(user.as_ref())?) });
+            scripts.tracked.push(Scoped { vip: *vip, value: (script, account) });
         }
 
-        for Scoped { vip, value: script } in &options.state_scripts {
+        for Scoped { vip, value: script } in &cluster.state_scripts {
             let state = match script.state {
                 GroupState::Master => State::Master,
                 GroupState::Backup => State::Backup,

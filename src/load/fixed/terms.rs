@@ -2,7 +2,7 @@
 //! rejoin the cluster.
 
 use crate::load::ClusterChangeError;
-use haproxy_cfg_parser::model::{Cluster, ClusterOptions, Config, Global, Guard, Holding, Trust};
+use haproxy_cfg_parser::model::{Cluster, Config, Global, Guard, Holding, Trust};
 use lb_consensus::transport::Credentials;
 use lb_push::Digest;
 use lb_wire::process::hostname;
@@ -40,14 +40,14 @@ impl RejoinSettings {
     /// Returns the settings of a configuration with a `cluster` section, including the credentials on the disk.
     pub(crate) fn from_config(config: &Config) -> Option<Self> {
         let cluster = config.cluster.as_ref()?;
-        Some(Self::new(cluster, &config.cluster_options, &config.global).with_credentials(cluster))
+        Some(Self::new(cluster, &config.global).with_credentials(cluster))
     }
 
     /// Returns the settings without the credentials, and reads no file.
-    pub(super) fn new(cluster: &Cluster, options: &ClusterOptions, global: &Global) -> Self {
+    pub(super) fn new(cluster: &Cluster, global: &Global) -> Self {
         let name = global.localpeer.clone().unwrap_or_else(hostname);
         let node =
-            options.local_node.as_ref().or_else(|| cluster.nodes.iter().find(|node| node.name == name));
+            cluster.local_node.as_ref().or_else(|| cluster.nodes.iter().find(|node| node.name == name));
         let groups = cluster.groups();
         let first_group = match &groups[..] {
             [first, _, ..] => first.addresses.iter().map(|vip| vip.ip).collect(),
@@ -58,7 +58,7 @@ impl RejoinSettings {
         Self {
             cluster: cluster.name.clone(),
             data_dir: PathBuf::from(&cluster.data_dir),
-            is_invited: options.is_invited,
+            is_invited: cluster.is_invited,
             node: node.map(|node| (node.name.clone(), node.address, node.witness)),
             listen: cluster.bind.or(node.map(|node| node.address)),
             has_weak_guard,

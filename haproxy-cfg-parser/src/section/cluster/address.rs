@@ -28,18 +28,18 @@ pub(crate) fn virtual_ip(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         cx.error(args, 1, format!("'virtual-ip {text}' is already declared at {there}."));
         return;
     }
-    if draft.options.anycast.contains(&ip) {
+    if draft.cluster.anycast.contains(&ip) {
         cx.error(args, 1, format!("'virtual-ip {text}' is already declared as 'anycast'."));
         return;
     }
 
     // An anycast address has no holder, so it belongs to no VIP group.
     if args.get(2) == "anycast" {
-        draft.options.anycast.push(ip);
+        draft.cluster.anycast.push(ip);
         return;
     }
     if args.get(2) == "routed" {
-        draft.options.routed.push(ip);
+        draft.cluster.routed.push(ip);
     }
     let place = cx.place.clone();
     draft.cluster.addresses.push(VirtualAddress { ip, prefix, holding, with, preferred, place });
@@ -119,7 +119,7 @@ fn holding_clause(
             cx.error(args, next, format!("'virtual-ip {text}' : {rule}."));
             return None;
         }
-        draft.options.labels.push((ip, label.to_owned()));
+        draft.cluster.labels.push((ip, label.to_owned()));
         next += 2;
     }
     Some((Holding::Interface(interface.to_owned()), next))
@@ -136,7 +136,7 @@ fn check_routed(draft: &Draft, args: &Args<'_>, ip: IpAddr, prefix: u8) -> Resul
     if args.get(2) == "anycast" && !args.get(3).is_empty() {
         return Err("takes no further arguments, because it has no holder".into());
     }
-    if draft.options.routed.len() + draft.options.anycast.len() == MAX_ROUTED_ADDRESSES {
+    if draft.cluster.routed.len() + draft.cluster.anycast.len() == MAX_ROUTED_ADDRESSES {
         return Err(format!("is limited to {MAX_ROUTED_ADDRESSES} addresses per cluster"));
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! Checks that need the whole `cluster` section.
 
-use crate::model::{Cluster, ClusterOptions, Guard, Holding, Place, Scoped, VirtualAddress};
+use crate::model::{Cluster, Guard, Holding, Place, Scoped, VirtualAddress};
 use crate::{Diagnostic, Severity};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -23,12 +23,12 @@ const MAX_GROUPS: usize = 16;
 const MIN_VOTERS: usize = 3;
 
 /// Validates a complete `cluster` section and returns the diagnostics.
-pub(super) fn check(cluster: &Cluster, options: &ClusterOptions) -> Vec<Diagnostic> {
-    let mut checker = ClusterChecker { cluster, options, diagnostics: Vec::new() };
+pub(super) fn check(cluster: &Cluster) -> Vec<Diagnostic> {
+    let mut checker = ClusterChecker { cluster, diagnostics: Vec::new() };
     checker.check_members();
     checker.check_shared_machines();
     checker.check_pair();
-    if options.verify.is_some() && cluster.notify.is_none() {
+    if cluster.verify.is_some() && cluster.notify.is_none() {
         checker.error("has 'notify-verify' but no 'notify' command to verify.".to_owned(), None);
     }
     checker.check_addresses();
@@ -43,7 +43,6 @@ pub(super) fn check(cluster: &Cluster, options: &ClusterOptions) -> Vec<Diagnost
 
 struct ClusterChecker<'a> {
     cluster: &'a Cluster,
-    options: &'a ClusterOptions,
     diagnostics: Vec<Diagnostic>,
 }
 
@@ -64,7 +63,7 @@ impl ClusterChecker<'_> {
     /// code that adds VIPs to them, which only runs if there is such a line.
     fn check_tracked_interfaces(&mut self) {
         let is_on_interface = |address: &VirtualAddress| address.holding != Holding::BindOnly;
-        let has_routes = !self.options.routed.is_empty() || !self.options.anycast.is_empty();
+        let has_routes = !self.cluster.routed.is_empty() || !self.cluster.anycast.is_empty();
         if !self.cluster.interfaces.is_empty()
             && !has_routes
             && !self.cluster.addresses.iter().any(is_on_interface)
@@ -81,8 +80,8 @@ impl ClusterChecker<'_> {
             settings.iter().map(|setting| setting.vip).collect()
         }
 
-        let options = self.options;
-        let single_group_scopes = [vips(&options.macs), vips(&options.routes)].concat();
+        let cluster = self.cluster;
+        let single_group_scopes = [vips(&cluster.macs), vips(&cluster.routes)].concat();
         if single_group_scopes.contains(&None) && self.cluster.groups().len() != 1 {
             let text =
                 "has a 'virtual-mac' or 'virtual-route' that does not belong to exactly one VIP group.";
@@ -91,10 +90,10 @@ impl ClusterChecker<'_> {
 
         let all = [
             single_group_scopes,
-            vips(&options.script_scopes),
-            vips(&options.state_scripts),
-            vips(&options.group_interfaces),
-            vips(&options.preempt_delays),
+            vips(&cluster.scripts),
+            vips(&cluster.state_scripts),
+            vips(&cluster.group_interfaces),
+            vips(&cluster.preempt_delays),
         ];
         for vip in all.into_iter().flatten().flatten() {
             if !self.cluster.addresses.iter().any(|address| address.ip == vip) {
@@ -110,8 +109,7 @@ impl ClusterChecker<'_> {
         }
 
         let cluster = self.cluster;
-        let options = self.options;
-        if options.track_bgp == Some(true) && options.routed.is_empty() && options.anycast.is_empty() {
+        if cluster.track_bgp == Some(true) && cluster.routed.is_empty() && cluster.anycast.is_empty() {
             self.error("has 'track-bgp on', but no 'routed' or 'anycast' address.".to_owned(), None);
         }
 
@@ -124,14 +122,14 @@ impl ClusterChecker<'_> {
             });
             let interface_vip_count = interfaces.clone().count();
             let interfaces: BTreeSet<_> = interfaces.collect();
-            let is_routed = vips.iter().any(|vip| options.routed.contains(vip));
-            let mac = options.macs.iter().find_map(|mac| mac.of(&vips));
+            let is_routed = vips.iter().any(|vip| cluster.routed.contains(vip));
+            let mac = cluster.macs.iter().find_map(|mac| mac.of(&vips));
 
-            let problem = if interfaces.is_empty() && (mac.is_some() || count(&options.routes, &vips) > 0) {
+            let problem = if interfaces.is_empty() && (mac.is_some() || count(&cluster.routes, &vips) > 0) {
                 "a 'virtual-mac' or 'virtual-route', but no VIP on an interface"
-            } else if interfaces.is_empty() && !is_routed && count(&options.group_interfaces, &vips) > 0 {
+            } else if interfaces.is_empty() && !is_routed && count(&cluster.group_interfaces, &vips) > 0 {
                 "a 'track-interface', but only 'bind-only' VIPs"
-            } else if count(&options.macs, &vips) > 1 {
+            } else if count(&cluster.macs, &vips) > 1 {
                 "more than one 'virtual-mac'"
             } else if mac.is_some() && cluster.guard == Guard::Weak {
                 "a 'virtual-mac', which requires 'guard kernel'"
@@ -172,8 +170,8 @@ impl ClusterChecker<'_> {
     }
 
     fn check_pair(&mut self) {
-        if !self.options.pair {
-            if self.options.tie_breaker.is_some() {
+        if !self.cluster.pair {
+            if self.cluster.tie_breaker.is_some() {
                 self.error("has a 'tie-breaker', which requires 'pair on'.".to_owned(), None);
             }
             return;
@@ -183,15 +181,15 @@ impl ClusterChecker<'_> {
         let is_cluster_address =
             |ip| nodes.iter().any(|node| node.address.ip() == ip) || addresses.iter().any(|vip| vip.ip == ip);
         let has_two_full_nodes = nodes.len() == 2 && !nodes.iter().any(|node| node.witness);
-        let problem = if !self.options.is_invited && !has_two_full_nodes {
+        let problem = if !self.cluster.is_invited && !has_two_full_nodes {
             "has 'pair on', which requires exactly two nodes and no witness."
-        } else if !self.options.routed.is_empty() {
+        } else if !self.cluster.routed.is_empty() {
             "has 'pair on', which excludes 'routed' VIPs; add a witness instead."
-        } else if addresses.is_empty() && !self.options.has_move_script(self.cluster) {
+        } else if addresses.is_empty() && !self.cluster.has_move_script() {
             "has 'pair on', but neither a 'virtual-ip' nor a 'notify' or 'notify-master' command."
         } else if *guard == Guard::Weak {
             "has 'pair on', which requires 'guard kernel'."
-        } else if self.options.tie_breaker.is_some_and(is_cluster_address) {
+        } else if self.cluster.tie_breaker.is_some_and(is_cluster_address) {
             "has a 'tie-breaker' that is one of its own addresses; name a third host."
         } else {
             return;
@@ -210,14 +208,14 @@ impl ClusterChecker<'_> {
             );
         }
 
-        if self.options.is_invited {
+        if self.cluster.is_invited {
             if voters > 0 || self.cluster.trust.is_some() {
                 self.error(
                     "has 'membership invited', which excludes 'node', 'crt' and 'secret-file'.".to_owned(),
                     None,
                 );
             }
-            if self.options.bootstraps_automatically {
+            if self.cluster.bootstraps_automatically {
                 self.error("has 'bootstrap auto', which requires 'node' lines.".to_owned(), None);
             }
             if self.cluster.spread && self.cluster.groups().iter().any(|group| group.preferred.is_empty()) {
@@ -231,7 +229,7 @@ impl ClusterChecker<'_> {
             }
         }
 
-        if self.options.pair || self.options.is_invited {
+        if self.cluster.pair || self.cluster.is_invited {
             return;
         }
         if voters < MIN_VOTERS {
@@ -257,16 +255,13 @@ impl ClusterChecker<'_> {
 
     fn check_addresses(&mut self) {
         let place = self.cluster.place.clone();
-        let anycast = &self.options.anycast;
+        let anycast = &self.cluster.anycast;
         for node in self.cluster.nodes.iter().filter(|node| anycast.contains(&node.address.ip())) {
             let text = format!("uses the address of node '{}' as an anycast address.", node.name);
             self.error(text, Some("choose a VIP that is not a node's address"));
         }
 
-        if self.cluster.addresses.is_empty()
-            && anycast.is_empty()
-            && !self.options.has_move_script(self.cluster)
-        {
+        if self.cluster.addresses.is_empty() && anycast.is_empty() && !self.cluster.has_move_script() {
             let text = "has no 'virtual-ip', so there is no VIP to fail over.".to_owned();
             self.report(Severity::Warning, &place, text, None);
         }
@@ -298,7 +293,7 @@ impl ClusterChecker<'_> {
         let (shortest, longest) = self.cluster.election;
         let heartbeat = self.cluster.heartbeat;
         let ms = |time: Duration| time.as_millis();
-        let lowest = if self.options.pair { MIN_PAIR_ELECTION_TIMEOUT } else { MIN_ELECTION_TIMEOUT_UPPER };
+        let lowest = if self.cluster.pair { MIN_PAIR_ELECTION_TIMEOUT } else { MIN_ELECTION_TIMEOUT_UPPER };
         if longest < lowest || longest > MAX_ELECTION_TIMEOUT {
             let text = format!(
                 "has a maximum 'election-timeout' of {} ms; it must be between {} ms and {} s.",
@@ -367,7 +362,7 @@ impl ClusterChecker<'_> {
         for list in lists {
             for (index, name) in list.iter().enumerate() {
                 let reason = match cluster.nodes.iter().find(|node| node.name == *name) {
-                    None if self.options.is_invited => continue,
+                    None if self.cluster.is_invited => continue,
                     None => "which is not a declared node",
                     Some(node) if node.witness => "which is a witness and cannot hold a VIP",
                     _ if list.iter().take(index).any(|other| other == name) => {

@@ -50,7 +50,7 @@ pub(crate) fn track_interface(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_
     let names = (1..end).map(|at| args.get(at).to_owned());
     match vip {
         None => draft.cluster.interfaces.extend(names),
-        Some(_) => draft.options.group_interfaces.extend(names.map(|value| Scoped { vip, value })),
+        Some(_) => draft.cluster.group_interfaces.extend(names.map(|value| Scoped { vip, value })),
     }
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn preempt_delay(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>)
     if let Some(Scoped { vip, .. }) = scoped_argument(cx, args, "a time")
         && let Some(value) = cx.time(args, 1, "ms", "'preempt-delay'")
     {
-        draft.options.preempt_delays.push(Scoped { vip, value });
+        draft.cluster.preempt_delays.push(Scoped { vip, value });
     }
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn preempt_delay(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>)
 pub(crate) fn virtual_mac(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let Some(Scoped { vip, value: text }) = scoped_argument(cx, args, "a MAC address") else { return };
     match unicast_mac(text) {
-        Some(value) => draft.options.macs.push(Scoped { vip, value }),
+        Some(value) => draft.cluster.macs.push(Scoped { vip, value }),
         None => cx.error(
             args,
             1,
@@ -94,7 +94,7 @@ fn unicast_mac(text: &str) -> Option<[u8; 6]> {
 /// [for VIP]`.
 pub(crate) fn virtual_route(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let Some((vip, end)) = scope(cx, args) else { return };
-    let routes = &mut draft.options.routes;
+    let routes = &mut draft.cluster.routes;
     let key = |route: &VirtualRoute| (route.destination, route.prefix, route.metric, route.table);
     let problem = match route(args, end) {
         Err(problem) => problem,

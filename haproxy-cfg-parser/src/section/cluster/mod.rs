@@ -6,7 +6,7 @@ mod group;
 mod script;
 
 use crate::context::{Args, Cx};
-use crate::model::{Class, Cluster, ClusterOptions, Guard, Node, Notify, Trust};
+use crate::model::{Class, Cluster, Guard, Node, Notify, Trust};
 use crate::section::keywords::cluster as table;
 use crate::suggest;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -31,7 +31,6 @@ pub(crate) struct Draft {
     cluster: Cluster,
     /// Explicit `heartbeat` interval, if any.
     heartbeat: Option<Duration>,
-    options: ClusterOptions,
 }
 
 /// Opens a `cluster` section. Reports an error and returns `None` if its name is missing or
@@ -56,23 +55,11 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<Draft> {
     let cluster = Cluster {
         name: name.to_owned(),
         place: cx.place.clone(),
-        nodes: Vec::new(),
-        addresses: Vec::new(),
-        spread: false,
-        data_dir: String::new(),
-        bind: None,
-        trust: None,
         election: DEFAULT_ELECTION_TIMEOUT,
-        heartbeat: Duration::ZERO,
-        guard: Guard::default(),
-        preferred: Vec::new(),
-        notify: None,
-        scripts: Vec::new(),
-        interfaces: Vec::new(),
         shared_health: true,
-        shared_config: false,
+        ..Cluster::default()
     };
-    Some(Draft { cluster, heartbeat: None, options: ClusterOptions::default() })
+    Some(Draft { cluster, heartbeat: None })
 }
 
 /// Parses a line of the `cluster` section.
@@ -94,11 +81,10 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 pub(super) fn close(cx: &mut Cx<'_>, mut draft: Draft) {
     let (shortest, longest) = draft.cluster.election;
     draft.cluster.heartbeat = draft.heartbeat.unwrap_or((longest / 6).min(shortest * 2 / 3));
-    for diagnostic in check::check(&draft.cluster, &draft.options) {
+    for diagnostic in check::check(&draft.cluster) {
         cx.push(diagnostic);
     }
     cx.config.cluster = Some(draft.cluster);
-    cx.config.cluster_options = draft.options;
 }
 
 fn invalid_cluster_name_char(name: &str) -> Option<char> {
@@ -176,11 +162,7 @@ pub(crate) fn node(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 
     let host = host.map(|(host, _)| host.to_ascii_lowercase());
-    let host_of = |node: &Node| {
-        draft.options.node_hosts.iter().find_map(|(name, host)| (*name == node.name).then_some(host))
-    };
-    let is_duplicate =
-        |node: &&Node| node.name == name || node.address == address && host_of(node) == host.as_ref();
+    let is_duplicate = |node: &&Node| node.name == name || node.address == address && node.host == host;
     let known = draft.cluster.nodes.iter().find(is_duplicate);
     if let Some(other) = known {
         let attribute = if other.name == name { "name" } else { "address" };
@@ -189,10 +171,7 @@ pub(crate) fn node(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         return;
     }
 
-    if let Some(host) = host {
-        draft.options.node_hosts.push((name.to_owned(), host));
-    }
-    draft.cluster.nodes.push(Node { name: name.to_owned(), address, witness, place: cx.place.clone() });
+    draft.cluster.nodes.push(Node { name: name.to_owned(), address, host, witness, place: cx.place.clone() });
 }
 
 /// Returns the keyword's single argument, or reports an error if there is not exactly one.
@@ -310,14 +289,14 @@ pub(crate) fn shared_config(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>)
     // This call only validates the argument.
     super::global::choice::shared_config(cx, &mut (), args);
     draft.cluster.shared_config = args.get(1) != "off";
-    draft.options.is_restricted = args.get(1) == "restricted";
+    draft.cluster.is_restricted = args.get(1) == "restricted";
 }
 
 /// Parses `rollback-on none|failures|lockout|denials`.
 pub(crate) fn rollback_on(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     // This call only validates the argument.
     super::global::choice::rollback_on(cx, &mut (), args);
-    draft.options.rollback_on = Some(args.get(1).to_owned());
+    draft.cluster.rollback_on = Some(args.get(1).to_owned());
 }
 
 /// Parses `membership listed|invited`.
@@ -325,13 +304,13 @@ pub(crate) fn membership(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if !cx.reject_extra_args(args, 1) && !matches!(args.get(1), "listed" | "invited") {
         cx.error(args, 1, "'membership' expects 'listed' or 'invited'.");
     }
-    draft.options.is_invited = args.get(1) == "invited";
+    draft.cluster.is_invited = args.get(1) == "invited";
 }
 
 /// Parses `bootstrap auto|manual`.
 pub(crate) fn bootstrap(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     match single_argument(cx, args, "'auto' or 'manual'") {
-        Some(word @ ("auto" | "manual")) => draft.options.bootstraps_automatically = word == "auto",
+        Some(word @ ("auto" | "manual")) => draft.cluster.bootstraps_automatically = word == "auto",
         Some(other) => cx.error(args, 1, format!("'bootstrap' expects 'auto' or 'manual', not '{other}'.")),
         None => {}
     }
@@ -339,7 +318,7 @@ pub(crate) fn bootstrap(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 
 /// Parses `pair on|off`, which enables failover between two nodes without a quorum.
 pub(crate) fn pair(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    draft.options.pair = on_off(cx, args).unwrap_or(draft.options.pair);
+    draft.cluster.pair = on_off(cx, args).unwrap_or(draft.cluster.pair);
 }
 
 /// Parses `tie-breaker IP`.
@@ -347,7 +326,7 @@ pub(crate) fn tie_breaker(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let Some(text) = single_argument(cx, args, "an IP address") else { return };
     match text.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
         Ok(ip) if !ip.is_unspecified() && !ip.is_multicast() && !ip.is_loopback() => {
-            draft.options.tie_breaker = Some(ip)
+            draft.cluster.tie_breaker = Some(ip)
         }
         _ => {
             cx.error(args, 1, format!("'tie-breaker' expects the IP address of another host, not '{text}'."))
@@ -371,7 +350,7 @@ pub(crate) fn notify_verify(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>)
     if interval.is_zero() {
         cx.error(args, 3, "'notify-verify' : the interval must be greater than 0.");
     } else {
-        draft.options.verify = Some((args.get(1).to_owned(), interval));
+        draft.cluster.verify = Some((args.get(1).to_owned(), interval));
     }
 }
 
@@ -432,15 +411,15 @@ pub(crate) fn pause_grace(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
     match cx.time(args, 1, "ms", "'pause-grace'") {
         Some(time) if time > MAX_GRACE => cx.error(args, 1, "'pause-grace' must be at most 10s."),
-        time => draft.options.pause_grace = time,
+        time => draft.cluster.pause_grace = time,
     }
 }
 
 /// Parses `track-bgp auto|on|off`.
 pub(crate) fn track_bgp(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     match single_argument(cx, args, "'auto', 'on' or 'off'") {
-        Some("auto") => draft.options.track_bgp = None,
-        Some(word @ ("on" | "off")) => draft.options.track_bgp = Some(word == "on"),
+        Some("auto") => draft.cluster.track_bgp = None,
+        Some(word @ ("on" | "off")) => draft.cluster.track_bgp = Some(word == "on"),
         Some(other) => {
             cx.error(args, 1, format!("'track-bgp' expects 'auto', 'on' or 'off', not '{other}'."))
         }

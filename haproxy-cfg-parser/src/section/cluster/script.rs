@@ -33,14 +33,15 @@ pub(crate) fn track_script(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) 
     }
 
     let interval = line.interval.unwrap_or(TRACK_INTERVAL);
-    draft.cluster.scripts.push(TrackedScript {
+    let value = TrackedScript {
         words: line.words,
         interval,
         timeout: line.timeout.unwrap_or(interval),
         rise: line.rise.unwrap_or(1),
         fall: line.fall.unwrap_or(1),
-    });
-    draft.options.script_scopes.push(Scoped { vip, value: line.user });
+        user: line.user,
+    };
+    draft.cluster.scripts.push(Scoped { vip, value });
 }
 
 /// Parses `notify-STATE COMMAND [timeout TIME] [user USER[:GROUP]] [for VIP]`.
@@ -54,13 +55,13 @@ pub(crate) fn state_script(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) 
     };
     let timeout = line.timeout.unwrap_or(STATE_SCRIPT_TIMEOUT);
     let value = StateScript { state, words: line.words, timeout, user: line.user };
-    draft.options.state_scripts.push(Scoped { vip, value });
+    draft.cluster.state_scripts.push(Scoped { vip, value });
 }
 
 /// Parses `script-user USER[:GROUP]`.
 pub(crate) fn script_user(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    draft.options.script_user = account(args.get(1));
-    if !cx.reject_extra_args(args, 1) && draft.options.script_user.is_none() {
+    draft.cluster.script_user = account(args.get(1));
+    if !cx.reject_extra_args(args, 1) && draft.cluster.script_user.is_none() {
         cx.error(args, 1, "'script-user' expects <user> or <user>:<group>.");
     }
 }

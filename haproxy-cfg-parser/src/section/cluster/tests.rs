@@ -1,6 +1,6 @@
 //! Tests for parsing and validating the `cluster` section.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
-use crate::model::{AddressGroup, Cluster, Guard, Holding, Notify, TrackedScript, Trust};
+use crate::model::{AddressGroup, Cluster, Guard, Holding, Notify, Scoped, TrackedScript, Trust};
 use crate::setting::RollbackLevel;
 use crate::{Severity, Source, SystemWorld, parse};
 use std::time::Duration;
@@ -79,7 +79,7 @@ fn every_keyword_is_parsed() {
     let script = |line: &str, times: [u64; 2], rise, fall| {
         let [interval, timeout] = times.map(Duration::from_secs);
         let words = line.split(' ').map(str::to_owned).collect();
-        TrackedScript { words, interval, timeout, rise, fall }
+        Scoped { vip: None, value: TrackedScript { words, interval, timeout, rise, fall, user: None } }
     };
     assert_eq!(
         cluster.scripts,
@@ -104,11 +104,11 @@ fn interfaces_and_host_names_are_left_to_the_program() {
     let (config, found) = parse(&[Source::new("c.cfg", format!("{NODES}{more}"))], &SystemWorld::default());
     assert!(found.iter().all(|found| found.severity < Severity::Warning), "{found:?}");
     let cluster = config.cluster.unwrap();
-    let options = config.cluster_options;
-    assert_eq!(options.node_hosts, [("lb4".into(), "a.test".into()), ("lb5".into(), "b.test".into())]);
+    let hosts = Vec::from_iter(cluster.nodes.iter().map(|node| node.host.as_deref()));
+    assert_eq!(hosts, [None, None, None, Some("a.test"), Some("b.test")]);
     assert_eq!(cluster.nodes[4].address.port(), 7000);
     assert!(cluster.addresses[1..].iter().all(|vip| vip.holding == Holding::Interface(String::new())));
-    assert_eq!(options.labels, [("10.0.0.9".parse().unwrap(), "vip".into())]);
+    assert_eq!(cluster.labels, [("10.0.0.9".parse().unwrap(), "vip".into())]);
 }
 
 #[test]

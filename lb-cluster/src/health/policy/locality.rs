@@ -108,7 +108,7 @@ impl Locality {
         let Some(plan) = self.node.as_ref().and_then(|(_, plan)| plan()) else { return };
         let vips = plan.config.cluster.iter().flat_map(|cluster| &cluster.addresses);
         self.vips = vips.map(|vip| vip.ip).collect();
-        self.anycast = plan.config.cluster_options.anycast.iter().copied().collect();
+        self.anycast = plan.config.anycast().iter().copied().collect();
         self.vips_expiry = now + CACHE_TTL;
     }
 

@@ -55,7 +55,7 @@ impl Rule {
         let caches = build.context.modules.get::<Caches>().ok_or_else(not_found)?;
         let cache = caches.find(name).ok_or_else(not_found)?;
 
-        let sends_hints = cache.settings.options.hints_percent > 0 && !build.has("no-early-hints");
+        let sends_hints = cache.settings.hints_percent > 0 && !build.has("no-early-hints");
         let reads_certificates = ["ssl_c_", "send-proxy-v2-ssl", "proxy-v2-options"]
             .iter()
             .any(|prefix| build.context.uses_fetch_prefix(prefix));

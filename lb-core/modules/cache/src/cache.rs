@@ -13,7 +13,7 @@ use crate::metrics::Counters;
 use crate::object::Object;
 use crate::purge::PurgeLog;
 use crate::store::{Entry, Store};
-use haproxy_cfg_parser::model::{self, CacheOptions};
+use haproxy_cfg_parser::model;
 use lb_proxy::compile::Context;
 use lb_proxy::model::filter::FilterId;
 use lb_proxy::model::module::{Setup, State};
@@ -48,9 +48,8 @@ impl Caches {
         let previous = setup.previous.and_then(|plan| plan.modules.get::<Self>());
         let config = context.config;
         let mut all = Vec::new();
-        for (index, section) in config.caches.iter().enumerate() {
-            let settings =
-                Settings::new(section, config.modules.caches.get(index).copied().unwrap_or_default());
+        for section in &config.caches {
+            let settings = Settings::new(section);
             let cache = match previous.as_ref().and_then(|caches| caches.find(&section.name)) {
                 Some(known) if known.settings == settings => known,
                 replaced => Cache::new(settings, setup.threads, replaced.as_deref()),
@@ -76,11 +75,18 @@ pub(crate) struct Settings {
     pub(crate) max_age: Duration,
     max_variants: usize,
     pub(crate) process_vary: bool,
-    pub(crate) options: CacheOptions,
+    pub(crate) collapse: Option<Duration>,
+    pub(crate) stale_while_revalidate: Duration,
+    pub(crate) stale_if_error: Duration,
+    pub(crate) is_stale_while_revalidate_explicit: bool,
+    pub(crate) is_stale_if_error_explicit: bool,
+    pub(crate) revalidate: bool,
+    pub(crate) range_requests: bool,
+    pub(crate) hints_percent: u8,
 }
 
 impl Settings {
-    fn new(section: &model::Cache, options: CacheOptions) -> Self {
+    pub(crate) fn new(section: &model::Cache) -> Self {
         let bytes = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let size = bytes(section.total_max_size.unwrap_or(0));
         Self {
@@ -90,14 +96,20 @@ impl Settings {
             max_age: Duration::from_secs(section.max_age.unwrap_or(DEFAULT_MAX_AGE).min(u32::MAX.into())),
             max_variants: bytes(section.max_secondary_entries.unwrap_or(DEFAULT_MAX_VARIANTS)),
             process_vary: section.process_vary.unwrap_or(false),
-            options,
+            collapse: section.collapse,
+            stale_while_revalidate: section.stale_while_revalidate,
+            stale_if_error: section.stale_if_error,
+            is_stale_while_revalidate_explicit: section.is_stale_while_revalidate_explicit,
+            is_stale_if_error_explicit: section.is_stale_if_error_explicit,
+            revalidate: section.revalidate,
+            range_requests: section.range_requests,
+            hints_percent: section.hints_percent,
         }
     }
 
     /// Returns whether the cache has a use for expired responses: revalidating them or serving them stale.
     pub(crate) fn uses_expired(&self) -> bool {
-        let options = &self.options;
-        options.revalidate || !options.stale_while_revalidate.is_zero() || !options.stale_if_error.is_zero()
+        self.revalidate || !self.stale_while_revalidate.is_zero() || !self.stale_if_error.is_zero()
     }
 }
 
@@ -127,12 +139,12 @@ pub(crate) struct Cache {
 
 impl Cache {
     fn new(settings: Settings, threads: usize, replaced: Option<&Self>) -> Arc<Self> {
-        let for_hints = settings.size / 100 * usize::from(settings.options.hints_percent);
-        let for_objects = if settings.options.hints_percent == 100 { 0 } else { settings.size - for_hints };
+        let for_hints = settings.size / 100 * usize::from(settings.hints_percent);
+        let for_objects = if settings.hints_percent == 100 { 0 } else { settings.size - for_hints };
         let cache = Arc::new(Self {
             objects: Store::new(for_objects),
             hints: Store::new(for_hints),
-            collapser: Collapser::new(settings.options.collapse),
+            collapser: Collapser::new(settings.collapse),
             purges: PurgeLog::default(),
             discarded: Cutoff::default(),
             counters: PerThread::new(threads),

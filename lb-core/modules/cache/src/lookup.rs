@@ -236,8 +236,7 @@ impl Lookup {
         if hit.is_none() {
             let selectors =
                 if cache.settings.process_vary { vary::selectors(headers) } else { Headers::default() };
-            let may_collapse =
-                permissions.lookup && permissions.store && cache.settings.options.hints_percent < 100;
+            let may_collapse = permissions.lookup && permissions.store && cache.settings.hints_percent < 100;
             let fetch = cache.fetches.start(key);
             let stale = if cache.settings.uses_expired() { found } else { None };
             let waits_left = if may_collapse { MAX_WAITS } else { 0 };
@@ -318,7 +317,7 @@ impl Lookup {
     }
 
     fn respond(&self, object: &Object, exchange: &mut Exchange) -> LocalResponse {
-        let ranges = self.cache.settings.options.range_requests;
+        let ranges = self.cache.settings.range_requests;
         let body = object.respond(&exchange.request, &mut exchange.response, ranges, clock::now());
         object.add_trailers(exchange);
         LocalResponse { name: SERVICE_NAME, body }
@@ -369,7 +368,7 @@ impl Lookup {
     /// Applies `collapse-requests`: the request either fills the cache, or waits for another one that does.
     fn collapse_miss(&mut self, now: Instant, exchange: &mut Exchange) -> Routing {
         let Some(miss) = &mut self.miss else { return Routing::Continue };
-        let Some(timeout) = self.cache.settings.options.collapse else { return Routing::Continue };
+        let Some(timeout) = self.cache.settings.collapse else { return Routing::Continue };
         if miss.lock.is_some() || !self.permissions.lookup {
             return Routing::Continue;
         }
@@ -424,8 +423,7 @@ impl Lookup {
 
         withhold_if_authenticated(&mut miss.stale, exchange);
         // A failed revalidation is repeated without validators, which is impossible once a body has been sent.
-        let revalidates =
-            self.cache.settings.options.revalidate && self.permissions.store && !has_body(exchange);
+        let revalidates = self.cache.settings.revalidate && self.permissions.store && !has_body(exchange);
         let stale = if revalidates { miss.stale.as_ref() } else { None };
         if stale.is_some() || miss.lock.is_some() || miss.refresh.is_some() {
             // The client's own validators could produce a 304, which would not fill the cache.

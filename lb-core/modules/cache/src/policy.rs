@@ -1,7 +1,6 @@
 //! Rules for which requests may be served from a cache and which responses may be stored (RFC 9111 3).
 
 use crate::cache::Settings;
-use haproxy_cfg_parser::model::CacheOptions;
 use lb_proxy::model::exchange::Exchange;
 use lb_wire::clock::unix_seconds;
 use lb_wire::http::{HeaderId, HeaderKey, Headers, Method, Request, Response, Version};
@@ -177,11 +176,11 @@ pub(crate) fn lifetime_of(response: &Response, settings: &Settings) -> Option<Li
     if response.status != 200 || response.version < Version::Http11 {
         return None;
     }
-    lifetime(&response.headers, settings.max_age, &settings.options, unix_seconds())
+    lifetime(&response.headers, settings, unix_seconds())
 }
 
 /// Computes the lifetime of a response from its headers, at the time `now` in seconds since 1970.
-fn lifetime(headers: &Headers, max_age: Duration, options: &CacheOptions, now: i64) -> Option<Lifetime> {
+fn lifetime(headers: &Headers, settings: &Settings, now: i64) -> Option<Lifetime> {
     let directives = Directives::parse(headers)?;
     // `private="..."` and `no-cache="..."` count like the unqualified forms (RFC 9111 5.2.2.4).
     if directives.has_any(&["no-store", "no-cache", "private"]) || has_pragma_no_cache(headers) {
@@ -200,8 +199,8 @@ fn lifetime(headers: &Headers, max_age: Duration, options: &CacheOptions, now: i
         directives.seconds(&DirectiveKey::SMaxAge).or_else(|| directives.seconds(&DirectiveKey::MaxAge));
     let has_validator = headers.contains(&ETAG) || headers.contains(&MODIFIED);
     let ttl = match explicit.map(|fresh| fresh.saturating_sub(age)).or_else(until_expires) {
-        Some(fresh) => Duration::from_secs(fresh).min(max_age),
-        None if has_validator => max_age.saturating_sub(Duration::from_secs(age)),
+        Some(fresh) => Duration::from_secs(fresh).min(settings.max_age),
+        None if has_validator => settings.max_age.saturating_sub(Duration::from_secs(age)),
         None => return None,
     };
     if ttl.is_zero() {
@@ -214,13 +213,13 @@ fn lifetime(headers: &Headers, max_age: Duration, options: &CacheOptions, now: i
         is_for_all_users: directives.has_any(&["public", "s-maxage"]),
         stale_while_revalidate: directives.stale_period(
             &DirectiveKey::StaleWhileRevalidate,
-            options.stale_while_revalidate,
-            options.is_stale_while_revalidate_explicit,
+            settings.stale_while_revalidate,
+            settings.is_stale_while_revalidate_explicit,
         ),
         stale_if_error: directives.stale_period(
             &DirectiveKey::StaleIfError,
-            options.stale_if_error,
-            options.is_stale_if_error_explicit,
+            settings.stale_if_error,
+            settings.is_stale_if_error_explicit,
         ),
     })
 }
@@ -228,16 +227,17 @@ fn lifetime(headers: &Headers, max_age: Duration, options: &CacheOptions, now: i
 #[cfg(test)]
 mod tests {
     use super::*;
+    use haproxy_cfg_parser::model::Cache;
 
     const NOW: i64 = 784_111_777; // Sun, 06 Nov 1994 08:49:37 GMT
 
     /// Computes the lifetime of a response whose header lines are separated by `|`.
-    fn lifetime_with(lines: &str, options: &CacheOptions) -> Option<Lifetime> {
+    fn lifetime_with(lines: &str, section: &Cache) -> Option<Lifetime> {
         let mut headers = Headers::default();
         for (name, value) in lines.split('|').filter_map(|line| line.split_once(": ")) {
             headers.append(name.as_bytes(), value.as_bytes());
         }
-        lifetime(&headers, Duration::from_secs(60), options, NOW)
+        lifetime(&headers, &Settings::new(section), NOW)
     }
 
     #[test]
@@ -265,7 +265,7 @@ mod tests {
             ("expires: Sun, 06 Nov 1994 08:49:57 GMT|date: Sun, 06 Nov 1994 08:49:27 GMT|age: 31", None),
             ("expires: Sun, 06 Nov 1994 08:49:57 UTC|etag: \"1\"", None),
         ] {
-            let ttl = lifetime_with(lines, &CacheOptions::default()).map(|found| found.ttl.as_secs());
+            let ttl = lifetime_with(lines, &Cache::default()).map(|found| found.ttl.as_secs());
             assert_eq!(ttl, expected, "{lines}");
         }
     }
@@ -274,7 +274,7 @@ mod tests {
     fn responses_can_only_shorten_the_stale_periods() {
         let stale_while_revalidate = Duration::from_secs(10);
         let stale_if_error = Duration::from_secs(20);
-        let options = CacheOptions { stale_while_revalidate, stale_if_error, ..CacheOptions::default() };
+        let section = Cache { stale_while_revalidate, stale_if_error, ..Cache::default() };
         for (directives, expected) in [
             ("max-age=1", (10, 20)),
             ("max-age=1, stale-while-revalidate=5, stale-if-error=99", (5, 20)),
@@ -283,7 +283,7 @@ mod tests {
             ("max-age=1, stale-while-revalidate=-1, stale-if-error=no", (0, 0)),
             ("s-maxage=1", (0, 0)),
         ] {
-            let found = lifetime_with(&format!("cache-control: {directives}"), &options);
+            let found = lifetime_with(&format!("cache-control: {directives}"), &section);
             let periods =
                 found.map(|found| (found.stale_while_revalidate.as_secs(), found.stale_if_error.as_secs()));
             assert_eq!(periods, Some(expected), "{directives}");

@@ -229,7 +229,7 @@ fn problem(proxy: &Proxy, line: &Bind, global: &Global) -> Option<String> {
 /// Returns whether stateless resets for the clients of `line` need `cluster-secret`. The key that a cluster generates
 /// only covers VIPs, so it does not help with anycast addresses or in a cluster without VIPs.
 fn needs_secret(config: &Config, line: &Bind) -> bool {
-    let anycast = &config.cluster_options.anycast;
+    let anycast = config.anycast();
     let serves_anycast = line.addresses.iter().any(|(address, _)| match address {
         Address::Inet { host: Host::Ip(ip), .. } if !ip.is_unspecified() => anycast.contains(ip),
         _ => !anycast.is_empty(),

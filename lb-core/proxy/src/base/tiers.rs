@@ -47,7 +47,7 @@ impl Policy {
 
 /// Returns the name by which `zone ... nodes` refers to this node.
 pub(crate) fn node_name(config: &Config) -> String {
-    let cluster_node_name = config.cluster_options.local_node.as_ref().map(|node| node.name.clone());
+    let cluster_node_name = config.local_node().map(|node| node.name.clone());
     cluster_node_name.or_else(|| config.global.localpeer.clone()).unwrap_or_else(process::hostname)
 }
 

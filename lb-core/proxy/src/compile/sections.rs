@@ -34,7 +34,7 @@ pub fn sections(plan: &Plan) -> Vec<(String, u64)> {
 #[doc(hidden)]
 pub fn tls_files(plan: &Plan) -> Vec<(String, u64)> {
     let nodes = plan.config.cluster.iter().flat_map(|cluster| &cluster.nodes);
-    let nodes = Vec::from_iter(nodes.chain(&plan.config.cluster_options.local_node).map(|node| &*node.name));
+    let nodes = Vec::from_iter(nodes.chain(plan.config.local_node()).map(|node| &*node.name));
     let mut files = plan.store.file_hashes();
     files.retain(|(name, _)| without_names(name, &nodes) == *name);
     files
@@ -48,17 +48,16 @@ fn vips(config: &Config) -> Vec<(String, u64)> {
         return Vec::new();
     }
 
-    let options = &config.cluster_options;
-    let mut entries: Vec<_> = options.anycast.iter().map(|ip| (*ip, "anycast".to_owned())).collect();
+    let mut entries: Vec<_> = cluster.anycast.iter().map(|ip| (*ip, "anycast".to_owned())).collect();
     for (index, group) in cluster.groups().iter().enumerate() {
         let ips: Vec<_> = group.addresses.iter().map(|address| address.ip).collect();
-        let mac = options.macs.iter().find_map(|mac| mac.of(&ips));
+        let mac = cluster.macs.iter().find_map(|mac| mac.of(&ips));
         // Every group but the first is identified by its lowest VIP.
         let identity = if index > 0 { ips.iter().min() } else { None };
         for address in &group.addresses {
             let kind = match address.holding {
                 Holding::Interface(_) => "interface",
-                Holding::BindOnly if options.routed.contains(&address.ip) => "routed",
+                Holding::BindOnly if cluster.routed.contains(&address.ip) => "routed",
                 Holding::BindOnly => "bind-only",
             };
             let settings =

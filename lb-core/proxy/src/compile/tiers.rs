@@ -44,7 +44,7 @@ pub(super) fn check_undiscovered(line: &ServerLine) -> Result<(), String> {
 pub(super) fn check_nodes(context: &mut Context<'_>) {
     let config = context.config;
     let Some(cluster) = &config.cluster else { return };
-    if config.cluster_options.local_node.is_some() || cluster.nodes.is_empty() {
+    if cluster.local_node.is_some() || cluster.nodes.is_empty() {
         return;
     }
 

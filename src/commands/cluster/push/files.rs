@@ -135,7 +135,7 @@ pub(crate) fn collect(
     let (parsed, _) = parse(&[Source::new(node.path.to_string_lossy().as_ref(), text)], &world);
     let parsed = Arc::new(parsed);
     let held = match &parsed.cluster {
-        Some(cluster) => crate::load::cluster::all_vips(cluster, &parsed.cluster_options),
+        Some(cluster) => crate::load::cluster::all_vips(cluster),
         None => Vec::new(),
     };
     let options = lb_proxy::compile::Options { held: &held, ..lb_proxy::compile::Options::new(&world) };

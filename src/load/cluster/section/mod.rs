@@ -11,9 +11,7 @@ pub(crate) use identity::credentials;
 
 use super::external;
 use super::scripts::{Program, Scripts};
-use haproxy_cfg_parser::model::{
-    AddressGroup, Cluster, ClusterOptions, Config, Guard, Holding, Node, Place, VirtualAddress,
-};
+use haproxy_cfg_parser::model::{AddressGroup, Cluster, Config, Guard, Holding, Node, Place, VirtualAddress};
 use haproxy_cfg_parser::{Diagnostic, Severity, World};
 use lb_cluster::Events;
 use lb_cluster::health::Health;
@@ -50,42 +48,33 @@ pub(crate) struct Membership {
     /// (`guard kernel`).
     preserves_connections: bool,
     notify: Option<Command>,
-    options: ClusterOptions,
+    /// The section as it was configured.
+    section: Cluster,
     scripts: Scripts,
-    /// Interfaces from `track-interface`, monitored in addition to those of the VIPs.
-    interfaces: Vec<String>,
     /// The addresses that this node announces by a route, if it has any.
     routes: Option<RouteSettings>,
-    /// The section's location, for messages.
-    place: Place,
 }
 
 /// Returns all VIPs of the cluster. This node accepts connections on a VIP only while it holds that VIP.
-pub(crate) fn all_vips(cluster: &Cluster, options: &ClusterOptions) -> Vec<Vip> {
+pub(crate) fn all_vips(cluster: &Cluster) -> Vec<Vip> {
     // A VIP is `guarded` if its traffic cannot reach a standby. That includes a VIP that a script moves, because the
     // script directs the clients to the holder.
-    let is_scripted = options.has_move_script(cluster);
+    let is_scripted = cluster.has_move_script();
     let to_vip = |address: &VirtualAddress| Vip {
         ip: address.ip,
-        guarded: is_scripted || address.holding != Holding::BindOnly || options.routed.contains(&address.ip),
+        guarded: is_scripted || address.holding != Holding::BindOnly || cluster.routed.contains(&address.ip),
     };
-    let anycast = options.anycast.iter().map(|ip| Vip { ip: *ip, guarded: true });
-    cluster
-        .addresses
-        .iter()
-        .map(to_vip)
-        .chain(anycast)
-        .chain(external::placeholders(cluster, options))
-        .collect()
+    let anycast = cluster.anycast.iter().map(|ip| Vip { ip: *ip, guarded: true });
+    cluster.addresses.iter().map(to_vip).chain(anycast).chain(external::placeholders(cluster)).collect()
 }
 
 /// Returns each VIP with the mechanism that stops its traffic when this node's lease expires: `kernel`
 /// (nftables rules), `weak` (the address expires from the interface), `routed` (its route is withdrawn) or
 /// `bind-only` (lb stops listening).
-pub(crate) fn vip_guards(cluster: &Cluster, options: &ClusterOptions) -> Vec<(IpAddr, &'static str)> {
+pub(crate) fn vip_guards(cluster: &Cluster) -> Vec<(IpAddr, &'static str)> {
     let kind = guard_kind(cluster).name();
     let guard = |address: &VirtualAddress| match address.holding {
-        Holding::BindOnly if options.routed.contains(&address.ip) => (address.ip, "routed"),
+        Holding::BindOnly if cluster.routed.contains(&address.ip) => (address.ip, "routed"),
         Holding::BindOnly => (address.ip, "bind-only"),
         Holding::Interface(_) => (address.ip, kind),
     };
@@ -106,16 +95,17 @@ fn interface_vips(group: &AddressGroup<'_>) -> Vec<InterfaceAddress> {
 
 /// Returns the interface VIPs of the first group and their options, which a reload can change in place.
 pub(crate) fn first_group_vips(config: &Config) -> (Vec<InterfaceAddress>, VipOptions) {
-    let groups = config.cluster.as_ref().map(Cluster::groups).unwrap_or_default();
+    let Some(cluster) = &config.cluster else { return Default::default() };
+    let groups = cluster.groups();
     let Some(group) = groups.first() else { return Default::default() };
     let vips: Vec<IpAddr> = group.addresses.iter().map(|address| address.ip).collect();
-    (interface_vips(group), vip_options(&vips, &config.cluster_options))
+    (interface_vips(group), vip_options(&vips, cluster))
 }
 
 /// Returns a group's labels, virtual MAC address and routes.
-fn vip_options(vips: &[IpAddr], options: &ClusterOptions) -> VipOptions {
-    let macs = options.macs.iter().filter_map(|mac| mac.of(vips));
-    let routes = options.routes.iter().filter_map(|route| route.of(vips)).map(|route| VirtualRoute {
+fn vip_options(vips: &[IpAddr], cluster: &Cluster) -> VipOptions {
+    let macs = cluster.macs.iter().filter_map(|mac| mac.of(vips));
+    let routes = cluster.routes.iter().filter_map(|route| route.of(vips)).map(|route| VirtualRoute {
         destination: route.destination,
         prefix: route.prefix,
         gateway: route.gateway,
@@ -125,7 +115,7 @@ fn vip_options(vips: &[IpAddr], options: &ClusterOptions) -> VipOptions {
         table: route.table,
     });
     VipOptions {
-        labels: options.labels.iter().cloned().collect(),
+        labels: cluster.labels.iter().cloned().collect(),
         macs: macs.flat_map(|mac| vips.iter().map(|vip| (*vip, *mac))).collect(),
         routes: routes.collect(),
     }
@@ -145,17 +135,13 @@ pub(crate) fn is_witness(cluster: &Cluster, config: &Config) -> bool {
 
 /// Returns the name of the node that was selected for this machine, else the `localpeer` name, else the host name.
 fn local_node_name(config: &Config) -> String {
-    let selected = config.cluster_options.local_node.as_ref().map(|node| node.name.clone());
+    let selected = config.local_node().map(|node| node.name.clone());
     selected.or_else(|| config.global.localpeer.clone()).unwrap_or_else(hostname)
 }
 
 /// Returns this machine's node.
 pub(super) fn find_node<'a>(cluster: &'a Cluster, config: &'a Config) -> Option<&'a Node> {
-    config
-        .cluster_options
-        .local_node
-        .as_ref()
-        .or_else(|| cluster.nodes.iter().find(|node| node.name == local_node_name(config)))
+    config.local_node().or_else(|| cluster.nodes.iter().find(|node| node.name == local_node_name(config)))
 }
 
 /// Returns whether the `cluster` section lists this process as a node.
@@ -177,10 +163,9 @@ impl Membership {
         diagnostics: &mut Vec<Diagnostic>,
     ) -> Option<Self> {
         let cluster = config.cluster.as_ref()?;
-        let options = &config.cluster_options;
         let place = &cluster.place;
         let Some(me) = find_node(cluster, config) else {
-            if options.is_invited {
+            if cluster.is_invited {
                 // An invited node's name is stored with its key, so that file must be unusable. The call only adds the
                 // diagnostic.
                 credentials(cluster, config, world, diagnostics);
@@ -203,7 +188,7 @@ impl Membership {
         // A witness never holds VIPs, so it needs no interface addresses, `notify` command or track scripts.
         let interface_vips = if me.witness { vec![Vec::new(); address_groups.len()] } else { interface_vips };
         let notify = if me.witness { None } else { notify_command(cluster, me) };
-        let resolved = if me.witness { Ok(Scripts::default()) } else { Scripts::resolve(cluster, options) };
+        let resolved = if me.witness { Ok(Scripts::default()) } else { Scripts::resolve(cluster) };
         let scripts = match resolved {
             Ok(scripts) => scripts,
             Err(problem) => {
@@ -219,14 +204,13 @@ impl Membership {
             groups.push(Group { addresses, preferred: group.preferred });
         }
 
-        let interfaces = cluster.interfaces.clone();
-        let per_group = options.group_interfaces.iter();
+        let per_group = cluster.group_interfaces.iter();
         let routes = RouteSettings {
-            routed: options.routed.clone(),
-            anycast: options.anycast.clone(),
-            interfaces: interfaces.clone(),
+            routed: cluster.routed.clone(),
+            anycast: cluster.anycast.clone(),
+            interfaces: cluster.interfaces.clone(),
             group_interfaces: per_group.filter_map(|name| Some((name.vip?, name.value.clone()))).collect(),
-            track_bgp: options.track_bgp,
+            track_bgp: cluster.track_bgp,
             has_holder: !cluster.addresses.is_empty(),
             last_resort: Arc::default(),
         };
@@ -238,17 +222,15 @@ impl Membership {
             guard,
             preserves_connections,
             notify,
-            options: config.cluster_options.clone(),
+            section: cluster.clone(),
             scripts,
-            interfaces,
             routes: has_routes.then_some(routes),
-            place: place.clone(),
         })
     }
 
     /// Prefixes a message with the name and location of the section.
     fn with_location(&self, text: &str) -> String {
-        format!("cluster '{}' at [{}]: {text}", self.settings.cluster, self.place)
+        format!("cluster '{}' at [{}]: {text}", self.settings.cluster, self.section.place)
     }
 
     /// Returns an error message for each VIP interface or tracked interface that does not exist.
@@ -264,8 +246,8 @@ impl Membership {
         }
 
         let is_tracking = self.interface_vips.iter().any(|group| !group.is_empty()) || self.routes.is_some();
-        let per_group = self.options.group_interfaces.iter().map(|name| &name.value);
-        for name in self.interfaces.iter().chain(per_group) {
+        let per_group = self.section.group_interfaces.iter().map(|name| &name.value);
+        for name in self.section.interfaces.iter().chain(per_group) {
             if is_tracking && !exists(name) {
                 errors.push(self.with_location(&format!("there is no interface '{name}' to track.")));
             }
@@ -278,7 +260,7 @@ impl Membership {
         let mut programs = Vec::new();
         if let Some(notify) = &self.notify {
             programs.push(Program { keyword: "notify", name: notify.program.clone() });
-            if let Some((name, _)) = &self.options.verify {
+            if let Some((name, _)) = &self.section.verify {
                 programs.push(Program { keyword: "notify-verify", name: name.clone() });
             }
         }
@@ -334,7 +316,7 @@ impl Membership {
     /// Returns the `notify-verify` command. It checks that the `notify` command succeeded in routing the
     /// VIPs to this node.
     pub(crate) fn verification(&self) -> Option<Verification> {
-        self.options.verify.clone().map(|(program, interval)| Verification { program, interval })
+        self.section.verify.clone().map(|(program, interval)| Verification { program, interval })
     }
 
     /// Returns the `track-script` checks that apply to all VIP groups.
@@ -351,19 +333,19 @@ impl Membership {
     /// paused.
     fn pause_grace(&self) -> Duration {
         const DEFAULT: Duration = Duration::from_secs(2);
-        self.options.pause_grace.unwrap_or(DEFAULT)
+        self.section.pause_grace.unwrap_or(DEFAULT)
     }
 
     /// Returns a group's own scripts and its delays.
     pub(crate) fn policy(&self, group: usize) -> PolicySettings {
         let vips = self.vips(group);
         // The last line wins, but one with `for` overrides those without.
-        let delays = self.options.preempt_delays.iter().filter(|delay| delay.of(vips).is_some());
+        let delays = self.section.preempt_delays.iter().filter(|delay| delay.of(vips).is_some());
         PolicySettings {
             is_external: external::is_external(
                 vips,
                 self.interface_vips.get(group).map_or(0, Vec::len),
-                &self.options,
+                &self.section,
             ),
             tracked: self.scripts.tracked_by(vips),
             state_scripts: self.scripts.states_of(vips),

@@ -26,12 +26,12 @@ impl Membership {
         };
 
         let tracked_by_group =
-            self.options.group_interfaces.iter().filter_map(|name| name.of(self.vips(group)));
-        let tracked: Vec<String> = self.interfaces.iter().chain(tracked_by_group).cloned().collect();
+            self.section.group_interfaces.iter().filter_map(|name| name.of(self.vips(group)));
+        let tracked: Vec<String> = self.section.interfaces.iter().chain(tracked_by_group).cloned().collect();
         let opened = Linux::open(&self.nft_table_name(group), interface_vips.clone(), self.guard);
         let opened = opened.and_then(|linux| {
             let linux = linux.watching(&tracked).with_pause_grace(self.pause_grace());
-            linux.with_options(vip_options(self.vips(group), &self.options))
+            linux.with_options(vip_options(self.vips(group), &self.section))
         });
 
         opened.map(Some).map_err(|error| {
@@ -45,7 +45,7 @@ impl Membership {
             format!(
                 "cluster '{cluster}' at [{}]: {error}. A 'virtual-ip' on an interface requires root, or \
                  CAP_NET_ADMIN and CAP_NET_RAW{advice}; `bind-only` requires no privileges.",
-                self.place
+                self.section.place
             )
         })
     }
@@ -83,24 +83,24 @@ impl Membership {
     /// group has no VIP on an interface and the cluster is no pair.
     pub(crate) fn open_prober(&self, group: usize) -> Result<Option<(RemoteProber, ProbeService)>, String> {
         let vips = self.interface_vips.get(group).cloned().unwrap_or_default();
-        if vips.is_empty() && !self.options.pair {
+        if vips.is_empty() && !self.section.pair {
             return Ok(None);
         }
 
         // The two nodes of a pair identify the group in their packets by its VIPs or, if it has none, by the nodes'
         // addresses.
         let mut identifiers = self.vips(group).to_vec();
-        if identifiers.is_empty() && !self.options.is_invited {
+        if identifiers.is_empty() && !self.section.is_invited {
             identifiers.extend(self.settings.listed.iter().map(|member| member.address.ip()));
         }
 
         let node = Some(self.settings.me.address.ip());
-        let tie_breaker = self.options.tie_breaker;
+        let tie_breaker = self.section.tie_breaker;
         let opened =
-            ProbeSettings { vips, identifiers, is_pair: self.options.pair, tie_breaker, node }.open();
+            ProbeSettings { vips, identifiers, is_pair: self.section.pair, tie_breaker, node }.open();
         opened.map(Some).map_err(|error| {
             let cluster = &self.settings.cluster;
-            let place = &self.place;
+            let place = &self.section.place;
             format!(
                 "cluster '{cluster}' at [{place}]: cannot open the raw sockets that probe the VIPs and the \
                  tie-breaker: {}. They require root or CAP_NET_RAW.",
@@ -117,7 +117,7 @@ impl Membership {
                 "cluster '{}' at [{}]: cannot create the devices for 'routed' and 'anycast' addresses: {}. They \
                  require /dev/net/tun, and root or CAP_NET_ADMIN.",
                 self.settings.cluster,
-                self.place,
+                self.section.place,
                 reason(&error)
             )
         })
@@ -130,7 +130,7 @@ impl Membership {
         match std::net::TcpListener::bind(address) {
             Err(source) if source.kind() == std::io::ErrorKind::AddrInUse => {
                 let error = Error::Listen { address, source };
-                Err(format!("cluster '{}' at [{}]: {error}", self.settings.cluster, self.place))
+                Err(format!("cluster '{}' at [{}]: {error}", self.settings.cluster, self.section.place))
             }
             _ => Ok(()),
         }
@@ -142,7 +142,8 @@ impl Membership {
     /// # Errors
     /// Returns a message with the cause, the configuration line and the remedy.
     pub(crate) fn prepare(self) -> Result<Prepared, String> {
-        let Self { settings, place, groups, options, .. } = self;
+        let Self { settings, groups, section, .. } = self;
+        let place = &section.place;
         let cluster = settings.cluster.clone();
         let describe = |error: Error| {
             let advice = match &error {
@@ -155,7 +156,7 @@ impl Membership {
         };
 
         let node = Prepared::new(settings).map_err(describe)?;
-        let node = node.with_automatic_bootstrap(options.bootstraps_automatically);
+        let node = node.with_automatic_bootstrap(section.bootstraps_automatically);
         // Only several VIP groups can be spread over the nodes. If there is just one, the Raft leader holds it.
         if groups.len() > 1 { node.spread(&groups).map_err(describe) } else { Ok(node) }
     }

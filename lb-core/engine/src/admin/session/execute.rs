@@ -146,7 +146,10 @@ impl Session<'_> {
     /// instead of being denied.
     fn changes_only_this_node(&self, words: &[String]) -> bool {
         let is_read = words.first().is_some_and(|word| matches!(word.as_str(), "show" | "get" | "wait"));
-        !self.cluster_write && !is_read && self.context.active_plan.plan().config.cluster_options.is_invited
+        let is_invited = || {
+            self.context.active_plan.plan().config.cluster.as_ref().is_some_and(|cluster| cluster.is_invited)
+        };
+        !self.cluster_write && !is_read && is_invited()
     }
 
     /// Runs a command that a module provides. If the command is marked `is_broadcast` and succeeds, also runs

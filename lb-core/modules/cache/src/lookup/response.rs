@@ -82,7 +82,7 @@ impl Lookup {
         }
 
         let checks_hits = exchange.backend.as_ref().is_some_and(|backend| backend.may_refuse_responses());
-        if (self.cache.settings.options.revalidate || checks_hits) && response.status == 200 {
+        if (self.cache.settings.revalidate || checks_hits) && response.status == 200 {
             miss.original = Some(StoredHeaders::of_response(&response.headers, &miss.connection_options));
         }
         if renewed.is_some()

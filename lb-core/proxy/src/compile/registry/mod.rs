@@ -135,10 +135,10 @@ pub(super) fn listen_leases(previous: Option<&Plan>, config: &Config) -> ListenL
 
     // The anycast addresses share an additional lease, which no election controls. It must not be the first, because
     // the first lease always belongs to the Raft leader.
-    let anycast = &config.cluster_options.anycast;
+    let anycast = config.anycast();
     if !anycast.is_empty() {
         groups.resize(groups.len().max(1), Vec::new());
-        groups.push(anycast.clone());
+        groups.push(anycast.to_vec());
     }
     ListenLeases::new(groups)
 }
