@@ -297,9 +297,21 @@ fn thawed_node_catches_up_before_it_announces_the_anycast_address() {
     let Some(site) = RoutedNetwork::start("rf") else { return };
     site.signal_all(0, Signal::SIGSTOP);
     site.wait_for(ANYCAST, &[1, 2]);
-    // The route may expire before the freeze is long enough to count as a pause.
-    site.wait_for_log(1, "lb1 is unreachable");
+    assert_catches_up_after_thaw(&site);
+}
 
+/// The monitor's freeze lets the route expire, and the worker's requests to announce it pile up meanwhile.
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn node_catches_up_after_its_route_has_expired_however_briefly_the_worker_was_frozen() {
+    let Some(site) = RoutedNetwork::start("rm") else { return };
+    site.signal(0, Signal::SIGSTOP);
+    site.wait_for(ANYCAST, &[1, 2]);
+    site.signal_all(0, Signal::SIGSTOP);
+    assert_catches_up_after_thaw(&site);
+}
+
+fn assert_catches_up_after_thaw(site: &RoutedNetwork) {
     // Without the other nodes, the thawed one cannot catch up. It announces the address once its wait has ended.
     for node in [1, 2] {
         site.signal_all(node, Signal::SIGKILL);

@@ -1,6 +1,6 @@
 //! The privileged thread that adds and removes routes.
 
-use super::{Announce, Failed, RouteSettings, Selection};
+use super::{Announce, Report, RouteSettings, Selection};
 use crate::kernel::routes::Routes;
 use crate::urgency;
 use lb_wire::channel::Channel;
@@ -8,8 +8,9 @@ use std::io;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Silence of the worker after which all routes are withdrawn.
-pub(super) const SILENCE_LIMIT: Duration = Duration::from_secs(1);
+/// Time after a refresh for which the routes are certain to exist. Their lifetime is one second, but the kernel may
+/// remove them 20 ms and one tick early.
+const ROUTE_LIFETIME: Duration = Duration::from_millis(950);
 
 /// Interval at which the lifetime of announced addresses is extended.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
@@ -18,7 +19,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 pub struct RouteAgent {
     pub(super) settings: RouteSettings,
     pub(super) routes: Routes,
-    pub(super) channel: Channel<Failed, Announce>,
+    pub(super) channel: Channel<Report, Announce>,
 }
 
 impl RouteAgent {
@@ -33,8 +34,15 @@ impl RouteAgent {
     fn serve(&mut self) {
         let mut announced = 0;
         let mut refreshed = Instant::now();
-        while let Some(selected) = self.next_selection() {
-            if selected == announced && refreshed.elapsed() < REFRESH_INTERVAL {
+        let mut epoch = 0;
+        while let Some(request) = self.next_request() {
+            let now = Instant::now();
+            if now >= refreshed + ROUTE_LIFETIME {
+                epoch += 1;
+            }
+            // A request may have waited in the channel during a pause, in which the cluster has moved on.
+            let selected = if request.epoch == epoch { request.selection } else { 0 };
+            if selected == announced && now < refreshed + REFRESH_INTERVAL {
                 continue;
             }
 
@@ -47,19 +55,19 @@ impl RouteAgent {
             }
 
             announced = selected;
-            refreshed = Instant::now();
+            refreshed = now;
             // The next refresh repeats a lost reply.
-            let _ = self.channel.send(&Failed(failed));
+            let _ = self.channel.send(&Report { failed, epoch });
         }
     }
 
-    /// Waits for the worker's latest selection, which is empty after a silence. Returns `None` once the worker has
+    /// Waits for the worker's latest request, which is empty after a silence. Returns `None` once the worker has
     /// closed its end.
-    fn next_selection(&self) -> Option<Selection> {
-        self.channel.wait(Some(SILENCE_LIMIT));
-        let mut latest = 0;
-        while let Some(Announce(selection)) = self.channel.try_receive().ok()? {
-            latest = selection;
+    fn next_request(&self) -> Option<Announce> {
+        self.channel.wait(Some(ROUTE_LIFETIME));
+        let mut latest = Announce { selection: 0, epoch: 0 };
+        while let Some(request) = self.channel.try_receive().ok()? {
+            latest = request;
         }
         Some(latest)
     }

@@ -7,7 +7,7 @@
 use super::bgp::BgpWatch;
 use super::policy::{AnycastPolicy, Obstacle};
 use super::readiness::{CATCH_UP_LIMIT, Readiness};
-use super::{Announce, Failed, RouteClient, Selection};
+use super::{Announce, Report, RouteClient, Selection};
 use crate::events::Events;
 use crate::track::Watch;
 use crate::{runtime, urgency};
@@ -63,6 +63,8 @@ struct Announcer {
     readiness: Readiness,
     started: Instant,
     failed_at: Option<Instant>,
+    /// The last [`Report::epoch`].
+    epoch: u64,
     bgp: Option<BgpWatch>,
 }
 
@@ -95,6 +97,7 @@ impl RouteAnnouncer {
             readiness: Readiness::default(),
             started,
             failed_at: None,
+            epoch: 0,
             bgp,
         };
         announcer.grant_anycast_lease(started);
@@ -150,6 +153,7 @@ impl Announcer {
                 self.grant_anycast_lease(now);
             }
 
+            self.receive_reports(now);
             let can_route = self.can_route(now);
             _failure_guards =
                 self.failing_leases(can_route).iter().map(ListenLease::report_failure).collect();
@@ -231,22 +235,35 @@ impl Announcer {
         failing
     }
 
-    /// Returns whether the tracked interfaces have carrier and the agent has had no recent failure.
-    fn can_route(&mut self, now: Instant) -> bool {
-        let RouteClient { settings, channel, links } = &mut self.client;
-        let is_failing = |at: Option<Instant>| at.is_some_and(|at| now < at + FAILURE_PENALTY);
-        while let Ok(Failed(selection)) = channel.receive() {
-            if selection == 0 {
+    fn receive_reports(&mut self, now: Instant) {
+        while let Ok(Report { failed, epoch }) = self.client.channel.receive() {
+            if epoch != self.epoch {
+                self.epoch = epoch;
+                self.readiness.reset();
+            }
+            if failed == 0 {
                 continue;
             }
-            let previous_failure = self.failed_at.replace(now);
-            if !is_failing(previous_failure) {
+            if !self.is_agent_failing(now) {
                 let text =
                     "cannot add an address to the lb-route device; restart lb if the device was deleted.";
                 self.events.record(Severity::Warning, text.to_owned());
             }
+            self.failed_at = Some(now);
         }
-        !is_failing(self.failed_at) && settings.interfaces.iter().all(|name| links.has_carrier(name))
+    }
+
+    fn is_agent_failing(&self, now: Instant) -> bool {
+        self.failed_at.is_some_and(|at| now < at + FAILURE_PENALTY)
+    }
+
+    /// Returns whether the tracked interfaces have carrier and the agent has had no recent failure.
+    fn can_route(&mut self, now: Instant) -> bool {
+        if self.is_agent_failing(now) {
+            return false;
+        }
+        let RouteClient { settings, links, .. } = &mut self.client;
+        settings.interfaces.iter().all(|name| links.has_carrier(name))
     }
 
     fn obstacle(&self, node: &NodeStatus, can_route: bool, now: Instant) -> Option<Obstacle> {
@@ -295,7 +312,7 @@ impl Announcer {
             }
         }
         // If the agent is stuck, its socket fills up and the routes expire.
-        let _ = self.client.channel.send(&Announce(selection));
+        let _ = self.client.channel.send(&Announce { selection, epoch: self.epoch });
 
         // Without a BGP session, only the reported status changes. The routes stay in the kernel, so that the routing
         // daemon exports them as soon as it has a session again.
@@ -342,7 +359,7 @@ mod tests {
             has_holder: false,
             last_resort: Arc::default(),
         };
-        let (channel, _agent) = Channel::<Announce, Failed>::nonblocking_pair().unwrap();
+        let (channel, _agent) = Channel::<Announce, Report>::nonblocking_pair().unwrap();
         let client = RouteClient { settings, channel, links: Links::open().unwrap() };
         let leases = ListenLeases::default();
         let lease = leases.of(ip);

@@ -44,14 +44,23 @@ type Selection = u64;
 
 /// Request to announce exactly these addresses.
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Announce(Selection);
+struct Announce {
+    selection: Selection,
+    /// The last [`Report::epoch`] that the worker has received. A request from an earlier epoch announces nothing.
+    epoch: u64,
+}
 
-/// Reply with the addresses that could not be announced.
+/// The agent's reply.
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Failed(Selection);
+struct Report {
+    /// The addresses that could not be announced.
+    failed: Selection,
+    /// Number of pauses, of either process, that were long enough for the routes to expire.
+    epoch: u64,
+}
 
 impl Message for Announce {}
-impl Message for Failed {}
+impl Message for Report {}
 
 impl RouteSettings {
     /// Returns the routed addresses, then the anycast addresses.
@@ -68,7 +77,7 @@ impl RouteSettings {
 /// The worker's end of the connection to the agent.
 pub struct RouteClient {
     settings: RouteSettings,
-    channel: Channel<Announce, Failed>,
+    channel: Channel<Announce, Report>,
     links: Links,
 }
 

@@ -3,7 +3,6 @@
 //! The wait applies only to the start of an announcement. A node that loses its quorum keeps announcing, because it may
 //! be the last one.
 
-use super::agent::SILENCE_LIMIT;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -25,10 +24,14 @@ enum State {
 #[derive(Default)]
 pub(super) struct Readiness {
     state: State,
-    last_step: Duration,
 }
 
 impl Readiness {
+    /// Makes the node catch up again, because its routes have expired during a pause.
+    pub(super) fn reset(&mut self) {
+        self.state = State::Unverified;
+    }
+
     /// Ends the wait if the node has caught up, or has waited for too long. Call this before reading the node's status,
     /// so that the status includes the changes that were fetched.
     pub(super) fn poll(&mut self, now: Duration) {
@@ -46,13 +49,9 @@ impl Readiness {
         now: Duration,
         catch_up: impl FnOnce() -> oneshot::Receiver<()>,
     ) -> bool {
-        // The agent withdraws the routes of a worker that is silent for this long.
-        let was_paused = now >= self.last_step + SILENCE_LIMIT;
-        self.last_step = now;
-
         if is_absent {
             self.state = State::Unverified;
-        } else if was_paused || matches!(self.state, State::Unverified) {
+        } else if matches!(self.state, State::Unverified) {
             self.state = State::Waiting { since: now, reply: catch_up() };
         }
         matches!(self.state, State::Ready)
@@ -102,7 +101,7 @@ mod tests {
         node.catch_up();
 
         // A reply from before the pause proves nothing.
-        node.now += SILENCE_LIMIT;
+        node.readiness.reset();
         assert!(!node.round(false));
         assert!(!node.round(false));
         node.catch_up();
