@@ -23,6 +23,10 @@ const SLOW_DISK_TIME: Time = 4000 * MS;
 const STABLE_TIME: Time = 1700 * MS;
 /// If a fault costs the VIP holder its quorum, its lease expires within this time.
 const LEASE_END: Time = 400 * MS;
+/// Time for which a handover on slow disks can go ahead after a fault that the test of the disks has missed: a disk may
+/// store the test's entry and then stall, while the successor is still writing. No node can notice a stall before its
+/// next write. A handover that the stall itself causes begins later, because lb detects a stall only after this time.
+const DISK_TEST_TIME: Time = 1000 * MS;
 const SAMPLE_INTERVAL: Time = 10 * MS;
 
 /// The availability of the VIP since the latest fault.
@@ -32,9 +36,38 @@ struct Observation {
     last_unserved: Time,
     /// Whether a holder is expected to keep its lease, so that no election is needed.
     has_lease: bool,
+    /// Whether a handover on slow disks could have passed its test before the fault.
+    could_hand_over: bool,
 }
 
 impl Observation {
+    /// Starts the observation of the fault that `inject` causes. `inject` returns whether the fault may end the lease.
+    fn start(inject: impl FnOnce() -> bool) -> Self {
+        let was_served = with(|sim| sim.is_served());
+        let could_hand_over = with(|sim| sim.world.has_slow_disks && sim.can_elect());
+        let breaks_quorum = inject();
+        let began = with(|sim| sim.executor.now());
+
+        // Expect the VIP holder to keep serving, unless the fault breaks its quorum or disables the holder
+        // itself. A stalled disk does neither, because renewing a lease writes nothing to disk.
+        let has_lease = was_served && !breaks_quorum;
+        Self { began, last_served: began, last_unserved: began, has_lease, could_hand_over }
+    }
+
+    /// Runs the simulation until the cluster is stable. Returns false after a violation.
+    fn finish(mut self) -> bool {
+        loop {
+            run_until(with(|sim| sim.executor.now()) + SAMPLE_INTERVAL);
+            let is_over = with(|sim| self.sample(sim));
+            if with(|sim| sim.world.violation.is_some()) {
+                return false;
+            }
+            if is_over {
+                return true;
+            }
+        }
+    }
+
     /// Checks the current state. Returns true once the cluster is stable enough for the next fault.
     fn sample(&mut self, sim: &mut Sim) -> bool {
         let now = sim.executor.now();
@@ -49,21 +82,17 @@ impl Observation {
             self.has_lease |= now >= self.began + LEASE_END;
         } else {
             self.last_unserved = now;
+            if self.could_hand_over && now < self.began + DISK_TEST_TIME && sim.has_unexpired_lease() {
+                self.has_lease = false;
+            }
         }
         if !self.has_lease && !sim.can_elect() {
             return now >= self.began + STABLE_TIME;
         }
 
         let mut limit = if sim.world.used_maintenance { MAX_MAINTENANCE_OUTAGE } else { MAX_OUTAGE };
-        let mut stable_time = STABLE_TIME;
         if sim.world.has_slow_disks {
             limit += SLOW_DISK_TIME;
-            // A disk that stalls in the middle of a handover takes a vote away, so let the handover finish first.
-            stable_time += SLOW_DISK_TIME;
-            // An outdated leader transfers the leadership before it serves, which takes a second election.
-            if sim.world.machines.iter().any(|machine| machine.has_old_files) {
-                limit += SLOW_DISK_TIME;
-            }
         }
         if now > self.last_served + limit || now > self.began + 4 * MAX_MAINTENANCE_OUTAGE {
             let outage = (now - self.last_served) / MS;
@@ -76,7 +105,7 @@ impl Observation {
         if is_outdated && now > self.began + 2 * limit + STABLE_TIME {
             sim.record_violation("I9: an outdated node serves, although a current one could".to_owned());
         }
-        now >= self.last_unserved + stable_time && !is_outdated
+        now >= self.last_unserved + STABLE_TIME && !is_outdated
     }
 }
 
@@ -84,23 +113,8 @@ impl Observation {
 pub(super) fn check_during_faults() {
     with(Sim::record_voters);
     for _ in 0..EVENTS {
-        let was_served = with(|sim| sim.is_served());
-        let breaks_quorum = lasting::inject();
-        let began = with(|sim| sim.executor.now());
-
-        // Expect the VIP holder to keep serving, unless the fault breaks its quorum or disables the holder
-        // itself. A stalled disk does neither, because renewing a lease writes nothing to disk.
-        let has_lease = was_served && !breaks_quorum;
-        let mut observation = Observation { began, last_served: began, last_unserved: began, has_lease };
-        loop {
-            run_until(with(|sim| sim.executor.now()) + SAMPLE_INTERVAL);
-            let is_over = with(|sim| observation.sample(sim));
-            if with(|sim| sim.world.violation.is_some()) {
-                return;
-            }
-            if is_over {
-                break;
-            }
+        if !Observation::start(lasting::inject).finish() {
+            return;
         }
     }
 }
@@ -108,6 +122,13 @@ pub(super) fn check_during_faults() {
 impl Sim {
     fn is_served(&self) -> bool {
         !self.world.serving_machines(self.executor.now()).is_empty()
+    }
+
+    /// Returns whether a node has obtained a lease that has yet to expire. If no node serves, it has released the VIP.
+    fn has_unexpired_lease(&self) -> bool {
+        let now = self.executor.now();
+        let mut machines = self.world.machines.iter();
+        machines.any(|machine| machine.granted.is_some_and(|until| machine.clock.at(now) < until))
     }
 
     /// Returns whether the holder has old files, while a node with current ones could be elected.
@@ -158,11 +179,107 @@ impl Sim {
 mod tests {
     use super::*;
     use crate::control::DriverCommand;
+    use crate::raft::Role;
     use crate::sim::scenario::simulate_script;
+    use crate::sim::tests::env_number;
     use crate::sim::{machine, operator};
 
     fn run_for(time: Time) {
         run_until(with(|sim| sim.executor.now()) + time);
+    }
+
+    /// Waits for the first holder, and then gives each disk the latency, in milliseconds, that `latency` returns for its
+    /// distance from the holder. Returns the holder.
+    fn start_on_slow_disks(latency: impl Fn(&mut Sim, usize) -> Time) -> usize {
+        run_for(3000 * MS);
+        with(|sim| {
+            let holder = sim.world.serving_machines(sim.executor.now())[0];
+            let count = sim.world.machines.len();
+            for distance in 0..count {
+                let time = latency(sim, distance) * MS;
+                sim.world.machines[(holder + distance) % count].disk.latency = FlushLatency::Slow(time);
+            }
+            sim.world.has_slow_disks = true;
+            sim.record_voters();
+            holder
+        })
+    }
+
+    fn stall_disks(machines: impl IntoIterator<Item = usize>) {
+        for machine in machines {
+            with(|sim| sim.world.machines[machine % 3].disk.latency = FlushLatency::Stuck);
+        }
+    }
+
+    /// Two fast disks store the entry that tests them, and stall while the successor is still writing it.
+    #[test]
+    #[ignore = "runs with ./tests/run --all"]
+    fn check_allows_a_handover_that_no_write_could_have_stopped() {
+        simulate_script(1, || {
+            let holder = start_on_slow_disks(|_, distance| if distance == 1 { 400 } else { 50 });
+            with(|sim| sim.world.machines[(holder + 2) % 3].script_fails = true);
+            run_for(2000 * MS);
+            with(|sim| sim.send_command(holder, DriverCommand::StepDown));
+            run_for(250 * MS);
+
+            let observation = Observation::start(|| {
+                let is_idle = |machine: usize| with(|sim| sim.world.machines[machine % 3].disk.is_idle());
+                assert!(is_idle(holder) && is_idle(holder + 2) && with(|sim| sim.is_served()));
+                stall_disks([holder, holder + 2]);
+                false
+            });
+            assert!(observation.finish());
+            assert!(!with(|sim| sim.is_served()), "the holder releases the VIP");
+        });
+    }
+
+    #[test]
+    #[ignore = "runs with ./tests/run --all"]
+    fn holder_keeps_the_vip_if_the_disks_stall_while_it_waits_for_the_relay() {
+        simulate_script(1, || {
+            run_for(3000 * MS);
+            let holder = with(|sim| sim.world.serving_machines(sim.executor.now())[0]);
+            with(|sim| {
+                let until = sim.executor.now() + 1500 * MS;
+                for follower in [(holder + 1) % 3, (holder + 2) % 3] {
+                    sim.world.machines[follower].agent.paused_until = until;
+                }
+                sim.send_command(holder, DriverCommand::StepDown);
+            });
+            run_for(500 * MS);
+            stall_disks(0..3);
+
+            run_for(4000 * MS);
+            assert!(with(|sim| sim.is_served()));
+        });
+    }
+
+    /// Runs `LB_SIM_COUNT` seeds (default 1), starting at `LB_SIM_SEED`.
+    #[test]
+    #[ignore = "runs with ./tests/run --all"]
+    fn outdated_leader_on_slow_disks_hands_over_in_time() {
+        let first = env_number("LB_SIM_SEED").unwrap_or(1);
+        for seed in first..first + env_number("LB_SIM_COUNT").unwrap_or(1) {
+            simulate_script(seed, || {
+                let holder = start_on_slow_disks(|sim, _| sim.world.random.u64(250..=400));
+                let observation = Observation::start(|| {
+                    machine::kill_all(holder);
+                    true
+                });
+
+                // An outdated node campaigns last, so it wins only rarely. Outdate the winner instead.
+                let has_won =
+                    |machine: &machine::Machine| machine.status().is_some_and(|it| it.role == Role::Leader);
+                for _ in 0..MAX_OUTAGE / SAMPLE_INTERVAL {
+                    run_for(SAMPLE_INTERVAL);
+                    if let Some(winner) = with(|sim| sim.world.machines.iter().position(has_won)) {
+                        with(|sim| sim.world.machines[winner].has_old_files = true);
+                        break;
+                    }
+                }
+                observation.finish();
+            });
+        }
     }
 
     /// The successor must store the whole log before it can be elected, and the holder can serve meanwhile.

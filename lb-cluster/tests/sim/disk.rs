@@ -48,6 +48,10 @@ impl Disk {
         }
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        self.in_flight.is_none()
+    }
+
     /// Simulates a process or machine crash. `finishes` decides whether the batch in flight reaches
     /// the disk.
     pub(super) fn crash(&mut self, finishes: bool) {
