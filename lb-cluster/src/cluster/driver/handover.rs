@@ -351,8 +351,7 @@ async fn prepare(
     retry_time: Duration,
     result: oneshot::Sender<Preparation>,
 ) {
-    let is_electable =
-        timeout(CONFIRMATION_TIMEOUT, node.confirm_electable(line.to())).await.unwrap_or(false);
+    let is_electable = confirm_electable(&node, line.to()).await;
     let mut outcome =
         if is_electable { Preparation::Confirmed { relays: false } } else { Preparation::Failed };
 
@@ -368,9 +367,19 @@ async fn prepare(
         }
         sleep(RELAY_REQUEST_PAUSE).await;
     }
+
+    // A disk may have stalled while the successor delayed its response.
+    let is_test_stale = since(began) > REQUEST_TIMEOUT && matches!(outcome, Preparation::Confirmed { .. });
+    if is_test_stale && !result.is_closed() && !confirm_electable(&node, line.to()).await {
+        outcome = Preparation::Failed;
+    }
     // Ignore a send error: it only means that the handover was cancelled and the result is no longer
     // needed.
     let _ = result.send(outcome);
+}
+
+async fn confirm_electable(node: &Node, successor: NodeId) -> bool {
+    timeout(CONFIRMATION_TIMEOUT, node.confirm_electable(successor)).await.unwrap_or(false)
 }
 
 /// Waits until the next VIP holder's `notify` command has succeeded, then signals `serving`. `term` is the
