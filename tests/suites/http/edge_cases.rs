@@ -136,24 +136,30 @@ fn waiting_for_the_body_sends_100_continue() -> TestResult {
 fn client_disconnect_closes_the_server_connection() -> TestResult {
     let stream = [&b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n"[..], b"abc"].concat();
     for steps in [vec![Step::Request, Step::End], vec![Step::Request, Step::Send(stream), Step::End]] {
-        let answers = steps.len() > 2;
-        let server = Server::start(Script::steps(steps))?;
-        let (proxy, front) = lb("", &server, "")?;
-        let client = Client::connect(front)?;
-        client.send(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")?;
-        if answers {
-            assert!(client.wait_bytes(0, b"abc", TIMEOUT).is_some());
-        } else {
+        // Without `option abortonclose`, only a reset counts: a client that closes may still await its response.
+        for resets in [true, false] {
+            let server = Server::start(Script::steps(steps.clone()))?;
+            let option = if resets { "" } else { "option abortonclose" };
+            let lines = format!("timeout client 1h\n timeout server 1h\n {option}");
+            let (_proxy, front) = lb(&lines, &server, "")?;
+            let client = Client::connect(front)?;
+            client.send(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")?;
             wait::until("the request", || {
                 server.received().iter().any(|connection| !connection.bytes.is_empty())
             });
-        }
+            if steps.len() > 2 {
+                assert!(client.wait_bytes(0, b"abc", TIMEOUT).is_some());
+            }
 
-        drop(client);
-        let ended = || server.received().iter().all(|connection| connection.end != lb_harness::End::Open);
-        // A longer wait would also pass if one of lb's timeouts closed the connection.
-        assert!(wait::eventually(TIMEOUT, ended), "server responds: {answers}");
-        drop(proxy);
+            if resets {
+                client.reset();
+            } else {
+                drop(client);
+            }
+            wait::until("the end of the server connection", || {
+                server.received().iter().all(|connection| connection.end != lb_harness::End::Open)
+            });
+        }
     }
     Ok(())
 }
