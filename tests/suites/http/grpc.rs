@@ -67,7 +67,7 @@ fn a_server_that_dies_ends_the_call_with_an_internal_error() {
                  server s <1> proto h2
              listen dying
                  bind <1> proto h2
-                 timeout server 200ms
+                 http-response set-timeout server 200ms
                  server s {}",
             origin.address
         ));
