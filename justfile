@@ -56,6 +56,10 @@ manual:
 oracle:
     tests/oracle
 
+# Record what the release LB stores as format NUMBER, for the suite `formats` (needs pebble, psql and lb-example-db beside LB).
+record-format NUMBER LB:
+    tests/suites/formats/run record {{NUMBER}} {{LB}}
+
 # Run COUNT cluster simulations with seeds from FIRST, and print the situations that they covered.
 sim COUNT="10000" FIRST="0":
     LB_SIM_COUNT={{COUNT}} LB_SIM_SEED={{FIRST}} tests/run --release -p lb-cluster --include-ignored --nocapture sim::tests::nothing

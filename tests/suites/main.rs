@@ -4,6 +4,7 @@
 
 mod cluster;
 mod conformance;
+mod formats;
 mod http;
 mod management;
 mod modules;

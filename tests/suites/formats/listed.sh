@@ -1,0 +1,130 @@
+# shellcheck shell=bash disable=SC2154
+# The data directories of three listed nodes: members, runtime commands in a snapshot and in the log after it, a node in
+# maintenance, the Raft groups of spread VIPs, and a pushed configuration.
+net=127.48.$format
+
+applies() { true; }
+
+# configuration WORD: prints a file whose responses start with WORD.
+configuration() {
+    preamble "set-var proc.colour str(red)"
+    cat <<END
+frontend site
+    bind $net.100:$HTTP_PORT
+    bind $net.101:$HTTP_PORT
+    maxconn 100
+    http-request deny if { path -f denied.acl }
+    http-request return status 200 content-type text/plain lf-string "$1 %[path,map(paths.map,none)]"
+backend app
+    balance roundrobin
+    server weighted 127.0.0.1:1
+    server stopped 127.0.0.1:2
+    server moved 127.0.0.1:3
+    server deleted 127.0.0.1:4
+    server busy 127.0.0.1:5
+cluster edge
+    node lb1 $net.1:7000
+    node lb2 $net.2:7000
+    node lb3 $net.3:7000
+    virtual-ip $net.100 bind-only
+    virtual-ip $net.101 bind-only
+    data-dir data
+    secret-file secret
+    election-timeout 500ms 1s
+END
+    [ "$format" -lt 2 ] || printf '    %s\n' "spread on" "shared-config on"
+}
+
+# Runs the commands of the standard input, on each node in turn.
+run_commands() {
+    local command count=0
+    while read -r command; do
+        admin $((count++ % 3 + 1)) "$command" | awk -v command="$command" 'NF { print command ": " $0 }'
+    done
+}
+
+# Appends entries, and succeeds once there are enough. Parallel commands share their writes to the disk.
+lengthen_log() {
+    local weight
+    for weight in {1..35}; do
+        admin 1 "$(printf "set weight app/busy $weight;%.0s" {1..10})" >/dev/null &
+    done
+    wait
+    prints "^log: .*applied [0-9]{4}" admin 1 "show cluster"
+}
+
+create() {
+    local node
+    for node in 1 2 3; do
+        mkdir lb$node
+        configuration listed >lb$node/haproxy.cfg
+        echo 0123456789abcdef0123456789abcdef >lb$node/secret
+        printf '%s\n' "/changed 1" "/deleted 2" "/kept 3" >lb$node/paths.map
+        printf '%s\n' /configured /lifted >lb$node/denied.acl
+    done
+    start
+
+    run_commands <<END
+set weight app/weighted 7
+set maxconn server app/weighted 33
+set server app/stopped state maint
+set server app/moved addr 127.0.0.8 port 8
+add server app/early 127.0.0.1:6 weight 4
+enable server app/early
+disable server app/deleted
+del server app/deleted
+set maxconn frontend site 44
+add map paths.map /early added
+del map paths.map /deleted
+add acl denied.acl /early-ban
+END
+    # Raft takes a snapshot after 1,000 entries, and then drops the oldest. lb3 misses them, and receives the snapshot.
+    stop_all
+    start_node 1
+    start_node 2
+    await_log 1
+    eventually lengthen_log
+    start_node 3
+    await_log 3
+    run_commands <<END
+set weight app/busy 100
+set server app/moved state drain
+add server app/late 127.0.0.1:7 weight 5
+set map paths.map /changed late
+del acl denied.acl /lifted
+add acl denied.acl /late-ban
+experimental-mode on; set var proc.colour str(blue)
+END
+    [ "$format" -lt 2 ] ||
+        admin 1 "cluster config push min-up 0 watch 1 <<EOF"$'\n'"$(configuration pushed)"$'\nEOF'
+    [ "$format" -lt 3 ] || admin 1 "cluster maintenance on lb3"
+    await_log 1 2 3
+}
+
+start() {
+    local node
+    for node in 1 2 3; do
+        start_node $node
+    done
+    await_log 1 2 3
+    eventually prints ^200 get 100 /
+    eventually prints ^200 get 101 /
+}
+
+facts() {
+    local node path
+    for path in /early /changed /deleted /early-ban /late-ban /lifted; do
+        echo "GET $path: $(get 100 $path), $(get 101 $path)"
+    done
+    for node in 1 2 3; do
+        echo "# lb$node"
+        members $node
+        servers $node
+        statistics $node slim | grep -v /BACKEND
+        entries $node map paths.map
+        entries $node acl denied.acl
+        admin $node "get var proc.colour" | grep .
+        [ "$format" -lt 2 ] || admin $node "show cluster config json" | grep -oE '"(version|running)": ?[0-9]+' | tr -d ' '
+        [ "$format" -lt 3 ] || admin $node "show cluster" | grep -oE '^maintenance: lb.'
+    done
+}
