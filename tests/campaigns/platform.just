@@ -12,8 +12,8 @@ machines *SCENARIOS: _build
 # Run the scenarios of `machines` that install, exchange and remove the packages.
 systemd: (machines "packages haproxy service")
 
-# Run the scenarios of `machines` that upgrade earlier releases under load.
-upgrade: (machines "upgrade upgrade-0.3")
+# Run the scenario of `machines` that upgrades the packages of 0.7 under load.
+upgrade: (machines "upgrade")
 
 # Test that the container image is a drop-in for HAProxy's official one. ENGINE=podman replaces docker.
 image: _build

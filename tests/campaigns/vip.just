@@ -73,7 +73,7 @@ link-flapping SECONDS="300":
 planned-moves ROUNDS="20":
     LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::moves::
 
-# Build lb 0.1, 0.5 and 0.6, then upgrade nodes under load, with pushes and with stick tables (needs root and cmake; takes minutes).
+# Build lb 0.7, then upgrade a cluster under load and a single node by a reload (needs root; takes minutes).
 rolling-upgrades:
     {{campaign}} vip::rolling_upgrades:: reloads::files_and_commands::versions::
 

@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154
-# Upgrades three nodes with a VIP from an earlier release's Debian package, by the steps in docs/upgrading.md,
+# Upgrades three nodes with a VIP from the Debian package of 0.7, by the steps in docs/upgrading.md,
 # and then a single node. No request may fail.
-old=/lab/releases/${release:=0.5}
+old=/lab/releases/0.7
 
 admin() { echo "$2" | on "$1" socat -t 60 - /run/haproxy/admin.sock; }
 # shows NODE COMMAND PATTERN: checks the response to a runtime API command.
@@ -21,9 +21,6 @@ upgrade() {
         on "$1" lb ctl cluster maintenance off "$1"
 }
 
-# Version 0.3 did not read /etc/default/haproxy, so an upgrade must ignore one that a former HAProxy has left.
-leave_haproxy_defaults() { [ "$release" != 0.3 ] || echo CONFIG=/etc/haproxy/deleted.cfg | put "$1" /etc/default/haproxy; }
-
 fresh_machines "${nodes[@]}"
 on lb2 "$old/lb" cluster keygen /srv/keys "${nodes[@]}" >/dev/null
 for node in "${nodes[@]}"; do
@@ -32,7 +29,6 @@ for node in "${nodes[@]}"; do
     put "$node" "$config" <tests/machines/upgrade.cfg
     printf 'NODE=%s\nEXTRAOPTS="-S /run/lb-master.sock -L %s"\n' "$node" "$node" | on "$node" tee -a /etc/default/lb >/dev/null
 done
-leave_haproxy_defaults lb1
 for node in "${nodes[@]}"; do
     try "$node starts" on "$node" systemctl enable --now lb
 done
@@ -80,12 +76,11 @@ try "lb-bridge downgrades it under load" no_request_fails on lb2 lb-bridge sh -c
     "apt-get install -y --allow-downgrades $old/lb_*.deb && systemctl restart lb"
 try "it runs the previous version" runs_installed_binary lb2
 try "the server is still in maintenance" shows lb2 "show stat" "^web,broken,.*MAINT"
-leave_haproxy_defaults lb2
 try "lb-aws-lc replaces the previous version" on lb2 sh -c "apt-get install -y --purge /packages/lb-aws-lc_*.deb"
 try "the service runs lb-aws-lc" runs_new_version lb2
 try "the service is still enabled" on lb2 systemctl is-enabled lb
 
-on lb2 sh -c "rm -f /etc/default/haproxy && systemctl --quiet disable --now lb"
+on lb2 systemctl --quiet disable --now lb
 try "the previous lb-as-haproxy is installed" on lb2 sh -c "apt-get install -y $old/lb_*.deb $old/lb-as-haproxy_*.deb"
 try "lb-as-haproxy is upgraded under load" no_request_fails on lb2 sh -c \
     "apt-get install -y /packages/lb_*.deb /packages/lb-as-haproxy_*.deb"

@@ -60,7 +60,8 @@ fn run_on_all_formats(action: &str, scenario: &str) {
     let _lock = wait::for_some("the scenario's addresses", || UnixDatagram::bind_addr(&name).ok());
 
     let directories = fs::read_dir(format!("{DIRECTORY}/recorded")).unwrap();
-    let formats: Vec<_> = directories.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    let formats: Vec<_> =
+        directories.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     assert!(!formats.is_empty());
     for group in formats.chunks(MAX_CONCURRENT_FORMATS) {
         thread::scope(|scope| {

@@ -70,12 +70,9 @@ impl Lan {
         World::new(name, hosts).map(|world| Self::start_in(world, failover))
     }
 
-    /// Starts three hosts with the earlier release `program`. Local clients are not checked, because the guard of
-    /// those releases keeps a standby from learning the holder's MAC address.
+    /// Starts three hosts with the earlier release `program`.
     pub(crate) fn start_with_binary(name: &str, failover: Failover, program: &Path) -> Option<Self> {
-        let mut world = World::new(name, 3)?;
-        world.has_local_clients = false;
-        Some(Self::start_with(world, failover, program))
+        World::new(name, 3).map(|world| Self::start_with(world, failover, program))
     }
 
     /// Starts lb on the hosts of an existing network.

@@ -1,135 +1,176 @@
-//! Rolling upgrades from released versions to the current build.
+//! A rolling upgrade from the oldest release that can share a cluster with this build.
 
-use crate::support::releases::build_release;
+use crate::support::releases::build_earlier_release;
 use crate::vip::crash_under_load::Load;
-use crate::vip::fixture::{Failover, Lan, OBSERVATION_TIME, TIMEOUT};
+use crate::vip::fixture::{Failover, Lan};
+use crate::vip::shared_file::DENIED;
 use crate::vip::tables::status;
 use crate::vip::world::VIP;
-use lb_harness::command;
+use lb_harness::http_request;
 use nix::sys::signal::Signal;
-use std::fs;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
 
 /// Client timeout. It leaves time for TCP to retransmit a lost packet, which takes one second.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time within which a node releases the VIP after a step-down command.
-const RELEASE_WINDOW: Duration = Duration::from_millis(20);
+const LIMITED: &str = "\
+    frontend limited
+        bind :81
+        stick-table type string size 1k store server_id,gpt0,http_req_cnt cluster
+        http-request track-sc0 path
+        http-request deny if { sc_get_gpt0(0) eq 1 }
+        http-request return status 429 if { sc_http_req_cnt(0) gt 5 }
+        http-request return status 200\n";
 
-/// A backend with one server, whose weight the test changes at runtime.
-const FRONT: &str = "backend b\n server s 10.77.0.99:1\n";
-
-#[test]
-#[ignore = "builds version 0.1, which takes minutes; `just vip rolling-upgrades` runs it"]
-fn rolling_upgrade_from_0_1_fails_no_request() {
-    let failover = Failover::Lb { long_timeouts: true, arguments: &["-W"], more: "", front: FRONT };
-    let Some(mut site) = Lan::start_with_binary("u", failover, &build_release("0.1")) else { return };
-    let first = site.holder();
-    // Change a server weight at run time, to create state that is stored only in the nodes' data
-    // directories and must survive the upgrade.
-    assert_eq!(site.command(first, "set weight b/s 77"), "\n");
-
-    let load = Load::with_timeout(&site.world, (VIP, 80).into(), CLIENT_TIMEOUT);
-    let begun = Instant::now();
-    let step = |what: &str| println!("{:?}: {what}", begun.elapsed());
-    sleep(OBSERVATION_TIME * 2);
-
-    site.program = crate::lb().into();
-    site.failover =
-        Failover::Lb { long_timeouts: true, arguments: &["-W"], more: " shared-config on\n", front: FRONT };
-    let mut stepped = begun;
-    let others: Vec<_> = (0..3).filter(|index| *index != first).collect();
-    for index in others.iter().copied().chain([first]) {
-        if index == first {
-            // While one node still runs lb 0.1, `cluster config push` on an upgraded node must report that
-            // the old node does not support pushes, and change nothing.
-            let file = fs::read_to_string(site.node_file(others[0], "cfg")).unwrap();
-            let socket = site.socket(others[0]);
-            let response = command(&socket, &format!("cluster config push <<E\n{file}E"), TIMEOUT).unwrap();
-            let old = format!("{} runs a version of lb that does not support pushes", Lan::name(first));
-            assert!(response.contains(&old) && response.contains("Nothing was changed."), "{response}");
-        }
-
-        step(&format!("{} ends", Lan::name(index)));
-        if index == first {
-            stepped = Instant::now();
-            site.step_down(first);
-            sleep(OBSERVATION_TIME);
-            step("another holds");
-        }
-
-        site.signal_all(index, Signal::SIGTERM);
-        site.reap(index);
-        step("it has ended");
-        site.start_host(index);
-        site.wait_until_follower(index);
-        site.wait_for_output(index, "get weight b/s", "77 (initial 1)");
-        sleep(OBSERVATION_TIME * 4);
-    }
-    assert_ne!(site.holder(), first);
-
-    let probes = load.stop();
-    // Requests that start around the step-down may fail, because lb 0.1 resets requests in flight when it
-    // releases the VIP. Later versions do not.
-    let is_near_step_down =
-        |from: Instant| from < stepped + RELEASE_WINDOW && stepped < from + RELEASE_WINDOW;
-    let (reset, failed): (Vec<_>, Vec<_>) =
-        probes.iter().filter(|(.., by)| by.is_none()).partition(|(from, ..)| is_near_step_down(*from));
-    let longest = probes.iter().map(|(begun, ended, _)| *ended - *begun).max().unwrap_or_default();
-    println!(
-        "{} requests, {} failed, {} reset by version 0.1, the longest took {longest:?}",
-        probes.len(),
-        failed.len(),
-        reset.len()
-    );
-    let at: Vec<_> = failed.iter().map(|(from, to, _)| (*from - begun, *to - begun)).collect();
-    assert!(at.is_empty(), "{at:?}\n{}", site.all_logs());
+struct Upgrade {
+    site: Lan,
+    /// The names of the steps so far. Each has left bans, counts and a pushed backend.
+    steps: Vec<String>,
 }
 
 #[test]
-#[ignore = "builds version 0.6, which takes minutes; `just vip rolling-upgrades` runs it"]
-fn rolling_upgrade_from_0_6_keeps_counts_bans_and_sticky_servers() {
-    let front = "\
-        frontend limited
-            bind :81
-            stick-table type string size 1k store server_id,gpt0,http_req_cnt cluster
-            http-request track-sc0 path
-            http-request deny if { sc_get_gpt0(0) eq 1 }
-            http-request return status 429 if { sc_http_req_cnt(0) gt 5 }
-            http-request return status 200\n";
-    let failover = Failover::Lb { long_timeouts: true, arguments: &[], more: "", front };
-    let Some(mut site) = Lan::start_with_binary("ut", failover, &build_release("0.6")) else { return };
-    let wait_for = |site: &Lan, key: &str, text: &str| {
-        for host in 0..3 {
-            site.wait_for_output(host, &format!("show table limited key {key}"), text);
-        }
-    };
-    // Two requests to each node exceed the limit only if they are added up.
-    let exceed_limit = |site: &Lan, path: &str| {
-        for host in [0, 1, 2, 0, 1, 2] {
-            status(site, host, path);
-        }
-        wait_for(site, path, " http_req_cnt=6\n");
-    };
-    assert_eq!(site.command(0, "set table limited key /banned data.server_id 2 data.gpt0 1"), "\n");
-    wait_for(&site, "/banned", " server_id=2 gpt0=1 ");
-    exceed_limit(&site, "/before");
+#[ignore = "builds version 0.7, which takes minutes; `just vip rolling-upgrades` runs it"]
+fn a_rolling_upgrade_keeps_traffic_bans_counts_pushes_and_failover() {
+    let old = build_earlier_release();
+    let new = Path::new(crate::lb());
+    let failover = Failover::SharedFile { long_timeouts: true, more: LIMITED };
+    let Some(mut site) = Lan::start_with_binary("u", failover, &old) else { return };
+    site.repeats_commands = true;
+    let mut upgrade = Upgrade { site, steps: Vec::new() };
+    let [first, second, last] = [0, 1, 2];
 
-    site.program = crate::lb().into();
-    for upgraded in 0..3 {
-        site.signal_all(upgraded, Signal::SIGTERM);
-        site.reap(upgraded);
-        site.start_host(upgraded);
-        site.wait_until_follower(upgraded);
+    upgrade.without_failed_request(|upgrade| {
+        upgrade.change_through(last);
+        upgrade.install(first, new);
+        upgrade.move_vip_to(last);
+        upgrade.change_through(first);
+        upgrade.move_vip_to(first);
+        upgrade.change_through(last);
+    });
+    // Only old nodes can replace this holder, and only new ones the next.
+    upgrade.crash_holder(first, new);
 
-        let path = format!("/after{upgraded}");
-        exceed_limit(&site, &path);
-        wait_for(&site, "/before", " http_req_cnt=6\n");
-        wait_for(&site, "/banned", " server_id=2 gpt0=1 ");
-        for host in 0..3 {
-            assert_eq!(status(&site, host, &path), 429);
-            assert_eq!(status(&site, host, "/banned"), 403);
+    upgrade.without_failed_request(|upgrade| {
+        upgrade.install(second, new);
+        upgrade.move_vip_to(last);
+    });
+    upgrade.crash_holder(last, &old);
+
+    upgrade.without_failed_request(|upgrade| {
+        upgrade.change_through(last);
+        upgrade.push_and_roll_back(last, first);
+        upgrade.push_and_roll_back(first, last);
+        upgrade.move_vip_to(last);
+        upgrade.install(last, new);
+        upgrade.change_through(last);
+    });
+}
+
+impl Upgrade {
+    fn without_failed_request(&mut self, work: impl FnOnce(&mut Self)) {
+        let load = Load::with_timeout(&self.site.world, (VIP, 80).into(), CLIENT_TIMEOUT);
+        work(self);
+        let probes = load.stop();
+        let failed = probes.iter().filter(|(.., by)| by.is_none()).count();
+        assert!(failed == 0 && !probes.is_empty(), "{failed} of {} requests failed", probes.len());
+    }
+
+    /// Follows the manual's steps for one node.
+    fn install(&mut self, host: usize, program: &Path) {
+        self.set_maintenance(host, "on");
+        self.site.holder_among(|holder| holder != host);
+        self.site.signal(host, Signal::SIGTERM);
+        self.site.reap(host);
+        self.start(host, program);
+        self.set_maintenance(host, "off");
+    }
+
+    fn crash_holder(&mut self, holder: usize, program: &Path) {
+        assert_eq!(self.site.holder(), holder);
+        self.site.signal_all(holder, Signal::SIGKILL);
+        self.site.reap(holder);
+        self.site.holder_among(|host| host != holder);
+        self.start(holder, program);
+    }
+
+    fn start(&mut self, host: usize, program: &Path) {
+        self.site.program = program.to_owned();
+        self.site.start_host(host);
+        self.site.wait_until_following(host);
+        self.await_all_changes();
+    }
+
+    fn move_vip_to(&self, host: usize) {
+        let others = || (0..3).filter(move |other| *other != host);
+        for other in others() {
+            self.set_maintenance(other, "on");
+        }
+        self.site.holder_among(|holder| holder == host);
+        for other in others() {
+            self.set_maintenance(other, "off");
+        }
+    }
+
+    fn set_maintenance(&self, host: usize, state: &str) {
+        self.run(host, &format!("cluster maintenance {state}"));
+    }
+
+    /// Runs a command that prints nothing.
+    #[track_caller]
+    fn run(&self, host: usize, line: &str) {
+        assert_eq!(self.site.command(host, line), "\n", "{line}");
+    }
+
+    /// Makes one change of each kind through `host`.
+    fn change_through(&mut self, host: usize) {
+        let step = format!("step{}", self.steps.len());
+        self.run(host, &format!("add acl {} /{step}", self.site.path(DENIED).display()));
+        self.run(host, &format!("set table limited key /{step}-ban data.server_id 2 data.gpt0 1"));
+        // Two requests to each node reach the limit only if they are added up.
+        for node in [0, 1, 2, 0, 1, 2] {
+            status(&self.site, node, &format!("/{step}-count"));
+        }
+        self.steps.push(step);
+        self.site.push_config(host, &self.config()).unwrap();
+        self.await_all_changes();
+    }
+
+    fn config(&self) -> String {
+        let backends: Vec<_> = self.steps.iter().map(|step| format!("backend {step}\n")).collect();
+        self.site.shared_config() + &backends.concat()
+    }
+
+    fn push_and_roll_back(&self, pusher: usize, other: usize) {
+        let has_mistake = |host| self.site.command(host, "show backend").contains("\nmistake\n");
+        self.site.push_config(pusher, &(self.config() + "backend mistake\n")).unwrap();
+        self.site.wait_until("the push", || (0..3).all(has_mistake));
+
+        let mut rollback = Command::new(&self.site.program);
+        rollback.args(["cluster", "rollback", "--watch", "1", "--rollback-on", "none", "--socket"]);
+        let output = rollback.arg(self.site.socket(other)).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        self.site.wait_until("the rollback", || !(0..3).any(has_mistake));
+        self.await_all_changes();
+    }
+
+    fn await_all_changes(&self) {
+        let site = &self.site;
+        for step in &self.steps {
+            for host in 0..3 {
+                let entry = |key| format!("show table limited key /{step}-{key}");
+                site.wait_for_output(host, &entry("count"), " http_req_cnt=6\n");
+                site.wait_for_output(host, &entry("ban"), " server_id=2 gpt0=1 ");
+                assert_eq!(status(site, host, &format!("/{step}-ban")), 403);
+                let list = format!("show acl {}", site.path(DENIED).display());
+                site.wait_for_output(host, &list, &format!(" /{step}\n"));
+                site.wait_for_output(host, "show backend", &format!("\n{step}\n"));
+            }
+
+            let request = format!("GET /{step}");
+            let client = site.world.on_client(move || http_request((VIP, 80).into(), &request, &[], ""));
+            assert_eq!(client.join().unwrap().unwrap().status, 403);
         }
     }
 }
