@@ -16,7 +16,7 @@
 //!
 //! A configuration passes through these modules in order:
 //!
-//! 1. `source` loads the files, and `raw` encodes the bytes that are not UTF-8.
+//! 1. `source` loads the files, `file` decodes them, and `raw` encodes the bytes that are not UTF-8.
 //! 2. `parse` is the main loop. It has `lex` split each line into words, with the variables from
 //!    `environment`, and has `directive` evaluate `.if` blocks. `context` holds its state, `Cx`.
 //! 3. `section` finds each keyword in the tables of `section::keywords` and calls its parser. Those use
@@ -57,6 +57,7 @@ mod environment;
 mod expr;
 #[doc(hidden)]
 pub mod extension;
+pub mod file;
 #[doc(hidden)]
 pub mod fingerprint;
 mod language;

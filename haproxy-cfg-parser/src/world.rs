@@ -6,12 +6,6 @@ use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::Path;
 
-/// Limit on the size of any file that a configuration names, in bytes.
-const MAX_FILE_SIZE: u64 = 1 << 30;
-/// Limit on the bytes that are read from a pipe or device, which reports no size and may never end. It equals the
-/// limit on a configuration file.
-const MAX_STREAM_SIZE: u64 = 64 << 20;
-
 /// Access to the environment variables, files, DNS and build features that a configuration depends
 /// on.
 ///
@@ -225,26 +219,7 @@ impl World for SystemWorld {
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let file = std::fs::File::open(path)?;
-        let metadata = file.metadata()?;
-        let limit = if metadata.is_file() { MAX_FILE_SIZE } else { MAX_STREAM_SIZE };
-        let too_large = || {
-            io::Error::new(
-                io::ErrorKind::FileTooLarge,
-                format!("file too large (the limit is {} MiB)", limit >> 20),
-            )
-        };
-        if metadata.len() > limit {
-            return Err(too_large());
-        }
-
-        let mut content = Vec::new();
-        content.try_reserve(usize::try_from(metadata.len()).unwrap_or(0))?;
-        io::Read::read_to_end(&mut io::Read::take(file, limit + 1), &mut content)?;
-        if content.len() as u64 > limit {
-            return Err(too_large());
-        }
-        Ok(content)
+        crate::file::read(path)
     }
 
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {

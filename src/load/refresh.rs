@@ -28,10 +28,9 @@ impl LoadKind {
     /// Returns whether a file on the disk differs from the previous content that this load uses instead.
     pub(crate) fn hides_changes(&self) -> bool {
         let Self::Refresh(refresh) = self else { return false };
-        refresh
-            .files
-            .iter()
-            .any(|(path, file)| std::fs::read(path).ok().as_deref() != Some(&file.content[..]))
+        refresh.files.iter().any(|(path, file)| {
+            haproxy_cfg_parser::file::read(path).ok().as_deref() != Some(&file.content[..])
+        })
     }
 
     /// Returns the file as it was last loaded, or `None` if it is to be read from the disk.

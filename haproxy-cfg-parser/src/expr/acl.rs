@@ -3,6 +3,7 @@
 use super::sample::{self, ExprError};
 use crate::Severity;
 use crate::context::Cx;
+use crate::file::reason_suffix;
 use crate::language::{Type, acl, fetch};
 use crate::model::{AclTest, Class};
 use crate::raw::list;
@@ -209,7 +210,7 @@ fn pattern_file(
     suppress_warning: bool,
 ) -> Result<Vec<String>, String> {
     let text = list::read_patterns(name, |path| cx.read_list(path))
-        .map_err(|_| format!("failed to open pattern file <{name}>"))?;
+        .map_err(|error| format!("failed to open pattern file <{name}>{}", reason_suffix(&error)))?;
     let patterns = || {
         list::entries(&text)
             .map(|(line, entry)| (line, if is_map { list::key_and_value(entry).0 } else { entry }))

@@ -248,9 +248,10 @@ fn check_map_file(cx: &Cx<'_>, call: &Call) -> Result<(), String> {
         Some(("file", path)) => path,
         _ => file,
     };
-    let missing =
-        |_| format!("invalid args in converter '{}' : failed to open pattern file <{file}>", call.name);
-    cx.check_readable(path).map_err(missing)
+    cx.check_readable(path).map_err(|error| {
+        let reason = crate::file::reason_suffix(&error);
+        format!("invalid args in converter '{}' : failed to open pattern file <{file}>{reason}", call.name)
+    })
 }
 
 /// Returns the key of a fetch or converter in its keyword table. All `lua.*` names share the entry `lua`. The bare name

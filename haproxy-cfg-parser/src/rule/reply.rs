@@ -131,10 +131,10 @@ fn status_code(reader: &mut Reader<'_, '_, '_>, keyword: &str) -> Result<i64, St
 /// Reads the file whose path follows `key`, which is `errorfile`, `file` or `lf-file`.
 fn file_payload(reader: &mut Reader<'_, '_, '_>, key: &str) -> Result<ActionArg, String> {
     let path = reader.word().ok_or_else(|| format!("'{key}' expects <file> as argument"))?;
-    let bytes = reader.cx.read(path).map_err(|_| {
+    let bytes = reader.cx.read(path).map_err(|error| {
         // HAProxy ends this message with a full stop only for `errorfile`.
         let stop = if key == "errorfile" { "." } else { "" };
-        format!("error opening file '{path}'{stop}")
+        format!("error opening file '{path}'{}{stop}", crate::file::reason_suffix(&error))
     })?;
     Ok(if key == "lf-file" {
         let text = String::from_utf8_lossy(&bytes).into_owned();

@@ -4,7 +4,7 @@ use super::network::Network;
 use super::{discovery, kept};
 use nix::unistd::geteuid;
 use std::fs::OpenOptions;
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
@@ -42,7 +42,5 @@ pub(crate) fn read_private(path: &Path, owner: Option<u32>) -> io::Result<Vec<u8
         return Err(io::Error::other("another user can write to it"));
     }
 
-    let mut content = Vec::new();
-    file.take(MAX_FILE_SIZE).read_to_end(&mut content)?;
-    Ok(content)
+    haproxy_cfg_parser::file::read_up_to(file, MAX_FILE_SIZE)
 }

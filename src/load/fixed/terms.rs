@@ -3,13 +3,14 @@
 
 use crate::load::ClusterChangeError;
 use haproxy_cfg_parser::model::{Cluster, Config, Global, Guard, Holding, Trust};
+use haproxy_cfg_parser::file::read;
 use lb_consensus::transport::Credentials;
 use lb_push::Digest;
 use lb_wire::process::hostname;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The settings by which a node's peers recognise and trust it.
 ///
@@ -73,7 +74,7 @@ impl RejoinSettings {
     pub(super) fn with_credentials(mut self, cluster: &Cluster) -> Self {
         let (certificate, authorities) = match (&cluster.trust, &self.node) {
             (Some(Trust::Secret(file)), _) => {
-                self.secret = std::fs::read(file).ok().map(|secret| Digest::of(secret.trim_ascii()));
+                self.secret = read(file).ok().map(|secret| Digest::of(secret.trim_ascii()));
                 return self;
             }
             (Some(Trust::Certificate { crt, ca_file }), _) => (PathBuf::from(crt), PathBuf::from(ca_file)),
@@ -82,7 +83,7 @@ impl RejoinSettings {
             }
             (None, _) => return self,
         };
-        self.authorities = std::fs::read_to_string(authorities).ok();
+        self.authorities = read(authorities).ok().map(|ca| String::from_utf8_lossy(&ca).into_owned());
         self.certificate = Some(certificate);
         self
     }
@@ -126,12 +127,15 @@ impl RejoinSettings {
 
     /// Returns whether peers that trust what this node trusts now would accept the credentials of `new`.
     fn trusts(&self, new: &Self) -> bool {
-        let read = |path: &Path| std::fs::read(path).unwrap_or_default();
         match (&self.secret, &self.authorities, &new.certificate) {
             (Some(_), ..) => self.secret == new.secret,
             (None, Some(ca), Some(crt)) => {
                 self.authorities == new.authorities
-                    || Credentials::Certificates { crt: read(crt), ca: ca.clone().into_bytes() }.are_signed()
+                    || Credentials::Certificates {
+                        crt: read(crt).unwrap_or_default(),
+                        ca: ca.clone().into_bytes(),
+                    }
+                    .are_signed()
             }
             (None, Some(_), None) => false,
             (None, None, _) => true,

@@ -324,7 +324,8 @@ impl<'a> Policy<'a> {
         let mut violations = PrivilegedLines::new(statements).violations(&self.installed);
         for (name, content) in files {
             let path = self.tree.path_of(name);
-            let is_unchanged = || self.may_read(&path) && std::fs::read(&path).ok() == *content;
+            let is_unchanged =
+                || self.may_read(&path) && haproxy_cfg_parser::file::read(&path).ok() == *content;
             let is_allowed = outside_path(name).is_none() && (self.may_write(&path) || is_unchanged());
             if !is_allowed {
                 violations.push(format!(

@@ -19,7 +19,7 @@ impl ConfigWriter {
 
         let mut digests = Files::new();
         for name in self.used_files().into_iter().chain(outside) {
-            let Ok(content) = std::fs::read(self.tree.path_of(&name)) else { continue };
+            let Ok(content) = haproxy_cfg_parser::file::read(self.tree.path_of(&name)) else { continue };
             let file = DataFile::of(&content);
             if file.is_pem || lists.contains(&name) {
                 digests.insert(name, Some(file.encode()));

@@ -146,7 +146,7 @@ fn broken_and_endless_input_is_refused() {
     ] {
         assert_contains(&import(&[text]).unwrap_err(), &[message]);
     }
-    assert_contains(&import_files(&Site::new(), &["/dev/zero"]).unwrap_err(), &["too large"]);
+    assert_contains(&import_files(&Site::new(), &["/dev/zero"]).unwrap_err(), &["limit of 16 MiB"]);
 }
 
 #[test]

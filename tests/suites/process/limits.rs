@@ -47,7 +47,7 @@ fn a_configuration_can_come_from_a_pipe_that_ends() {
     for command in [r#""$0" -c -f /dev/zero"#, r#"yes | "$0" -c -f /dev/stdin"#] {
         let endless = run_in_little_memory(&sandbox, command);
         assert_eq!(endless.status.code(), Some(1), "{endless:?}");
-        assert!(String::from_utf8_lossy(&endless.stderr).contains("the limit is 64 MiB"), "{endless:?}");
+        assert!(String::from_utf8_lossy(&endless.stderr).contains("the limit of 64 MiB"), "{endless:?}");
     }
 }
 

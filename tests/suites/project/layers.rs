@@ -35,7 +35,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "context",
             "directive extension language pinned render setting value",
             "diagnostic lex model",
-            "environment fingerprint raw regex source suggest world",
+            "environment file fingerprint raw regex source suggest world",
         ],
     ),
     (

@@ -3,7 +3,6 @@
 use crate::Severity;
 use crate::context::{Args, Cx};
 use crate::model::LuaScript;
-use crate::section::proxy::companion::io_error_text;
 use crate::setting;
 
 /// Parses `lua-load` and `lua-load-per-thread`, checking that the file is readable.
@@ -23,7 +22,7 @@ pub(crate) fn load(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         return;
     }
     if let Err(error) = cx.read(file) {
-        let reason = io_error_text(&error);
+        let reason = crate::file::reason(&error);
         cx.error(args, 1, format!("error in Lua file '{file}': cannot open {file}: {reason}"));
         return;
     }

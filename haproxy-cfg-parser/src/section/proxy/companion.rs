@@ -30,9 +30,3 @@ pub(super) fn with_words(cx: &mut Cx<'_>, text: &str, parse: impl FnOnce(&mut Cx
         parse(cx, &args);
     }
 }
-
-/// Returns the text of an I/O error without the `(os error N)` suffix that Rust appends.
-pub(crate) fn io_error_text(error: &std::io::Error) -> String {
-    let text = error.to_string();
-    text.split(" (os error").next().unwrap_or_default().to_owned()
-}

@@ -44,8 +44,9 @@ pub(crate) fn file(cx: &mut Cx<'_>, args: &Args<'_>, title: &str) -> Option<Erro
     let status = status(cx, args, 1)?;
     match cx.read(path) {
         Ok(content) => Some(ErrorFile { status, path: path.into(), content, place: cx.place.clone() }),
-        Err(_) => {
-            cx.error(args, 2, format!("errorfile : error opening file '{path}'."));
+        Err(error) => {
+            let reason = crate::file::reason_suffix(&error);
+            cx.error(args, 2, format!("errorfile : error opening file '{path}'{reason}."));
             None
         }
     }

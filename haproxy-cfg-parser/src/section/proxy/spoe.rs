@@ -3,7 +3,7 @@
 //! The file can configure several engines. A `[NAME]` heading starts the *scope* of the engine with that name.
 
 use super::acl;
-use super::companion::{heading, io_error_text, with_words};
+use super::companion::{heading, with_words};
 use crate::context::{Acls, Args, Cx, characters};
 use crate::directive::Blocks;
 use crate::language::reach::Stage;
@@ -52,7 +52,7 @@ pub(super) fn engine(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, path: &str
     let bytes = match cx.read(path) {
         Ok(bytes) => bytes,
         Err(error) => {
-            let reason = io_error_text(&error);
+            let reason = crate::file::reason(&error);
             cx.error(args, 1, format!("'filter' : 'Could not open configuration file {path} : {reason}'"));
             return;
         }

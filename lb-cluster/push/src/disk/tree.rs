@@ -11,7 +11,7 @@ use nix::fcntl::{AT_FDCWD, OFlag};
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use std::collections::HashMap;
 use std::fs::{self, File, Permissions};
-use std::io::{self, Read};
+use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
@@ -386,15 +386,10 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 fn read_up_to(path: &Path, limit: usize) -> io::Result<Vec<u8>> {
-    let mut text = Vec::new();
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
-    File::open(path)?.take(limit as u64 + 1).read_to_end(&mut text)?;
-    if text.len() > limit {
-        return Err(io::Error::other(format!("file is larger than {limit} bytes")));
-    }
-    Ok(text)
+    haproxy_cfg_parser::file::read_up_to(File::open(path)?, limit as u64)
 }
 
 #[cfg(test)]

@@ -199,7 +199,7 @@ pub(super) fn add_loaded_lists(bundle: &mut Bundle, source: &Path, digests: &Fil
         }
 
         let path = source.join(name);
-        let content = match std::fs::read(&path) {
+        let content = match haproxy_cfg_parser::file::read(&path) {
             Ok(content) => content,
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(format!("{}: {}.", path.display(), reason(&error))),

@@ -1,6 +1,6 @@
 //! Parses the `otel-instrumentation` section, which holds the filter-wide settings.
 
-use super::{FilterParser, append_names, io_error_text, unknown};
+use super::{FilterParser, append_names, unknown};
 use crate::context::{Args, Cx};
 use crate::model::{Acl, LogTarget, Otel, OtelGroup, OtelOther, OtelScope, OtelSetup, Place};
 use crate::section::log;
@@ -122,7 +122,10 @@ impl FilterParser<'_> {
                         cx.error(
                             args,
                             1,
-                            format!("'config' : error opening file '{path}' : {}.", io_error_text(&error)),
+                            format!(
+                                "'config' : error opening file '{path}' : {}.",
+                                crate::file::reason(&error)
+                            ),
                         );
                     }
                 }

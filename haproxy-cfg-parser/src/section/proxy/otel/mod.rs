@@ -6,7 +6,7 @@ mod scope;
 #[cfg(test)]
 mod tests;
 
-use super::companion::{heading, io_error_text, with_words};
+use super::companion::{heading, with_words};
 use super::filter::pairs;
 use crate::context::{Acls, Args, Cx, characters};
 use crate::lex::Document;
@@ -39,8 +39,10 @@ pub(crate) fn filter(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let bytes = match cx.read(path) {
         Ok(bytes) => bytes,
         Err(error) => {
-            let text =
-                format!("'filter opentelemetry' : error opening file '{path}' : {}.", io_error_text(&error));
+            let text = format!(
+                "'filter opentelemetry' : error opening file '{path}' : {}.",
+                crate::file::reason(&error)
+            );
             cx.error(args, at, text);
             return;
         }

@@ -19,7 +19,7 @@ use crate::merge::{Content, Lists};
 use crate::messages::config::Digest;
 use lb_proxy::change::deploy::{Bundle, is_pem};
 use std::collections::{BTreeMap, BTreeSet};
-use std::{fs, io};
+use std::io;
 
 impl ConfigFile {
     /// Reads the file `name` as it is on the disk now.
@@ -28,7 +28,7 @@ impl ConfigFile {
         match path.metadata() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Ok(file) if !file.is_file() => Err(format!("{}: not a regular file", path.display())),
-            _ => fs::read(&path).map(Some).map_err(|error| path_error(&path, &error)),
+            _ => haproxy_cfg_parser::file::read(&path).map(Some).map_err(|error| path_error(&path, &error)),
         }
     }
 

@@ -4,9 +4,9 @@
 use super::super::tree::Tree;
 use crate::merge::tls_files::TlsFile;
 use crate::merge::{Content, Difference, TlsFiles, pem};
+use haproxy_cfg_parser::file;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -52,7 +52,7 @@ impl Loaded {
             if !metadata.is_file() || size + metadata.len() > MAX_SIZE {
                 continue;
             }
-            let Ok(content) = fs::read(&path) else { continue };
+            let Ok(content) = file::read(&path) else { continue };
             size += metadata.len();
             self.files
                 .insert(name, LoadedFile { content: content.into(), modified: metadata.modified().ok() });
@@ -73,7 +73,7 @@ impl Loaded {
         let mut unloaded = Vec::new();
         for (name, loaded) in &self.files {
             let Some(tls_file) = self.tls_files.get(name) else { continue };
-            let Ok(on_disk) = fs::read(tree.path_of(name)) else { continue };
+            let Ok(on_disk) = file::read(tree.path_of(name)) else { continue };
             let fingerprint = pem::fingerprint(&on_disk);
             if fingerprint != pem::fingerprint(&loaded.content) {
                 unloaded.push((tls_file, fingerprint));
@@ -87,7 +87,7 @@ impl Loaded {
         let mut remaining = MAX_REPORTED_LINES;
         let mut edits = Vec::new();
         for name in &self.lists {
-            let Ok(on_disk) = fs::read(tree.path_of(name)) else { continue };
+            let Ok(on_disk) = file::read(tree.path_of(name)) else { continue };
             let Some(loaded) = self.files.get(name) else { continue };
             let edit = Difference::between(&loaded.content, &on_disk);
             let line_count = edit.lines().count();

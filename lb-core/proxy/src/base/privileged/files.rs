@@ -8,7 +8,7 @@ use nix::fcntl::{AtFlags, OFlag};
 use nix::sys::stat::fstatat;
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::fchown;
 use std::path::Path;
@@ -37,12 +37,7 @@ pub(super) fn regular(file: File) -> io::Result<File> {
 
 /// Reads a regular file of at most [`MAX_SIZE`] bytes.
 pub(super) fn read(file: File) -> io::Result<Vec<u8>> {
-    let mut content = Vec::new();
-    regular(file)?.take(MAX_SIZE + 1).read_to_end(&mut content)?;
-    if content.len() as u64 > MAX_SIZE {
-        return Err(io::Error::other(format!("the file is larger than {} MiB", MAX_SIZE >> 20)));
-    }
-    Ok(content)
+    haproxy_cfg_parser::file::read_up_to(regular(file)?, MAX_SIZE)
 }
 
 fn write(operation: Operation, directory: &OwnedFd, name: &OsString, content: &[u8]) -> io::Result<()> {

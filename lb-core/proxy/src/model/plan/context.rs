@@ -236,7 +236,7 @@ impl<'a> Context<'a> {
     /// # Errors
     /// Returns the underlying I/O error.
     pub fn file(&self, path: &Path) -> io::Result<Vec<u8>> {
-        self.read.map_or_else(|| std::fs::read(path), |world| world.read(path))
+        self.read.map_or_else(|| haproxy_cfg_parser::file::read(path), |world| world.read(path))
     }
 
     /// Resolves a hostname to its first address, preferring IPv4.

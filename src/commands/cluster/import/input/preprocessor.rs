@@ -7,7 +7,7 @@ use super::{glob, repetition};
 use crate::commands::cluster::import::notes::Notes;
 use haproxy_cfg_parser::model::Place;
 use std::collections::{BTreeSet, HashMap};
-use std::io::{self, Read};
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -62,11 +62,7 @@ pub(super) struct Preprocessor<'a> {
 
 /// Reads a file of bounded size, and removes byte order marks and carriage returns.
 pub(super) fn read_file(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    std::fs::File::open(path)?.take(MAX_INPUT_SIZE as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.len() > MAX_INPUT_SIZE {
-        return Err(io::ErrorKind::FileTooLarge.into());
-    }
+    let bytes = haproxy_cfg_parser::file::read_up_to(std::fs::File::open(path)?, MAX_INPUT_SIZE as u64)?;
     Ok(haproxy_cfg_parser::raw::list::decode(&bytes))
 }
 
