@@ -1,30 +1,25 @@
 //! Diagnostics for encodings, line ends and characters that make a file read differently than it looks.
 
 use super::Cx;
+use crate::file::{self, TextError};
 use crate::lex::Word;
 use crate::model::Place;
 use crate::raw::invisible::Invisible;
-use crate::raw::list::from_utf16;
 use std::sync::Arc;
 
-/// Returns whether `file` can be split into lines, and reports an error if not. `name` is the file's name.
-pub(crate) fn check_format(cx: &mut Cx<'_>, name: &Arc<str>, file: &[u8]) -> bool {
-    let Some(reason) = unreadable_format(file) else { return true };
-    cx.place = Place { file: Arc::clone(name), line: 1 };
+/// Returns the text of `file`, or reports why it cannot be split into lines. `name` is the file's name.
+pub(crate) fn checked_text<'a>(cx: &mut Cx<'_>, name: &Arc<str>, file: &'a [u8]) -> Option<&'a [u8]> {
+    let (line, reason) = match file::verbatim_text(file) {
+        Ok(text) => return Some(text),
+        Err(TextError::Nul { line, position }) => {
+            (line, format!("Stray NUL character at position {position}. Save the file as UTF-8"))
+        }
+        Err(error) => (1, error.to_string()),
+    };
+    cx.place = Place { file: Arc::clone(name), line: line as u32 };
     let here = cx.location_prefix();
     cx.alert(format!("{here}: {reason}."));
-    false
-}
-
-/// Returns the reason why `file` cannot be split into lines, with the remedy.
-fn unreadable_format(file: &[u8]) -> Option<&'static str> {
-    if from_utf16(file).is_some() {
-        Some("the file is in UTF-16; save it as UTF-8")
-    } else if !file.contains(&b'\n') && file.trim_ascii_end().contains(&b'\r') {
-        Some("the file's lines end with CR; save it with LF or CRLF line ends")
-    } else {
-        None
-    }
+    None
 }
 
 /// Warns if the line `text` continues after a CR, which many editors show as a line end.

@@ -136,21 +136,13 @@ fn parse_file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
         return;
     }
 
-    if !characters::check_format(cx, &source.name, &source.bytes) {
-        return;
-    }
-
-    let document = Document::new(&source.bytes);
+    let Some(content) = characters::checked_text(cx, &source.name, &source.bytes) else { return };
+    let document = Document::new(content);
     let mut blocks = Blocks::default();
     for (index, line) in document.lines.iter().enumerate() {
         cx.place = Place { file: Arc::clone(&source.name), line: index as u32 + 1 };
-        let mut line = *line;
-        if index == 0 {
-            // Skip the UTF-8 byte-order mark that some editors write.
-            line.body = line.body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line.body);
-        }
         let text = line.text();
-        if let Some(words) = split_line(cx, line, &text) {
+        if let Some(words) = split_line(cx, *line, &text) {
             dispatch_line(cx, sections, &mut blocks, &text, &words);
         }
     }
@@ -163,12 +155,6 @@ fn parse_file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
 
 /// Splits `text`, the decoded form of `line`, into words. Returns `None` after reporting an error.
 fn split_line<'a>(cx: &mut Cx<'_>, line: RawLine<'_>, text: &'a str) -> Option<Vec<Word<'a>>> {
-    if let Some(at) = line.body.iter().position(|byte| *byte == 0) {
-        let here = cx.location_prefix();
-        cx.alert(format!("{here}: Stray NUL character at position {}.", at + 1));
-        return None;
-    }
-
     cx.env.enter_line(&cx.place.file, cx.place.line);
     let expansion = cx.env.expansion(text);
     if expansion > MAX_LINE_EXPANSION || cx.expanded_bytes + expansion > MAX_FILE_SIZE {

@@ -1,59 +1,60 @@
 //! Decodes files with one entry per line, in the encodings and with the line ends that editors produce.
 
 use super::invisible::Invisible;
+use crate::file::{self, TextError};
+use crate::world::World;
 use std::io;
+use std::path::Path;
 
-/// Returns the text of a file with LF line ends and without byte order marks. Converts UTF-16. Invalid UTF-8
-/// is encoded as described in [`super`].
-pub fn decode(file: &[u8]) -> String {
-    let text = from_utf16(file).unwrap_or_else(|| super::text(file).into_owned());
+/// Returns the text of a file with LF line ends and without byte order marks. Invalid UTF-8 is encoded as described
+/// in [`super`].
+///
+/// # Errors
+/// Fails like [`file::text`], and if it is ambiguous where a comment ends.
+pub fn decode(file: &[u8]) -> Result<String, TextError> {
+    let text = super::text(&file::text(file)?).into_owned();
     if !text.contains('\r') && !text.contains('\u{feff}') {
-        return text;
+        return Ok(text);
     }
 
+    let has_lf = text.contains('\n');
     let mut decoded = String::with_capacity(text.len());
-    // A lone CR ends a line in files from classic Mac OS. If LF is more frequent, it is a stray character.
-    let lone_crs: usize = text.lines().map(|line| line.trim_end_matches('\r').matches('\r').count()).sum();
-    let has_lf_line_ends = text.matches('\n').count() > lone_crs;
-
-    for line in text.split_inclusive('\n') {
+    for (number, line) in (1..).zip(text.split_inclusive('\n')) {
         // A file that was converted to Windows line ends twice has CR CR LF.
         let terminated = line.strip_suffix('\n').map(|line| line.trim_end_matches('\r'));
+        let start = decoded.len();
         for part in terminated.unwrap_or(line).split('\r') {
             // Concatenated files have byte order marks after the first line too.
             decoded.push_str(part.trim_start_matches('\u{feff}'));
             decoded.push('\n');
-            // A stray CR must not turn the rest of a comment into an entry.
-            if has_lf_line_ends && line.trim_start_matches(['\u{feff}', ' ', '\t']).starts_with('#') {
-                break;
-            }
+        }
+
+        let parts = decoded.get(start..).unwrap_or_default();
+        if has_lf && parts.trim_start_matches([' ', '\t']).starts_with('#') && entries(parts).next().is_some()
+        {
+            return Err(TextError::CrInComment(number));
         }
         if terminated.is_none() {
             decoded.pop();
         }
     }
-    decoded
+    Ok(decoded)
 }
 
 /// Like [`decode`], for code that compares or rewrites the file. Invalid UTF-8 stays as it is.
-pub fn decode_bytes(file: &[u8]) -> Vec<u8> {
-    super::bytes(&decode(file)).into_owned()
+///
+/// # Errors
+/// Fails like [`decode`].
+pub fn decode_bytes(file: &[u8]) -> Result<Vec<u8>, TextError> {
+    Ok(super::bytes(&decode(file)?).into_owned())
 }
 
-/// Converts UTF-16 that starts with a byte order mark or with two Latin-1 characters.
-pub(crate) fn from_utf16(file: &[u8]) -> Option<String> {
-    let decode_unit = match file {
-        [0xff, 0xfe, ..] | [1..=0xff, 0, 1..=0xff, 0, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] | [0, 1..=0xff, 0, 1..=0xff, ..] => u16::from_be_bytes,
-        _ => return None,
-    };
-    let (pairs, odd_byte) = file.as_chunks::<2>();
-    if !odd_byte.is_empty() {
-        return None;
-    }
-    let text: String =
-        char::decode_utf16(pairs.iter().copied().map(decode_unit)).collect::<Result<_, _>>().ok()?;
-    Some(super::text(text.as_bytes()).into_owned())
+/// Reads a file and applies [`decode`].
+///
+/// # Errors
+/// Fails if the file cannot be read or decoded.
+pub fn read(world: &dyn World, path: &Path) -> io::Result<String> {
+    Ok(decode(&world.read(path)?)?)
 }
 
 /// Returns the numbered lines of a decoded file, without blank lines, comments and indentation.
@@ -71,7 +72,7 @@ pub fn key_and_value(entry: &str) -> (&str, &str) {
 /// or `virt@` (there is no file).
 ///
 /// # Errors
-/// Propagates the error from `read`.
+/// Propagates the error from `read` or [`decode`].
 pub fn read_patterns(name: &str, read: impl FnOnce(&str) -> io::Result<Vec<u8>>) -> io::Result<String> {
     let content = match name.split_once('@') {
         Some(("virt", _)) => Vec::new(),
@@ -85,8 +86,8 @@ pub fn read_patterns(name: &str, read: impl FnOnce(&str) -> io::Result<Vec<u8>>)
     Ok(match String::from_utf8(content) {
         // Most large files need no decoding, and so no copy.
         Ok(text) if text.is_ascii() && !text.contains('\0') && !text.contains('\r') => text,
-        Ok(text) => decode(text.as_bytes()),
-        Err(error) => decode(error.as_bytes()),
+        Ok(text) => decode(text.as_bytes())?,
+        Err(error) => decode(error.as_bytes())?,
     })
 }
 
@@ -116,9 +117,7 @@ fn summarise(noun: &str, name: &str, mut mistakes: impl Iterator<Item = (usize, 
 }
 
 fn pattern_mistake(pattern: &str) -> Option<String> {
-    if pattern.contains('\0') {
-        Some("contains NUL bytes; save the file as UTF-8".to_owned())
-    } else if let Some(found) = Invisible::find(pattern) {
+    if let Some(found) = Invisible::find(pattern) {
         Some(format!("contains {found}, which must match too; remove it or replace it with a space"))
     } else if pattern.ends_with([' ', '\t']) {
         Some("ends with a space, which must match too; remove it".to_owned())
@@ -141,8 +140,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cr_ends_a_comment_only_where_it_is_the_line_end() {
-        assert_eq!(decode(b"# was\rold\nnew\n"), "# was\nnew\n");
-        assert_eq!(decode(b"# list\rnew\n"), "# list\nnew\n");
+    fn a_comment_may_end_with_cr_only_if_all_lines_do() {
+        assert_eq!(decode(b"# list\rnew\r").as_deref(), Ok("# list\nnew\n"));
+        assert_eq!(decode(b"a\rb\n# c\r\r\n").as_deref(), Ok("a\nb\n# c\n"));
+        assert_eq!(decode(b"new\n# was\rold\n"), Err(TextError::CrInComment(2)));
     }
 }

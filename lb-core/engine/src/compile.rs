@@ -26,9 +26,12 @@ pub fn compile(
 /// servers that were not in the previous configuration. Returns any warnings.
 fn preload_counters(plan: &Plan, options: &Options<'_>) -> Vec<Diagnostic> {
     let Some(path) = plan.config.global.stats_file.as_deref() else { return Vec::new() };
-    let warnings = match options.world.read(Path::new(path)) {
-        Ok(text) => file::preload(plan, options.previous, path, &list::decode(&text)),
-        Err(_) => vec![format!("config: Can't load stats-file '{path}': cannot open file.")],
+    let warnings = match list::read(options.world, Path::new(path)) {
+        Ok(text) => file::preload(plan, options.previous, path, &text),
+        Err(error) => {
+            let reason = haproxy_cfg_parser::file::reason_suffix(&error);
+            vec![format!("config: Can't load stats-file '{path}': cannot open file{reason}.")]
+        }
     };
     let warning = |message| Diagnostic::new(Severity::Warning, None, message);
     warnings.into_iter().map(warning).collect()

@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use haproxy_cfg_parser::World;
+use haproxy_cfg_parser::file::reason_suffix;
 use haproxy_cfg_parser::raw::list;
 use hmac::{Hmac, Mac};
 use openssl::cipher::Cipher;
@@ -39,8 +40,8 @@ pub fn secret() -> Option<[u8; 32]> {
 /// Why a `tls-ticket-keys` file cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeyFileError {
-    #[error("'{0}' : unable to load ssl tickets keys file")]
-    Unreadable(String),
+    #[error("'{path}' : unable to load ssl tickets keys file{}", reason_suffix(.error))]
+    Unreadable { path: String, error: std::io::Error },
     #[error("'{path}' : unable to decode base64 key on line {line}")]
     NotBase64 { path: String, line: usize },
     #[error("'{path}' : wrong sized key on line {line}")]
@@ -73,8 +74,8 @@ impl TicketKeys {
     /// # Errors
     /// Returns HAProxy's error message.
     pub(crate) fn read(path: &str, world: &dyn World) -> Result<Self, KeyFileError> {
-        let text = world.read(Path::new(path)).map_err(|_| KeyFileError::Unreadable(path.to_owned()))?;
-        let text = list::decode(&text);
+        let text = list::read(world, Path::new(path))
+            .map_err(|error| KeyFileError::Unreadable { path: path.to_owned(), error })?;
 
         let mut keys: Vec<Key> = Vec::new();
         for (line, text) in list::entries(&text) {

@@ -97,11 +97,9 @@ impl EngineParser {
         let mut is_in_scope = name.is_none();
         let mut blocks = Blocks::default();
         let file_name: Arc<str> = path.into();
-        if !characters::check_format(cx, &file_name, bytes) {
-            return file;
-        }
+        let Some(content) = characters::checked_text(cx, &file_name, bytes) else { return file };
 
-        for (number, line) in (1..).zip(Document::new(raw::without_mark(bytes)).lines) {
+        for (number, line) in (1..).zip(Document::new(content).lines) {
             cx.place = Place { file: Arc::clone(&file_name), line: number };
             cx.env.enter_line(&file_name, number);
             let text = raw::text(line.body);

@@ -62,9 +62,9 @@ pub(crate) async fn add_entries(
 /// Returns the entries of the file content `stored` whose keys are new: they are not in the content `pushed`, in the
 /// loaded file, or in the live list. Returns `None` if there are none or too many, or if one is invalid.
 fn new_entries(list: &Reference, pushed: &[u8], stored: &[u8]) -> Option<Vec<Entry>> {
-    let mut known: HashSet<String> = parse(list, pushed).into_iter().map(|(key, _)| key).collect();
+    let mut known: HashSet<String> = parse(list, pushed)?.into_iter().map(|(key, _)| key).collect();
     known.extend(list.loaded().iter().map(|(key, _)| key.to_string()));
-    let mut added = parse(list, stored);
+    let mut added = parse(list, stored)?;
     added.retain(|(key, _)| !known.contains(key));
     if added.len() > MAX_ENTRIES {
         return None;
@@ -75,8 +75,8 @@ fn new_entries(list: &Reference, pushed: &[u8], stored: &[u8]) -> Option<Vec<Ent
     (is_valid && !added.is_empty()).then_some(added)
 }
 
-fn parse(list: &Reference, file: &[u8]) -> Vec<Entry> {
-    let text = decode(file);
+fn parse(list: &Reference, file: &[u8]) -> Option<Vec<Entry>> {
+    let text = decode(file).ok()?;
     let entry = |(_, line): (usize, &str)| {
         if !list.is_map() {
             return (line.to_owned(), None);
@@ -84,5 +84,5 @@ fn parse(list: &Reference, file: &[u8]) -> Vec<Entry> {
         let (key, value) = key_and_value(line);
         (key.to_owned(), Some(value.to_owned()))
     };
-    entries(&text).map(entry).collect()
+    Some(entries(&text).map(entry).collect())
 }

@@ -4,8 +4,8 @@
 //! `bob admin` *confirms* the command, and one with `bob guest` *contradicts* it. In both cases the command *ends*,
 //! which means that the file decides the value again. A rollback of that push *reinstates* the command.
 
-use super::list::{Difference, ListKind, lines, restore_order};
-use haproxy_cfg_parser::raw::{self, list::decode_bytes};
+use super::list::{Difference, ListKind, decode_bytes, lines, restore_order};
+use haproxy_cfg_parser::raw;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 

@@ -3,7 +3,7 @@
 //! Each function takes the bytes of a file and decodes them as the loader does, so another encoding or other line ends
 //! change no key. A file that a function has to rewrite gets LF line ends, and no byte order mark.
 
-use haproxy_cfg_parser::raw::list::decode_bytes;
+use haproxy_cfg_parser::raw::list;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -72,6 +72,22 @@ fn decode_stored_lines(stored: &[Vec<u8>]) -> Vec<u8> {
         push_line(&mut text, &decode_bytes(&line));
     }
     text
+}
+
+/// Decodes a list, or returns `None` if it is no text. Histories of releases up to 0.7 may also have UTF-16 without a
+/// byte order mark, whose entries would otherwise count as edited once the file is converted.
+fn decode(file: &[u8]) -> Option<Vec<u8>> {
+    let decoded = match file {
+        [1..=0x7f, 0, 1..=0xff, 0, ..] => list::decode_bytes(&[&[0xff, 0xfe][..], file].concat()),
+        [0, 1..=0x7f, 0, 1..=0xff, ..] => list::decode_bytes(&[&[0xfe, 0xff][..], file].concat()),
+        _ => list::decode_bytes(file),
+    };
+    decoded.ok()
+}
+
+/// Decodes a list for a comparison. A file that is no text stays as it is.
+pub(super) fn decode_bytes(file: &[u8]) -> Vec<u8> {
+    decode(file).unwrap_or_else(|| file.to_vec())
 }
 
 /// Iterates over the non-empty lines of a decoded list, trimmed.
@@ -149,7 +165,8 @@ impl Difference {
     /// Removes lines and appends others. A line that gives a key another value takes the place of the old one, because
     /// the order of a map can matter.
     pub(crate) fn apply(&self, file: &[u8]) -> Vec<u8> {
-        let text = &decode_bytes(file);
+        // Added lines could hide the flaw for which the loader must refuse the file.
+        let Some(text) = &decode(file) else { return file.to_vec() };
         let removed: HashSet<&[u8]> = self.removed.iter().map(Vec::as_slice).collect();
         let mut present: HashSet<&[u8]> = lines(text).collect();
         let mut replacements: HashMap<&[u8], &[u8]> = HashMap::new();
@@ -266,6 +283,18 @@ mod tests {
             assert_eq!(edit.apply(&file), b"ann\nban\n");
             assert_eq!(restore_order(b"ann\nguest\n".to_vec(), b"ann\n", &file), b"guest\nann\n");
         }
+    }
+
+    #[test]
+    fn a_stored_list_in_utf16_without_a_mark_equals_its_conversion() {
+        assert!(Difference::between(b"a\0\xe9\0\n\0", "a\u{e9}\n".as_bytes()).is_empty());
+        assert!(Difference::between(b"\0a\0\n", b"a\n").is_empty());
+    }
+
+    #[test]
+    fn a_file_that_is_no_text_is_not_edited() {
+        let truncated = b"\xff\xfea\0\n";
+        assert_eq!(Difference::between(b"", b"ban\n").apply(truncated), truncated);
     }
 
     #[test]

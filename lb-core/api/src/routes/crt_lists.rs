@@ -122,7 +122,7 @@ async fn delete(call: &Call) -> Result {
 
 async fn stored_entries(call: &Call) -> Result {
     let (_, content) = Area::CrtLists.read(call).await?;
-    let content = raw::list::decode_bytes(&content);
+    let content = raw::list::decode_bytes(&content).map_err(Error::invalid)?;
     let content = String::from_utf8_lossy(&content);
     let entries: Value =
         (1..).zip(content.lines()).filter_map(|(number, line)| line_to_entry(number, line)).collect();
@@ -132,7 +132,7 @@ async fn stored_entries(call: &Call) -> Result {
 async fn add_stored(call: &Call) -> Result {
     let line = entry_to_line(&call.json)?;
     let append = |file: Vec<u8>| {
-        let mut content = raw::list::decode_bytes(&file);
+        let mut content = raw::list::decode_bytes(&file).map_err(Error::invalid)?;
         if !content.is_empty() && !content.ends_with(b"\n") {
             content.push(b'\n');
         }
@@ -144,7 +144,7 @@ async fn add_stored(call: &Call) -> Result {
 
 async fn delete_stored(call: &Call) -> Result {
     let remove = |file: Vec<u8>| {
-        let content = raw::list::decode_bytes(&file);
+        let content = raw::list::decode_bytes(&file).map_err(Error::invalid)?;
         let mut lines: Vec<&[u8]> = content.split_inclusive(|byte| *byte == b'\n').collect();
         let is_wanted = |entry: Value| {
             entry["file"] == call.query["certificate"] && entry["line_number"] == call.query["line_number"]

@@ -197,7 +197,10 @@ async fn differences(call: &Call) -> Result {
 fn unified(name: &str, old: &[u8], new: &[u8]) -> String {
     /// After this time, the diff is no longer the shortest possible.
     const TIME_LIMIT: std::time::Duration = std::time::Duration::from_millis(100);
-    let [old, new] = [old, new].map(|file| raw::shown(&raw::list::decode(file)).into_owned());
+    let [old, new] = [old, new].map(|file| {
+        let text = raw::list::decode_bytes(file).unwrap_or_else(|_| file.to_vec());
+        String::from_utf8_lossy(&text).into_owned()
+    });
     similar::TextDiff::configure()
         .timeout(TIME_LIMIT)
         .diff_lines(&old, &new)

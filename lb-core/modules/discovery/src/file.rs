@@ -37,7 +37,8 @@ impl FileSource {
                 privileged::read(&self.path).await.map_err(|error| format!("{}: {error}", self.path))?;
             self.digest = Some(xxh3_128(&content));
             if self.digest != previous {
-                let servers = parse(&decode(&content)).map_err(|error| format!("{}: {error}", self.path))?;
+                let text = decode(&content).map_err(|error| format!("{}: {error}", self.path))?;
+                let servers = parse(&text).map_err(|error| format!("{}: {error}", self.path))?;
                 return Ok(Snapshot { servers, ..Snapshot::default() });
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -100,7 +101,8 @@ mod tests {
 
     #[test]
     fn reads_files_as_editors_save_them() {
-        let all = parse(&decode(b"\xef\xbb\xbfa 127.0.0.1:1 # caf\xe9\rb 127.0.0.1:2\r\nc 127.0.0.1:3"));
+        let all =
+            parse(&decode(b"\xef\xbb\xbfa 127.0.0.1:1 # caf\xe9\rb 127.0.0.1:2\r\nc 127.0.0.1:3").unwrap());
         assert_eq!(
             all.unwrap().iter().map(|discovered| &*discovered.name).collect::<Vec<_>>(),
             ["a", "b", "c"]

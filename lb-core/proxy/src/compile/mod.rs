@@ -510,9 +510,9 @@ impl Compiler {
         let mut names: Vec<String> = config.global.header_cases.clone();
         if let Some((file, place)) = &config.global.header_case_file {
             let mut context = Context::new(config, None);
-            match options.world.read(file.as_ref()) {
-                Ok(bytes) => {
-                    for (line, entry) in list::entries(&list::decode(&bytes)) {
+            match list::read(options.world, file.as_ref()) {
+                Ok(content) => {
+                    for (line, entry) in list::entries(&content) {
                         match entry.split_whitespace().nth(1) {
                             Some(name) => names.push(name.to_owned()),
                             None => {
@@ -523,7 +523,10 @@ impl Compiler {
                         }
                     }
                 }
-                Err(_) => context.error(place, format!("h1-case-adjust-file: failed to load '{file}'.")),
+                Err(error) => {
+                    let reason = haproxy_cfg_parser::file::reason_suffix(&error);
+                    context.error(place, format!("h1-case-adjust-file: failed to load '{file}'{reason}."));
+                }
             }
             self.diagnostics.extend(context.take_diagnostics());
         }

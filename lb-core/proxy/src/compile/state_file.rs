@@ -20,8 +20,8 @@ const PREDECESSOR_VARIABLE: &str = "LB_SERVER_STATES";
 /// Returns the server states of the process that this one replaces. A missing file is not an error, because the
 /// environment variable stays set after the file has been deleted.
 pub(super) fn load_from_previous_process() -> Option<StateFile> {
-    let bytes = std::fs::read(std::env::var_os(PREDECESSOR_VARIABLE)?).ok()?;
-    Some(parse(&list::decode(&bytes)).0)
+    let bytes = haproxy_cfg_parser::file::read(std::env::var_os(PREDECESSOR_VARIABLE)?).ok()?;
+    Some(parse(&list::decode(&bytes).ok()?).0)
 }
 
 /// An error in a server state file.
@@ -166,19 +166,17 @@ pub(super) fn load<'a>(
 
     let file = path.display().to_string();
     let mut diagnostic = None;
-    let states = files.entry(path).or_insert_with_key(|path| match world.read(path) {
+    let states = files.entry(path).or_insert_with_key(|path| match list::read(world, path) {
         Err(error) => {
-            let reason = std::io::Error::from_raw_os_error(error.raw_os_error().unwrap_or(libc::EIO));
-            let reason = reason.to_string();
-            let reason = reason.split(" (os error").next().unwrap_or_default();
+            let reason = haproxy_cfg_parser::file::reason(&error);
             // A missing file is normal before the state has been saved for the first time.
             let missing = error.kind() == std::io::ErrorKind::NotFound;
             let severity = if missing { Severity::Notice } else { Severity::Warning };
             diagnostic = Some((severity, format!("config: Can't open {file_kind} '{file}': {reason}")));
             StateFile::new()
         }
-        Ok(bytes) => {
-            let (states, error) = parse(&list::decode(&bytes));
+        Ok(content) => {
+            let (states, error) = parse(&content);
             diagnostic = error.map(|error| {
                 let text = match error {
                     ParseError::Version => format!("config: Can't get version of the {file_kind} '{file}'."),

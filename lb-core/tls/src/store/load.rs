@@ -316,10 +316,8 @@ impl Store {
             return Ok(());
         }
 
-        let text = world
-            .read(Path::new(path))
+        let text = raw::list::read(world, Path::new(path))
             .map_err(|error| LoadError::OpenList { path: path.to_owned(), error })?;
-        let text = raw::list::decode(&text);
         let entries = list::read(&text).map_err(|(line, error)| LoadError::ListSyntax {
             path: path.to_owned(),
             line,

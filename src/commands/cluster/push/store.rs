@@ -4,9 +4,10 @@ use super::Fallible;
 use super::{Inventory, Operation, PushArgs, author_option, digests, finish, submit};
 use crate::commands::errors::wrong_usage;
 use crate::sys::reason;
-use haproxy_cfg_parser::raw;
+use haproxy_cfg_parser::{file, raw};
 use lb_proxy::change::deploy::{Bundle, data_files, is_pem, locate};
 use lb_push::disk::tree::Tree;
+use std::io;
 use std::path::PathBuf;
 
 pub(crate) const USAGE: &str = "\
@@ -37,12 +38,7 @@ pub(crate) fn run(words: &[String]) -> Fallible<u8> {
     } else {
         args.parts.iter().map(PathBuf::from).collect()
     };
-    let mut contents = Vec::new();
-    for part in parts {
-        contents
-            .push(std::fs::read(&part).map_err(|error| format!("{}: {}.", part.display(), reason(&error)))?);
-    }
-    let content = join(contents);
+    let content = read_parts(&parts)?;
 
     let name = resolve(&args.operand, is_pem(&content), &inventory)?;
     let bundle = Bundle { config: Vec::new(), files: [(name, Some(content))].into() };
@@ -69,18 +65,20 @@ fn find_installed(operand: &str, inventory: &Inventory) -> PathBuf {
 }
 
 /// Concatenates the parts of a file. Several parts may have different encodings, so each is decoded first.
-fn join(parts: Vec<Vec<u8>>) -> Vec<u8> {
-    if let [only] = &parts[..] {
-        return only.clone();
-    }
+fn read_parts(parts: &[PathBuf]) -> Result<Vec<u8>, String> {
     let mut content = Vec::new();
     for part in parts {
+        let failed = |error: io::Error| format!("{}: {}.", part.display(), reason(&error));
+        let bytes = file::read(part).map_err(failed)?;
+        if parts.len() == 1 {
+            return Ok(bytes);
+        }
         if !content.is_empty() && !content.ends_with(b"\n") {
             content.push(b'\n');
         }
-        content.extend(raw::list::decode_bytes(&part));
+        content.extend(raw::list::decode_bytes(&bytes).map_err(|error| failed(error.into()))?);
     }
-    content
+    Ok(content)
 }
 
 /// Returns the name under which the node's configuration reads `operand`.
@@ -130,6 +128,14 @@ mod tests {
 
     #[test]
     fn parts_in_different_encodings_become_one_list() {
-        assert_eq!(join(vec![b"\xff\xfea\0\r\0\n\0".to_vec(), b"b".to_vec(), b"c\n".to_vec()]), b"a\nb\nc\n");
+        let directory = tempfile::tempdir().unwrap();
+        let parts = [("a", &b"\xff\xfea\0\r\0\n\0"[..]), ("b", &b"b"[..]), ("c", &b"c\n"[..])].map(
+            |(name, content)| {
+                let path = directory.path().join(name);
+                std::fs::write(&path, content).unwrap();
+                path
+            },
+        );
+        assert_eq!(read_parts(&parts).unwrap(), b"a\nb\nc\n");
     }
 }

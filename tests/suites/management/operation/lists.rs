@@ -6,13 +6,12 @@ const FRONTEND: &str = "frontend f\n bind <0>\n";
 
 #[test]
 fn lists_are_read_in_every_encoding() {
-    let encodings: [fn(&str) -> Vec<u8>; 6] = [
+    let encodings: [fn(&str) -> Vec<u8>; 5] = [
         |text| text.replace('\n', "\r").into(),
         |text| text.replace('\n', "\r\r\n").into(),
         |text| text.lines().flat_map(|line| format!("\u{feff}{line}\r\n").into_bytes()).collect(),
         |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
         |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
     ];
 
     let mut site = Site::new();
@@ -41,10 +40,32 @@ fn lists_are_read_in_every_encoding() {
 }
 
 #[test]
+fn a_list_that_is_no_text_is_refused_with_the_cause() {
+    let site = Site::new();
+    let files: [(&[u8], &str); 4] = [
+        (b"/\0a\0\n\0", "line 1 has a NUL byte"),
+        (b"/a\n\xff\xfe/\0b\0\n\0", "line 2 has a NUL byte"),
+        (b"\xff\xfe/\0a\0\n\0/b\n", "starts as UTF-16"),
+        (b"/a\n# was\r/b\n", "the comment at line 2 continues after a CR"),
+    ];
+    for (file, cause) in files {
+        site.write("list", file);
+        for line in [
+            "http-request deny if { path -f list -- }",
+            "http-request deny if { path,map(opt@list) -m found }",
+            "bind <1> ssl crt-list list",
+        ] {
+            let error = site.check(&format!("{FRONTEND} {line}")).unwrap_err();
+            assert!(error.contains(cause), "{line}: {error}");
+        }
+    }
+}
+
+#[test]
 fn patterns_that_are_unlikely_to_match_cause_a_warning() {
     let site = Site::new();
     let check = |test: &str| site.check(&format!("{FRONTEND} http-request deny if {{ {test} }}")).unwrap();
-    for entry in ["/b ", "/b\t", "/b # old", "/\0b\0", "/b\u{a0}"] {
+    for entry in ["/b ", "/b\t", "/b # old", "/b\u{a0}"] {
         site.write("list", format!("/a\n\n{entry}\n"));
         assert!(check("path -f list").contains("line 3 of file 'list'"), "{entry:?}");
         assert_eq!(check("path -f list --"), "");

@@ -32,8 +32,6 @@ ENCODINGS = {
     "utf-8-bom": lambda text: codecs.BOM_UTF8 + recoded(text, "utf-8"),
     "utf-16-le-bom": lambda text: codecs.BOM_UTF16_LE + recoded(text.replace("\n", "\r\n"), "utf-16-le"),
     "utf-16-be-bom": lambda text: codecs.BOM_UTF16_BE + recoded(text, "utf-16-be"),
-    "utf-16-le": lambda text: recoded(text, "utf-16-le"),
-    "utf-16-be": lambda text: recoded(text, "utf-16-be"),
     "latin-1": lambda text: recoded("# Geändert\n" + text, "latin-1"),
     "crlf": lambda text: raw(text.replace("\n", "\r\n")),
     "cr": lambda text: raw(text.replace("\n", "\r")),
@@ -42,11 +40,9 @@ ENCODINGS = {
 
 
 def decode(data: bytes) -> str:
-    """Decodes a list in UTF-8 or UTF-16. Each of our lists starts with an ASCII character."""
+    """Decodes a list in UTF-8 or UTF-16."""
     if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return data.decode("utf-16", errors="replace")
-    if 0 in data[:2]:
-        return data.decode("utf-16-be" if data[0] == 0 else "utf-16-le", errors="replace")
     return data.decode("utf-8-sig", errors="surrogateescape")
 
 

@@ -110,11 +110,8 @@ impl<'a> FilterParser<'a> {
 
     fn read(&mut self, cx: &mut Cx<'_>, path: &str, bytes: &[u8]) {
         let file: Arc<str> = path.into();
-        if !characters::check_format(cx, &file, bytes) {
-            return;
-        }
-
-        let lines = Document::new(raw::without_mark(bytes)).lines;
+        let Some(content) = characters::checked_text(cx, &file, bytes) else { return };
+        let lines = Document::new(content).lines;
         // A filter normally uses the lines under its own `[ID]` heading. If the file has no such heading,
         // it uses the lines before the first heading.
         self.applies = !lines.iter().any(|line| heading(&raw::text(line.body)) == Some(self.id));

@@ -90,8 +90,12 @@ fn line(entry: &Entry) -> Result<String> {
     if entry.key.is_empty() {
         return Err(Error::invalid("A key is empty, so its value would become a key in the file."));
     }
-    if entry.key.starts_with('\u{feff}') {
-        return Err(Error::invalid("A key starts with a byte order mark, which loading would remove."));
+    // Loading refuses a NUL byte, and a byte order mark in the first key would select the file's encoding.
+    let is_text = |text: &str| raw::list::decode(&raw::bytes(text)).is_ok_and(|decoded| decoded == text);
+    if !is_text(&entry.key) || value.contains('\0') {
+        return Err(Error::invalid(
+            "An entry has a NUL byte or starts with a byte order mark, so it could not be loaded.",
+        ));
     }
     if entry.key.starts_with('#') {
         return Err(Error::invalid("A key starts with '#', which would make its line a comment."));
@@ -165,7 +169,7 @@ mod tests {
     #[test]
     fn a_saved_map_keeps_bytes_that_are_not_utf8() {
         let file = b"/caf\xe9 cr\xe8me\n";
-        let text = raw::list::decode(file);
+        let text = raw::list::decode(file).unwrap_or_default();
         let (key, value) = raw::list::key_and_value(&text);
         let entries = [entry(key, value)];
         assert_eq!(file_content(entries.iter()).ok(), Some(file.to_vec()));
@@ -181,6 +185,8 @@ mod tests {
             ("/a\r/admin", "open"),
             ("", "/admin open"),
             ("\u{feff}/admin", "open"),
+            ("/a\0", "b"),
+            ("/a", "b\0"),
         ] {
             assert!(line(&entry(key, value)).is_err(), "{key:?} {value:?}");
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 fn read(name: &str, context: &Context<'_>) -> Result<String, String> {
     list::read_patterns(name, |path| context.file(Path::new(path)))
-        .map_err(|error| format!("cannot open the map file '{name}': {error}"))
+        .map_err(|error| format!("cannot read the map file '{name}': {error}"))
 }
 
 /// Returns the shared list of the map file `name`, and on its first use any warning about its entries.

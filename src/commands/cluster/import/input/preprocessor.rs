@@ -63,7 +63,7 @@ pub(super) struct Preprocessor<'a> {
 /// Reads a file of bounded size, and removes byte order marks and carriage returns.
 pub(super) fn read_file(path: &Path) -> io::Result<String> {
     let bytes = haproxy_cfg_parser::file::read_up_to(std::fs::File::open(path)?, MAX_INPUT_SIZE as u64)?;
-    Ok(haproxy_cfg_parser::raw::list::decode(&bytes))
+    Ok(haproxy_cfg_parser::raw::list::decode(&bytes)?)
 }
 
 impl<'a> Preprocessor<'a> {
