@@ -4,7 +4,7 @@ use super::crl::{self, CrlError};
 use super::der::{NotPem, is_der};
 use super::pair::reason;
 use super::parsed::{self, FileKind};
-use super::pem::{PemError, certificates};
+use super::pem::{PemError, certificates, pem_text};
 use crate::{sys, system_cas};
 use haproxy_cfg_parser::World;
 use openssl::error::ErrorStack;
@@ -143,7 +143,7 @@ fn parse_crl_file(text: &[u8]) -> Result<Vec<X509Crl>, CaError> {
     if is_der(text) {
         return Err(CaError::NotPem(NotPem::Crl));
     }
-    let crls = crl::parse(text)?;
+    let crls = crl::parse(&pem_text(text)?)?;
     if crls.is_empty() {
         let has_certificates = certificates(text).is_ok_and(|found| !found.is_empty());
         return Err(if has_certificates { CaError::OnlyCertificates } else { CaError::Empty });

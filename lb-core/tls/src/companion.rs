@@ -2,6 +2,7 @@
 //! Also expands certificate bundles and directories (manual 3.1 "ssl-load-extra-files",
 //! "ssl-load-extra-del-ext", "issuers-chain-path").
 
+use super::der::is_der;
 use super::pair::{CertificateDraft, CompanionFile};
 use super::pem::certificates;
 use super::settings::Defaults;
@@ -73,8 +74,15 @@ impl Issuers {
     pub(crate) fn read(&mut self, directory: &str, world: &dyn World) -> io::Result<()> {
         let mut chains = Vec::new();
         for name in world.list_dir(Path::new(directory))? {
+            // As in HAProxy, this skips hidden files, such as an editor's.
+            if name.starts_with('.') {
+                continue;
+            }
             let path = Path::new(directory).join(name);
             let Ok(text) = world.read(&path) else { continue };
+            if is_der(&text) {
+                continue;
+            }
             let malformed = |error| io::Error::other(format!("'{}': {error}", path.display()));
             let chain = certificates(&text).map_err(malformed)?;
             if !chain.is_empty() {

@@ -8,6 +8,7 @@ use super::{ca, capture, crl, verify, versions};
 use crate::sys::{self, library};
 use foreign_types::ForeignTypeRef;
 use haproxy_cfg_parser::World;
+use haproxy_cfg_parser::file::reason_suffix;
 use haproxy_cfg_parser::pinned;
 use openssl::bn::BigNum;
 use openssl::dh::{Dh, DhRef};
@@ -31,8 +32,8 @@ pub(crate) enum ContextError {
     Setting { setting: &'static str, value: String },
     #[error("unable to use '{names}': {}", library_reason(.error))]
     Certificates { names: String, error: ErrorStack },
-    #[error("unable to load DH parameters from file <{0}>")]
-    DhFile(String),
+    #[error("unable to load DH parameters from file <{file}>{reason_suffix}")]
+    DhFile { file: String, reason_suffix: String },
     #[error(
         "a server that verifies no host name cannot trust the system's CAs; give it 'verifyhost' and reload"
     )]
@@ -407,9 +408,10 @@ pub(crate) fn find_presented<'a>(
 /// Fails if `ssl-dh-param-file` cannot be read.
 pub(crate) fn dh_parameters(defaults: &Defaults, world: &dyn World) -> Result<Dh<Params>, ContextError> {
     if let Some(file) = &defaults.dh_file {
-        let text = world.read(Path::new(file));
-        let parameters = text.ok().and_then(|text| Dh::params_from_pem(&text).ok());
-        return parameters.ok_or_else(|| ContextError::DhFile(file.clone()));
+        let failed = |reason_suffix| ContextError::DhFile { file: file.clone(), reason_suffix };
+        let content = world.read(Path::new(file)).map_err(|error| failed(reason_suffix(&error)))?;
+        let text = crate::pem_text(&content).map_err(|error| failed(format!(" : {error}")))?;
+        return Dh::params_from_pem(&text).map_err(|_| failed(String::new()));
     }
 
     let prime = match defaults.dh_bits.unwrap_or(0) {

@@ -102,6 +102,7 @@ pub use ocsp::text as response_text;
 pub use pair::CertifiedKey;
 #[doc(hidden)]
 pub use passphrase::{decrypt_key, has_encrypted_key};
+pub use pem::{PemError, pem_text};
 #[doc(hidden)]
 pub use protocols::{InvalidProtocolName, Protocols};
 #[doc(hidden)]

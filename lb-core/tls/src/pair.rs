@@ -3,12 +3,13 @@
 
 use super::der::{NotPem, is_der};
 use super::parsed::{self, FileKind};
-use super::pem::certificates;
+use super::pem::{certificates, pem_text};
 use super::settings::Defaults;
 use super::{companion, ocsp};
 use crate::sys::library;
 use arc_swap::ArcSwapOption;
 use haproxy_cfg_parser::World;
+use haproxy_cfg_parser::file::reason_suffix;
 use openssl::asn1::{Asn1Time, Asn1TimeRef};
 use openssl::dh::Dh;
 use openssl::error::ErrorStack;
@@ -26,8 +27,8 @@ use std::sync::{Arc, OnceLock};
 pub(crate) enum CertificateError {
     #[error("unable to stat SSL certificate from file '{file}' : {reason}.")]
     Stat { file: String, reason: String },
-    #[error("cannot open the file '{0}'.")]
-    Open(String),
+    #[error("cannot open the file '{file}'{reason_suffix}.")]
+    Open { file: String, reason_suffix: String },
     #[error("unable to load certificate from file '{file}': {reason}.")]
     Malformed { file: String, reason: String },
     #[error("No Private Key found in '{0}'.")]
@@ -35,7 +36,7 @@ pub(crate) enum CertificateError {
     #[error("unable to load private key from file '{0}'.")]
     InvalidKey(String),
     #[error("unable to load private key from file '{file}': {reason}.")]
-    KeyNotPem { file: String, reason: NotPem },
+    UnreadableKey { file: String, reason: String },
     #[error("inconsistencies between private key and certificate loaded '{0}'.")]
     KeyMismatch(String),
     #[error(
@@ -141,6 +142,7 @@ impl CertificateDraft {
         if is_der(text) {
             return Err(malformed(NotPem::Certificate.to_string()));
         }
+        let text = &pem_text(text).map_err(|error| malformed(error.to_string()))?;
         let mut certificates =
             self::certificates(text).map_err(|error| malformed(error.to_string()))?.into_iter();
         let certificate = certificates.next().ok_or_else(|| malformed("no start line".into()))?;
@@ -392,10 +394,7 @@ pub(crate) fn read(
             Err(_) => false,
         };
         if !is_added && kind == CompanionFile::Key {
-            if content.as_ref().is_ok_and(|content| is_der(content)) {
-                return Err(CertificateError::KeyNotPem { file: path, reason: NotPem::Key });
-            }
-            return Err(CertificateError::MissingKey(path));
+            return Err(unreadable_key(&path, &content).unwrap_or(CertificateError::MissingKey(path)));
         }
         if !is_added && content.is_ok() {
             return Err(CertificateError::InvalidExtraFile(path));
@@ -429,7 +428,10 @@ pub(crate) fn read_named(
         return crate::rehearsal::read(file, world);
     }
 
-    let text = world.read(Path::new(file)).map_err(|_| CertificateError::Open(file.to_owned()))?;
+    let text = world.read(Path::new(file)).map_err(|error| CertificateError::Open {
+        file: file.to_owned(),
+        reason_suffix: reason_suffix(&error),
+    })?;
     let mut draft = CertificateDraft::read_cached(&text, file)?;
     draft.files.certificate = Some(file.to_owned());
 
@@ -447,10 +449,12 @@ pub(crate) fn read_named(
             Err(_) => false,
         };
         if !is_added {
+            if *kind == CompanionFile::Key
+                && let Some(error) = unreadable_key(path, &content)
+            {
+                return Err(error);
+            }
             return Err(match kind {
-                CompanionFile::Key if content.as_ref().is_ok_and(|content| is_der(content)) => {
-                    CertificateError::KeyNotPem { file: path.clone(), reason: NotPem::Key }
-                }
                 CompanionFile::Key if content.is_ok() => CertificateError::InvalidKey(path.clone()),
                 CompanionFile::Ocsp => CertificateError::UnreadableOcsp(path.clone()),
                 _ => CertificateError::InvalidNamedFile(path.clone()),
@@ -468,6 +472,17 @@ pub(crate) fn read_named(
 
     defaults.issuers.complete(&mut draft);
     Ok(draft)
+}
+
+/// Returns the error for a key file that exists, but cannot be read as PEM.
+fn unreadable_key(file: &str, content: &io::Result<Vec<u8>>) -> Option<CertificateError> {
+    let reason = match content {
+        Ok(content) if is_der(content) => NotPem::Key.to_string(),
+        Ok(content) => pem_text(content).err()?.to_string(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
+        Err(error) => reason(error),
+    };
+    Some(CertificateError::UnreadableKey { file: file.to_owned(), reason })
 }
 
 /// Converts a time in a certificate to seconds since 1970.
@@ -507,7 +522,7 @@ fn parse_key(text: &[u8]) -> Option<PKey<Private>> {
     if !markers.iter().any(|marker| memchr::memmem::find(text, marker.as_bytes()).is_some()) {
         return None;
     }
-    PKey::private_key_from_pem_callback(text, |_| Ok(0)).ok()
+    PKey::private_key_from_pem_callback(&pem_text(text).ok()?, |_| Ok(0)).ok()
 }
 
 /// Returns the first block of a PEM text that names a key in a PKCS #11 token.

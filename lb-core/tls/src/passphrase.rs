@@ -1,5 +1,6 @@
 //! Private keys that are encrypted with a passphrase.
 
+use haproxy_cfg_parser::raw::without_mark;
 use openssl::pkey::PKey;
 
 /// Returns whether the PEM text contains an encrypted key, in PKCS #8 or the traditional format.
@@ -7,7 +8,7 @@ pub fn has_encrypted_key(pem: &[u8]) -> bool {
     let is_marker = |line: &[u8]| {
         line.starts_with(b"-----BEGIN ENCRYPTED PRIVATE KEY") || line.starts_with(b"Proc-Type: 4,ENCRYPTED")
     };
-    pem.split(|byte| *byte == b'\n').any(is_marker)
+    pem.split(|byte| *byte == b'\n').map(without_mark).any(is_marker)
 }
 
 /// Returns `pem` with the decrypted key in front, where it is found first. Returns `None` if `passphrase` is wrong.

@@ -1,40 +1,61 @@
-//! Parses the certificates of a PEM text (RFC 7468).
+//! Validates PEM files (RFC 7468), and parses their certificates.
 
 use crate::pair::library_reason;
+use haproxy_cfg_parser::file::{self, TextError};
+use haproxy_cfg_parser::raw::without_mark;
 use openssl::error::ErrorStack;
 use openssl::x509::X509;
 
+const BEGIN: &[u8] = b"-----BEGIN ";
 const TRUSTED: &str = "TRUSTED CERTIFICATE-----";
-const LABELS: [&str; 3] = ["CERTIFICATE-----", "X509 CERTIFICATE-----", TRUSTED];
 
-/// Why the certificates of a PEM text are refused.
+/// Why a PEM file is refused.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PemError {
+pub enum PemError {
+    /// The file is no text.
+    #[error(transparent)]
+    Text(#[from] TextError),
+    /// The TLS library cannot parse a block.
     #[error("{}", library_reason(.0))]
     Library(#[from] ErrorStack),
+    /// The TLS library would take the block at this line for a comment.
     #[error(
-        "a certificate is indented or shares a line with other text; put '-----BEGIN' at the start of its own line"
+        "the block at line {0} is indented or shares that line with other text; put '-----BEGIN' at the start of its \
+         own line"
     )]
-    Misplaced,
+    Misplaced(usize),
 }
 
-/// Parses all certificates of a PEM text, including `TRUSTED CERTIFICATE` blocks.
-pub(crate) fn certificates(bytes: &[u8]) -> Result<Vec<X509>, PemError> {
-    let text = String::from_utf8_lossy(bytes);
-    let all = if text.contains(TRUSTED) { with_trust_settings(&text)? } else { X509::stack_from_pem(bytes)? };
-    // The TLS library takes a block for a comment unless its first line has nothing else.
-    if all.len() < count_certificates(&text) { Err(PemError::Misplaced) } else { Ok(all) }
+/// Returns the text of a PEM file without byte order marks, of which a concatenation can have several.
+///
+/// # Errors
+/// Fails if the TLS library would skip a block that is not commented out.
+pub fn pem_text(file: &[u8]) -> Result<Vec<u8>, PemError> {
+    let mut text = Vec::with_capacity(file.len());
+    for (number, line) in (1..).zip(file::verbatim_text(file)?.split_inclusive(|byte| *byte == b'\n')) {
+        let line = without_mark(line);
+        let is_comment = line.trim_ascii_start().starts_with(b"#");
+        if !is_comment && line.contains(&b'-') && memchr::memmem::find(line, BEGIN).is_some() {
+            let label =
+                line.trim_ascii_end().strip_prefix(BEGIN).and_then(|rest| rest.strip_suffix(b"-----"));
+            if label.is_none_or(|label| label.contains(&b'-')) {
+                return Err(PemError::Misplaced(number));
+            }
+        }
+        text.extend_from_slice(line);
+    }
+    Ok(text)
 }
 
-/// Counts the certificates that begin outside of a `#` comment.
-fn count_certificates(text: &str) -> usize {
-    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-    let blocks = lines.flat_map(|line| line.split("-----BEGIN ").skip(1));
-    blocks.filter(|block| LABELS.iter().any(|label| block.starts_with(label))).count()
+/// Parses all certificates of a PEM file, including `TRUSTED CERTIFICATE` blocks.
+pub(crate) fn certificates(file: &[u8]) -> Result<Vec<X509>, PemError> {
+    let bytes = pem_text(file)?;
+    let text = String::from_utf8_lossy(&bytes);
+    Ok(if text.contains(TRUSTED) { with_trust_settings(&text)? } else { X509::stack_from_pem(&bytes)? })
 }
 
 fn with_trust_settings(text: &str) -> Result<Vec<X509>, ErrorStack> {
-    let text = format!("\n{}", text.replace('\u{feff}', ""));
+    let text = format!("\n{text}");
     let mut all = Vec::new();
     for block in text.split("\n-----BEGIN ").skip(1) {
         let Some(body) = block.strip_prefix(TRUSTED) else {

@@ -1,8 +1,8 @@
-//! No certificate of a PEM file is skipped, unless it is commented out.
+//! No block of a PEM file is skipped, unless it is commented out.
 
 use crate::support::{pki::Ca, site::Site};
 
-const REASON: &str = "a certificate is indented";
+const REASON: &str = "is indented or shares that line";
 
 fn text(site: &Site, file: &str) -> String {
     std::fs::read_to_string(site.path(file)).unwrap()
@@ -42,6 +42,40 @@ fn a_file_with_an_indented_certificate_does_not_load() {
             }
         }
     }
+}
+
+#[test]
+fn every_kind_of_pem_file_is_refused_with_the_cause() {
+    let (site, other) = site();
+    let whole = text(&site, "site.pem");
+    site.write("bare.crt", &other);
+    let utf16 = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    let files = [
+        (utf16(&format!("\u{feff}{whole}")), "the file is in UTF-16"),
+        ([whole.as_bytes(), &utf16(&other)].concat(), "has a NUL byte"),
+        (with_prefix(&whole, " ").into_bytes(), REASON),
+        (whole.replace('\n', "\r").into_bytes(), "lines end with CR"),
+    ];
+    for (content, cause) in files {
+        site.write("bare.crt.key", content);
+        for config in [
+            "frontend f\n bind <0> ssl crt bare.crt",
+            "frontend f\n bind <0> ssl crt site.pem ca-file bare.crt.key",
+            "frontend f\n bind <0> ssl crt site.pem ca-file ca.crt crl-file bare.crt.key",
+            "global\n ssl-dh-param-file bare.crt.key\nfrontend f\n bind <0> ssl crt site.pem",
+        ] {
+            let error = site.check(config).unwrap_err();
+            assert!(error.contains(cause), "{config}: {error}");
+        }
+    }
+}
+
+#[test]
+fn each_part_of_a_concatenation_may_have_a_byte_order_mark() {
+    let (mut site, other) = site();
+    site.write("all.crt", format!("\u{feff}{}\n\u{feff}{other}", text(&site, "ca.crt")));
+    site.start("frontend f\n bind <0> ssl crt site.pem ca-file all.crt");
+    assert!(site.cli("show ssl ca-file").contains("all.crt - 2 certificate(s)"));
 }
 
 #[test]

@@ -19,8 +19,10 @@ pub(super) type GeneratedKeys = Mutex<BTreeMap<String, Vec<u8>>>;
 /// generates a key, at most once per engine, and tries to write it to that file.
 pub(super) async fn account(section: &Section, generated: &GeneratedKeys) -> Result<Account, String> {
     let path = &section.account_path;
-    let parse =
-        |pem: &[u8]| Account::read(pem).ok_or_else(|| format!("'{path}' contains no valid account key"));
+    let parse = |pem: &[u8]| {
+        let text = lb_tls::pem_text(pem).map_err(|error| format!("'{path}': {error}"))?;
+        Account::read(&text).ok_or_else(|| format!("'{path}' contains no valid account key"))
+    };
     if let Some(pem) = &section.account_key {
         return parse(pem);
     }

@@ -62,16 +62,20 @@ fn load_identity(
         })
     };
 
+    let read_pem =
+        |file: &str| lb_tls::pem_text(&read(file)?).map_err(|error| format!("cannot use '{file}': {error}."));
+
     let in_data_dir = |file: &str| Path::new(&cluster.data_dir).join(file).to_string_lossy().into_owned();
     let (crt, credentials) = match &cluster.trust {
+        // A secret may be binary, so it is not decoded.
         Some(Trust::Secret(file)) => (file.clone(), Credentials::Secret(read(file)?)),
         Some(Trust::Certificate { crt, ca_file }) => {
-            (crt.clone(), Credentials::Certificates { crt: read(crt)?, ca: read(ca_file)? })
+            (crt.clone(), Credentials::Certificates { crt: read_pem(crt)?, ca: read_pem(ca_file)? })
         }
         None => {
             let crt = in_data_dir(&format!("{name}.pem"));
             let ca_file = in_data_dir("ca.pem");
-            let credentials = Credentials::Certificates { crt: read(&crt)?, ca: read(&ca_file)? };
+            let credentials = Credentials::Certificates { crt: read_pem(&crt)?, ca: read_pem(&ca_file)? };
             (crt, credentials)
         }
     };

@@ -93,6 +93,7 @@ impl Key {
         let text = context
             .file(Path::new(path))
             .map_err(|error| format!("unable to read the key file '{path}': {error}"))?;
+        let text = lb_tls::pem_text(&text).map_err(|error| format!("'{path}': {error}"))?;
         let public = PKey::public_key_from_pem(&text).or_else(|_| X509::from_pem(&text)?.public_key());
         let public = public.map_err(|_| format!("'{path}' contains no PEM public key or certificate"))?;
         Ok(Self::from_public(public))
