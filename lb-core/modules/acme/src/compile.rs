@@ -3,6 +3,7 @@
 use crate::dns::{Provider, ledger};
 use crate::{Binding, Certificate, ChallengeType, Section};
 use haproxy_cfg_parser::model::{Acme, Config, Place};
+use haproxy_cfg_parser::raw::list;
 use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{Rebased, Severity, World};
 use lb_proxy::compile::{Context, http_connector, rebase};
@@ -241,11 +242,11 @@ fn account(
 fn binding(acme: &Acme, options: &Setup<'_>, context: &mut Context<'_>) -> Result<Option<Binding>, String> {
     let world = Rebased::new(options.world, context.config, &acme.place);
     let read = |word: &str| match acme.texts.iter().rfind(|(name, _)| *name == word) {
-        Some((_, path)) => match world.read(Path::new(path)) {
-            Ok(text) => Ok(text.split(|byte| b"\r\n".contains(byte)).next().unwrap_or_default().to_vec()),
+        Some((_, path)) => match list::read(&world, Path::new(path)) {
+            Ok(text) => Ok(text.trim_ascii().lines().next().unwrap_or_default().trim_ascii().to_owned()),
             Err(error) => Err(format!("'{word}' : cannot read '{path}' : {error}")),
         },
-        None => Ok(Vec::new()),
+        None => Ok(String::new()),
     };
     let id = read("eab-key-id")?;
     let key = read("eab-mac-key")?;
@@ -258,5 +259,5 @@ fn binding(acme: &Acme, options: &Setup<'_>, context: &mut Context<'_>) -> Resul
     if id.is_empty() || key.is_empty() {
         return Ok(None);
     }
-    Binding::new(&id, &key, acme.eab_mac_alg.unwrap_or("HS256")).map(Some)
+    Binding::new(id.as_bytes(), key.as_bytes(), acme.eab_mac_alg.unwrap_or("HS256")).map(Some)
 }

@@ -358,8 +358,9 @@ impl KubernetesSource {
     async fn token(&self) -> Result<Option<String>, String> {
         let Some(path) = &self.config.token_file else { return Ok(None) };
         let content = privileged::read(path).await.map_err(|error| format!("{path}: {error}"))?;
-        let text = String::from_utf8_lossy(&content);
-        let token = text.trim_start_matches('\u{feff}').trim();
+        let text =
+            haproxy_cfg_parser::file::unicode_text(&content).map_err(|error| format!("{path}: {error}"))?;
+        let token = text.trim();
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err("the token file contains no valid token".into());
         }

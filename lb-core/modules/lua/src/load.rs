@@ -206,6 +206,15 @@ fn report_load_messages(shared: &Shared, context: &mut Context<'_>) {
     }
 }
 
+/// Decodes the file of a script, unless `luac` has compiled it.
+fn decode_source(file: Vec<u8>) -> Result<Datum, String> {
+    if file.starts_with(b"\x1bLua") {
+        return Ok(Datum::Bytes(file));
+    }
+    let text = haproxy_cfg_parser::file::text(&file).map_err(|error| error.to_string())?;
+    Ok(Datum::Bytes(text.into_owned()))
+}
+
 /// Calls the function `name` of the prelude, the part of the API that is written in Lua. For the duration of the call,
 /// a `loader` table lets the prelude read files and load maps.
 fn call_with_loader(
@@ -231,7 +240,7 @@ fn call_with_loader(
     let scoped = vm.lua.scope(|scope| {
         let loader = vm.lua.create_table()?;
         let source =
-            |lua: &_, path: LuaString| Ok(results(lua, Ok(read(&path).map_or(Datum::Nil, Datum::Bytes))));
+            |lua: &_, path: LuaString| Ok(results(lua, read(&path).map_or(Ok(Datum::Nil), decode_source)));
         loader.set("source", scope.create_function(source)?)?;
         loader.set("exists", scope.create_function(|_, path: LuaString| Ok(read(&path).is_some()))?)?;
 

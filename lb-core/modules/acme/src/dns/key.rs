@@ -2,11 +2,13 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use haproxy_cfg_parser::raw::list;
 use hickory_proto::rr::Name;
 use openssl::error::ErrorStack;
 use openssl::hash::MessageDigest;
 use openssl::pkey::PKey;
 use openssl::sign::Signer;
+use std::io;
 
 const SYNTAX: &str =
     "expected one statement 'key \"NAME\" { algorithm NAME; secret \"BASE64\"; };', as tsig-keygen writes it";
@@ -27,8 +29,12 @@ impl std::fmt::Debug for Key {
 }
 
 impl Key {
-    pub(super) fn parse(file: &[u8]) -> Result<Self, &'static str> {
-        let words = std::str::from_utf8(file).ok().and_then(tokens).ok_or(SYNTAX)?;
+    pub(super) fn from_file(file: &[u8]) -> io::Result<Self> {
+        Self::parse(&list::decode(file)?).map_err(io::Error::other)
+    }
+
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        let words = tokens(text).ok_or(SYNTAX)?;
         let (["key", name, "{", "algorithm", algorithm, "secret", secret, "}"]
         | ["key", name, "{", "secret", secret, "algorithm", algorithm, "}"]) = words[..]
         else {

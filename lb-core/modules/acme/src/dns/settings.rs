@@ -7,6 +7,7 @@ use super::key::Key;
 use super::transport::Server;
 use super::update::Primary;
 use super::{Method, Provider};
+use haproxy_cfg_parser::file::read_up_to;
 use haproxy_cfg_parser::model::{Acme, Config};
 use lb_proxy::base::privileged::Operation;
 use lb_proxy::compile::rebase;
@@ -103,8 +104,7 @@ fn check_file(keyword: &str, path: &str) -> std::io::Result<()> {
     let file = std::fs::metadata(path)?;
     let result = match keyword {
         _ if !file.is_file() => Err("not a regular file"),
-        KEY if file.len() > MAX_KEY_FILE => Err("the file is too large for a key"),
-        KEY => Key::parse(&std::fs::read(path)?).map(drop),
+        KEY => return Key::from_file(&read_up_to(std::fs::File::open(path)?, MAX_KEY_FILE)?).map(drop),
         _ if file.mode() & 0o111 == 0 => Err("the file is not executable"),
         _ if file.mode() & 0o002 != 0 => Err("every user may change this program"),
         _ => Ok(()),

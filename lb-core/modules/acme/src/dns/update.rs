@@ -37,8 +37,7 @@ impl Primary {
     }
 
     async fn key(&self) -> Result<Key, String> {
-        let file = privileged::read(&self.key_path).await.map_err(|error| error.to_string());
-        match file.and_then(|file| Key::parse(&file).map_err(str::to_owned)) {
+        match privileged::read(&self.key_path).await.and_then(|file| Key::from_file(&file)) {
             Ok(key) => Ok(self.last_key.lock().insert(key).clone()),
             Err(reason) => {
                 self.last_key.lock().clone().ok_or_else(|| format!("'{}': {reason}", self.key_path))

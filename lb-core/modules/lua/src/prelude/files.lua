@@ -32,10 +32,10 @@ function os.getenv(name) return exports.environment[check(name, "string", "geten
 
 local function load_file(path, mode, ...)
   if not (exports.loader and path) then return native.loadfile(path, mode, ...) end
-  local source = unwrap(exports.loader.source(check(path, "string", "loadfile")))
-  if not source then return nil, "cannot open " .. path end
-  -- Skip a byte order mark and a `#!` line, as Lua does.
-  source = gsub(gsub(source, "^\239\187\191", ""), "^#[^\n]*", "")
+  local source, reason = exports.loader.source(check(path, "string", "loadfile"))
+  if not source then return nil, reason and path .. ": " .. tostring(reason) or "cannot open " .. path end
+  -- Skip a `#!` line, as Lua does.
+  source = gsub(source, "^#[^\n]*", "")
   return load(source, "@" .. path, mode or "bt", ...)
 end
 

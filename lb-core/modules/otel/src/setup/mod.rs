@@ -49,8 +49,8 @@ pub(crate) type SetupDiagnostic = (Severity, u32, String);
 /// The settings are `None` if the file is unusable; the diagnostics give the reasons.
 pub(crate) fn read(bytes: &[u8]) -> (Option<Setup>, Vec<SetupDiagnostic>) {
     let mut diagnostics = SetupDiagnostics::default();
-    let root = match str::from_utf8(bytes) {
-        Ok(text) => match yaml::read(text) {
+    let root = match haproxy_cfg_parser::file::unicode_text(bytes) {
+        Ok(text) => match yaml::read(&text) {
             Ok(root) => Some(root),
             Err((line, message)) => {
                 diagnostics.error(line, message);
@@ -58,9 +58,7 @@ pub(crate) fn read(bytes: &[u8]) -> (Option<Setup>, Vec<SetupDiagnostic>) {
             }
         },
         Err(error) => {
-            let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
-            let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-            diagnostics.error(u32::try_from(line).unwrap_or(u32::MAX), "the file is not valid UTF-8");
+            diagnostics.error(1, error.to_string());
             None
         }
     };
