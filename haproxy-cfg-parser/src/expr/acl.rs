@@ -50,7 +50,7 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
         cx.config.modules.split_acls.push((test.expr.place.clone(), test.expr.text.clone(), tail));
     }
 
-    let patterns = parse_flags(cx, rest, &mut test)?;
+    let patterns = parse_flags(cx, rest, &mut test, typed.output)?;
     test.patterns = patterns.iter().map(|word| (*word).to_owned()).collect();
     if effective_matcher(&test, typed.output) == "ip" && !test.no_resolve {
         for pattern in test.patterns.iter_mut().filter(|pattern| pattern.contains('/')) {
@@ -94,10 +94,12 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
 }
 
 /// Applies the flags at the start of `words` to `test`, and reads its pattern files. Returns the other words.
+/// `output` is the type of the test's samples.
 fn parse_flags<'a>(
     cx: &mut Cx<'_>,
     words: &'a [&'a str],
     test: &mut AclTest,
+    output: Type,
 ) -> Result<&'a [&'a str], String> {
     let mut files: Vec<&str> = Vec::new();
     let mut index = 0;
@@ -141,8 +143,9 @@ fn parse_flags<'a>(
         }
     }
 
+    let trims_end = list::is_scalar(effective_matcher(test, output));
     for file in files {
-        let patterns = pattern_file(cx, file, test.map, words.contains(&"--"))?;
+        let patterns = pattern_file(cx, file, test.map, trims_end, words.contains(&"--"))?;
         test.files.push((file.to_owned(), patterns));
     }
     Ok(words.get(index..).unwrap_or_default())
@@ -207,13 +210,16 @@ fn pattern_file(
     cx: &mut Cx<'_>,
     name: &str,
     is_map: bool,
+    trims_end: bool,
     suppress_warning: bool,
 ) -> Result<Vec<String>, String> {
     let text = list::read_patterns(name, |path| cx.read_list(path))
         .map_err(|error| format!("failed to open pattern file <{name}>{}", reason_suffix(&error)))?;
     let patterns = || {
-        list::entries(&text)
-            .map(|(line, entry)| (line, if is_map { list::key_and_value(entry).0 } else { entry }))
+        list::entries(&text).map(|(line, entry)| {
+            let entry = if trims_end { entry.trim_end_matches([' ', '\t']) } else { entry };
+            (line, if is_map { list::key_and_value(entry).0 } else { entry })
+        })
     };
     let find_mistake =
         || if is_map { list::suspicious_map(name, &text) } else { list::suspicious(name, patterns()) };

@@ -63,6 +63,12 @@ pub fn entries(text: &str) -> impl Iterator<Item = (usize, &str)> {
     (1..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 
+/// Returns whether the patterns of a match method are addresses or numbers. Unlike a text, those do not include the
+/// spaces at the end of their line.
+pub fn is_scalar(method: &str) -> bool {
+    matches!(method, "ip" | "int" | "len" | "bin")
+}
+
 /// Splits an entry of a map file into its key and value.
 pub fn key_and_value(entry: &str) -> (&str, &str) {
     entry.split_once([' ', '\t']).map_or((entry, ""), |(key, value)| (key, value.trim_ascii()))

@@ -62,6 +62,20 @@ fn a_list_that_is_no_text_is_refused_with_the_cause() {
 }
 
 #[test]
+fn spaces_after_an_address_or_a_number_are_ignored() {
+    let mut site = Site::new();
+    site.write("addresses", "10.0.0.1 \n127.0.0.0/8\t \n");
+    site.write("lengths", "2 \n");
+    let config = format!("{FRONTEND} http-request deny if {{ src -f addresses }} {{ path_len -f lengths }}");
+    assert_eq!(site.check(&config).unwrap(), "");
+
+    site.start(&config);
+    assert_eq!(get(site.at[0], "/a", &[]).status, 403);
+    assert_eq!(site.cli("del acl addresses 127.0.0.0/8").trim(), "");
+    assert_ne!(get(site.at[0], "/a", &[]).status, 403);
+}
+
+#[test]
 fn patterns_that_are_unlikely_to_match_cause_a_warning() {
     let site = Site::new();
     let check = |test: &str| site.check(&format!("{FRONTEND} http-request deny if {{ {test} }}")).unwrap();

@@ -120,6 +120,8 @@ impl Acl {
                 // Compile the files' patterns one by one, to add the invalid pattern's file and line to the error.
                 let check = |entry: &str| {
                     let pattern = if test.map { list::key_and_value(entry).0 } else { entry };
+                    let pattern =
+                        if list::is_scalar(method) { pattern.trim_end_matches([' ', '\t']) } else { pattern };
                     Matcher::compile(method, &[pattern], options).map(drop)
                 };
                 let located =
