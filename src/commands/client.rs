@@ -1,13 +1,15 @@
 //! The client side of the runtime API, for the subcommands that talk to a running lb.
 //!
 //! Without `--socket`, the client reads the configuration to find the stats sockets. The runtime API normally does
-//! not say whether a command succeeded, so [`execute`] requests a status with [`REPORT_STATUS`].
+//! not say whether a command succeeded, so [`execute`] requests a status with [`REPORT_STATUS`]. A payload's bytes are
+//! encoded with [`raw::text`].
 
 use crate::cli::Options;
 use crate::load;
 use crate::load::HostWorld;
 use crate::sys::reason;
 use haproxy_cfg_parser::model::{Address, Config, Host, Level};
+use haproxy_cfg_parser::raw;
 use lb_engine::admin::REPORT_STATUS;
 use socket2::{SockAddr, Socket, Type};
 use std::io::{self, Read, Write};
@@ -79,6 +81,10 @@ impl Target {
         let mut sources = load::sources(&options, &world).map_err(|failure| {
             format!("{}. Name the configuration with -f.", failure.to_string().trim_end_matches('.'))
         })?;
+        for source in &sources {
+            haproxy_cfg_parser::file::verbatim_text(&source.bytes)
+                .map_err(|error| format!("{}: {error}.", source.name))?;
+        }
         let file = &options.files[0];
         // If the files have no `cluster` section, add the copy of it that the node has saved.
         if let Ok(section) = load::cluster::kept::copy(file, &sources, &world) {
@@ -226,7 +232,7 @@ pub(crate) fn execute_raw(
     // Older versions of HAProxy accept only an empty line as the end of a payload.
     let request =
         payload.map_or(format!("{line}\n"), |text| format!("{line} <<\n{}\n", without_empty_lines(text)));
-    socket.write_all(request.as_bytes())?;
+    socket.write_all(&raw::bytes(&request))?;
     // A master socket stays open until the end of its input.
     socket.shutdown(std::net::Shutdown::Write)?;
     io::copy(&mut socket, output)?;
@@ -250,7 +256,7 @@ pub(crate) fn execute(
         None => format!("{line}\n"),
     };
     // lb may refuse a long request before it has received all of it.
-    let sent = socket.write_all(request.as_bytes());
+    let sent = socket.write_all(&raw::bytes(&request));
 
     // The output ends at a NUL byte. After a failure, the message and a second NUL follow. `status` collects
     // everything from the first NUL on.

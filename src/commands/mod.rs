@@ -9,6 +9,7 @@ mod errors;
 mod flags;
 mod halog;
 mod help;
+mod input;
 mod keywords;
 mod manual;
 mod modernise;

@@ -11,6 +11,7 @@ use crate::merge::Difference;
 use crate::runtime::{now, since, sleep};
 use async_trait::async_trait;
 use haproxy_cfg_parser::model::Level;
+use haproxy_cfg_parser::raw;
 use lb_engine::admin::management;
 use lb_engine::extension::{Command, CommandResult};
 use lb_proxy::change::Authority;
@@ -132,11 +133,7 @@ async fn push(deployer: SharedDeployer, mut args: Vec<String>) -> CommandResult 
     let text = args.pop().filter(|text| text.is_empty() || text.contains('\n')).ok_or(
         "Expects the file as a payload: end the command with '<<EOF' and the file with an 'EOF' line.",
     )?;
-    if text.contains(char::REPLACEMENT_CHARACTER) {
-        return Err("The file is not valid UTF-8.".to_owned());
-    }
-
-    let Bundle { config, files } = Bundle::decode(text.as_bytes())?;
+    let Bundle { config, files } = Bundle::decode(&raw::bytes(&text))?;
     let format = OutputFormat::take_from(&mut args);
     let is_dry_run = args.first().is_some_and(|word| word == "dry-run");
     let options = if is_dry_run { &args[1..] } else { &args[..] };
@@ -368,7 +365,7 @@ async fn history(deployer: SharedDeployer, args: Vec<String>) -> CommandResult {
         }
         other => {
             let number: u64 = other.parse().map_err(|_| "Expects 'json' or the number of a version.")?;
-            deployer.content(number).await.map(|bundle| String::from_utf8_lossy(&bundle.config).into_owned())
+            deployer.content(number).await.map(|bundle| raw::text(&bundle.config).into_owned())
         }
     };
     result.map_err(|error| error.to_string())

@@ -79,7 +79,7 @@ pub(crate) async fn send_and_receive_http2(
                 yield_until_idle().await;
             }
             // lb may already have responded.
-            _ = upload.send_data(body.to_owned().into(), true);
+            _ = upload.send_data(haproxy_cfg_parser::raw::bytes(body).into_owned().into(), true);
         }
         RUN_CONTEXT.with_borrow_mut(|context| context.is_stream_sent = true);
 

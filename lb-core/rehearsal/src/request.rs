@@ -1,5 +1,6 @@
 //! The request of a rehearsal, with the circumstances under which it arrives.
 
+use haproxy_cfg_parser::raw;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -241,7 +242,7 @@ fn http1_message(
 ) -> Vec<u8> {
     let find = |name| headers.iter().find_map(|line| header_value(line, name));
     let is_chunked = find("transfer-encoding").is_some_and(|value| value.eq_ignore_ascii_case("chunked"));
-    let length = if is_chunked { None } else { body.map(|body| body.len().to_string()) };
+    let length = if is_chunked { None } else { body.map(|body| raw::bytes(body).len().to_string()) };
 
     let mut text = format!("{start}\r\n");
     for (name, value) in defaults.iter().chain([&("content-length", length)]) {
@@ -260,12 +261,12 @@ fn http1_message(
         }
     }
 
-    match (body.unwrap_or_default(), is_chunked) {
+    let message = match (body.unwrap_or_default(), is_chunked) {
         (body, false) => format!("{text}\r\n{body}"),
         ("", true) => format!("{text}\r\n0\r\n\r\n"),
-        (body, true) => format!("{text}\r\n{:x}\r\n{body}\r\n0\r\n\r\n", body.len()),
-    }
-    .into_bytes()
+        (body, true) => format!("{text}\r\n{:x}\r\n{body}\r\n0\r\n\r\n", raw::bytes(body).len()),
+    };
+    raw::bytes(&message).into_owned()
 }
 
 fn quote_for_shell(word: &str) -> String {
@@ -304,7 +305,7 @@ impl Request {
     pub(crate) fn bytes(&self, url: &Url) -> Vec<u8> {
         let body = self.body.as_deref();
         if !url.is_http() {
-            return body.unwrap_or_default().into();
+            return raw::bytes(body.unwrap_or_default()).into_owned();
         }
         let method = self.method.as_deref().unwrap_or(body.map_or("GET", |_| "POST"));
         let defaults = [

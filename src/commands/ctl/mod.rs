@@ -1,5 +1,6 @@
 //! `lb ctl`: runs runtime API commands, with an exit code.
 
+mod payload;
 mod tap;
 
 use super::client::{Target, execute, execute_raw};
@@ -10,9 +11,6 @@ use crate::sys::reason;
 use lexopt::prelude::*;
 use std::io::{self, IsTerminal};
 use tap::Output;
-
-const BINARY_PAYLOAD: &str = "a payload must be text in UTF-8. Convert a certificate or CRL from DER to PEM with \
-                              'openssl x509 -inform DER -in FILE' or 'openssl crl -inform DER -in FILE'.";
 
 const USAGE: &str = "\
 Usage: lb ctl [-f FILE]... [--socket PATH|IP:PORT] [--payload FILE] [--raw] [@all|@sum|@NODE] COMMAND...
@@ -36,7 +34,7 @@ pub(crate) fn run(words: &[String]) -> u8 {
 fn parse_and_send(words: &[String]) -> Fallible<u8> {
     let mut parser = lexopt::Parser::from_args(words);
     let mut target = Target::default();
-    let mut payload = None;
+    let mut payload_file = None;
     let mut is_raw = false;
     let mut words: Vec<String> = Vec::new();
     loop {
@@ -52,19 +50,7 @@ fn parse_and_send(words: &[String]) -> Fallible<u8> {
         match argument {
             Short('f') => target.files.push(parser.value()?.into()),
             Short('s') | Long("socket") => target.socket = Some(parser.value()?.string()?),
-            Long("payload") => {
-                let file = parser.value()?.string()?;
-                let text = if file == "-" {
-                    io::read_to_string(io::stdin())
-                } else {
-                    std::fs::read_to_string(&file)
-                };
-                let describe = |error: io::Error| match error.kind() {
-                    io::ErrorKind::InvalidData => format!("{file}: {BINARY_PAYLOAD}"),
-                    _ => format!("{file}: {}.", reason(&error)),
-                };
-                payload = Some(text.map_err(describe)?);
-            }
+            Long("payload") => payload_file = Some(parser.value()?.string()?),
             Long("raw") => is_raw = true,
             Short('h') | Long("help") => {
                 crate::cli::message::show(USAGE);
@@ -81,7 +67,9 @@ fn parse_and_send(words: &[String]) -> Fallible<u8> {
     if words.iter().any(|word| word.trim().is_empty() || word.contains(['\n', '\r'])) {
         return Err("An argument is empty or has a line break; send several lines with --payload.".into());
     }
-    send(&target, command_line(&words), payload, is_raw)
+    let line = command_line(&words);
+    let payload = payload_file.map(|file| payload::read(&file, &line)).transpose()?;
+    send(&target, line, payload, is_raw)
 }
 
 /// Joins the arguments into one line. A single argument is not escaped, and a prefix applies to each command in it.

@@ -1,7 +1,8 @@
 //! The options of curl that shape a request, so that `lb explain` accepts a pasted command.
 
-use super::read;
 use crate::cli::Fallible;
+use crate::commands::input;
+use haproxy_cfg_parser::raw;
 use lb_rehearsal::{Request, Version, basic};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -121,6 +122,8 @@ impl Curl {
 
 /// Returns what a `--data` option with the argument `text` adds to the body.
 fn body_part(option: &str, text: String) -> Fallible<String> {
+    // curl sends a file's bytes, whatever their encoding.
+    let read = |name: &str| input::read(name, |bytes| Ok(raw::text(bytes).into_owned()));
     Ok(match (option, text.strip_prefix('@')) {
         ("--data-urlencode", _) if text.contains('@') && !text.contains('=') => {
             return Err("expected NAME=VALUE, not a file".into());

@@ -8,16 +8,17 @@ mod revision;
 
 use super::client::default_file;
 use super::errors::{self, wrong_usage};
+use super::input;
 use crate::cli::Fallible;
 use crate::load::fixed::compare;
 use crate::sys::reason;
 use copy::Installation;
 use curl::Curl;
+use haproxy_cfg_parser::file::{text, unicode_text};
 use lb_rehearsal::{Comparison, Report, Subject};
 use lexopt::prelude::*;
 use revision::Revision;
 use std::cell::OnceCell;
-use std::io::Read;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
@@ -85,7 +86,6 @@ const COMMON_USAGE: &str =
     --node NAME               use the zone of this node (default: the local one)
     --json                    print JSON
 ";
-const MAX_INPUT: u64 = 1 << 30;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Subcommand {
@@ -242,17 +242,6 @@ fn run_or_show_help(words: &[String], subcommand: Subcommand, run: impl FnOnce()
     run().unwrap_or_else(|error| errors::report(error, subcommand.name(), &subcommand.usage(), 2))
 }
 
-/// Reads a file, or the standard input for `-`.
-fn read(name: &str) -> Result<String, String> {
-    let path = Path::new(if name == "-" { "/dev/stdin" } else { name });
-    let mut bytes = Vec::new();
-    match std::fs::File::open(path).and_then(|file| file.take(MAX_INPUT).read_to_end(&mut bytes)) {
-        Ok(length) if length as u64 == MAX_INPUT => Err(format!("{name}: larger than 1 GiB.")),
-        Ok(_) => Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').into()),
-        Err(error) => Err(format!("{name}: {}.", reason(&error))),
-    }
-}
-
 /// Splits the last argument into words if it is a curl command in quotes.
 fn split_pasted_command(words: &[String]) -> Option<Vec<String>> {
     let (last, others) = words.split_last()?;
@@ -312,7 +301,7 @@ pub(crate) fn test(words: &[String]) -> u8 {
         })?;
 
         let cases = &common.operands[0];
-        let report = lb_rehearsal::test(&common.load(&common.files)?, &read(cases)?)
+        let report = lb_rehearsal::test(&common.load(&common.files)?, &input::read(cases, unicode_text)?)
             .map_err(|error| format!("{cases}: {error}"))?;
         if let Some(file) = junit {
             std::fs::write(&file, report.json["junit"].as_str().unwrap_or_default())
@@ -326,15 +315,21 @@ pub(crate) fn diff(words: &[String]) -> u8 {
     run_or_show_help(words, Subcommand::Diff, || {
         let mut options = Comparison::default();
         let mut revision = None;
-        let common = CommonArguments::parse(words, Subcommand::Diff, 0..=2, |name, value| {
-            match name {
-                "--git" => revision = Some(value()?),
-                "--log" => options.log = Some(read(&value()?)?),
-                "--examples" => options.examples = value()?.parse()?,
-                _ => return Ok(false),
-            }
-            Ok(true)
-        })?;
+        let common =
+            CommonArguments::parse(words, Subcommand::Diff, 0..=2, |name, value| {
+                match name {
+                    "--git" => revision = Some(value()?),
+                    "--log" => {
+                        let log = input::read(&value()?, |file| {
+                            Ok(String::from_utf8_lossy(&text(file)?).into_owned())
+                        })?;
+                        options.log = Some(log);
+                    }
+                    "--examples" => options.examples = value()?.parse()?,
+                    _ => return Ok(false),
+                }
+                Ok(true)
+            })?;
 
         let Sides { old, new } = match (revision, &common.operands[..]) {
             (None, [old, new]) => common.load_sides(Path::new(old), Path::new(new), None)?,

@@ -16,8 +16,10 @@ use crate::cli::message::{fail, note};
 use crate::commands::client::{Target, names_default_file};
 use crate::commands::ctl;
 use crate::commands::errors::wrong_usage;
+use crate::commands::input;
 use crate::load::HostWorld;
-use crate::sys::reason;
+use haproxy_cfg_parser::file::verbatim_text;
+use haproxy_cfg_parser::raw;
 use lb_engine::admin::UNKNOWN_COMMAND;
 use lb_proxy::change::deploy::{MAX_FILES, RollbackOn, Stored};
 use lb_push::MAX_TEXT;
@@ -225,11 +227,12 @@ fn explain(error: String) -> String {
 }
 
 fn read_config(file: &str) -> Result<String, String> {
-    let bytes = std::fs::read(Path::new(file)).map_err(|error| format!("{file}: {}.", reason(&error)))?;
+    // The nodes get the file's own bytes, including a byte order mark.
+    let bytes = input::read(file, |bytes| verbatim_text(bytes).map(|_| bytes.to_vec()))?;
     if bytes.len() > MAX_TEXT {
-        return Err(format!("{file}: larger than {MAX_TEXT} bytes."));
+        return Err(format!("{file}: larger than the limit of {MAX_TEXT} bytes for a push."));
     }
-    let text = String::from_utf8(bytes).map_err(|_| format!("{file}: not valid UTF-8."))?;
+    let text = raw::text(&bytes).into_owned();
     if text.ends_with('\n') {
         Ok(text)
     } else {
@@ -250,7 +253,8 @@ fn with_files(text: String, args: &mut PushArgs, node: Result<Inventory, String>
     let world = HostWorld::new(&Default::default()).with_environment(&environment);
     let checkout = Tree::new(args.operand.as_ref());
     let has_scripts = text.lines().any(|line| line.trim_start().starts_with("lua-load"));
-    let (mut bundle, unsendable) = files::collect(text.into_bytes(), checkout.directory(), &node, world);
+    let (mut bundle, unsendable) =
+        files::collect(raw::bytes(&text).into_owned(), checkout.directory(), &node, world);
     if node.is_restricted && has_scripts {
         let installed = digests(&args.target)?.node.bundle.files;
         files::add_loaded_lists(&mut bundle, checkout.directory(), &installed)?;
@@ -278,14 +282,14 @@ fn with_files(text: String, args: &mut PushArgs, node: Result<Inventory, String>
         report_unsent(&path, &node);
     }
 
-    match String::from_utf8(bundle.encode()) {
-        Ok(text) if !files::is_too_large(&bundle) => Ok(text),
-        _ => Err(format!(
+    if files::is_too_large(&bundle) {
+        return Err(format!(
             "With its changed files in base64, {} exceeds {MAX_TEXT} bytes or {MAX_FILES} files. Copy them to the \
              nodes by other means.",
             args.operand
-        )),
+        ));
     }
+    Ok(raw::text(&bundle.encode()).into_owned())
 }
 
 fn report_unsent(path: &Path, node: &Stored) {

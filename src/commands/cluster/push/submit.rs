@@ -69,7 +69,7 @@ fn exchange(
     let (mut stream, socket) = target.connect().map_err(PushOutcome::Refused)?;
     let mut response = Vec::new();
     // Read the response even if the write fails: a node may reject the push before it has received the whole file.
-    let written = stream.write_all(request.as_bytes());
+    let written = stream.write_all(&haproxy_cfg_parser::raw::bytes(request));
     on_sent(&socket);
 
     let read = stream.read_to_end(&mut response);
