@@ -2,8 +2,8 @@
 //! rejoin the cluster.
 
 use crate::load::ClusterChangeError;
-use haproxy_cfg_parser::model::{Cluster, Config, Global, Guard, Holding, Trust};
 use haproxy_cfg_parser::file::read;
+use haproxy_cfg_parser::model::{Cluster, Config, Global, Guard, Holding, Trust};
 use lb_consensus::transport::Credentials;
 use lb_push::Digest;
 use lb_wire::process::hostname;

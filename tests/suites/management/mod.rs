@@ -8,6 +8,7 @@ mod diff;
 mod error_reason;
 mod generated_outages;
 mod halog;
+mod input_files;
 mod logging;
 mod monitoring;
 mod operation;
