@@ -55,7 +55,6 @@ pub mod diagnostic;
 mod directive;
 mod environment;
 mod expr;
-#[doc(hidden)]
 pub mod extension;
 pub mod file;
 #[doc(hidden)]
@@ -65,7 +64,6 @@ pub mod lex;
 pub mod model;
 mod modernise;
 mod parse;
-#[doc(hidden)]
 pub mod pinned;
 mod print;
 pub mod raw;
@@ -74,7 +72,6 @@ pub mod regex;
 mod render;
 mod rule;
 mod section;
-#[doc(hidden)]
 pub mod setting;
 mod source;
 mod suggest;
@@ -92,7 +89,6 @@ pub use print::print;
 pub use render::{errors_found, fatal_errors, render, render_caret, render_carets, warnings_found};
 pub use source::{LoadError, Source, load};
 pub use world::{SystemWorld, World};
-#[doc(hidden)]
 pub use {
     parse::AddedServer, parse::ParsedCondition, parse::parse_added_server, parse::parse_condition,
     parse::parse_with_statements, parse::statements, print::dump, rebased::Rebased, render::PID_SUFFIX,
@@ -103,7 +99,6 @@ pub use {
 ///
 /// # Errors
 /// Fails if the keyword is unknown or an argument is invalid.
-#[doc(hidden)]
 pub fn parse_call(class: model::Class, name: &str, args: &[String]) -> Result<model::Call, String> {
     expr::call_with(class, name, args)
 }

@@ -6,7 +6,6 @@
 //! input thus has exactly one encoding, which decodes to the original bytes.
 
 pub(crate) mod invisible;
-#[doc(hidden)]
 pub mod list;
 
 use std::borrow::Cow;

@@ -29,7 +29,6 @@ pub trait World {
         ("OpenSSL".into(), "3.0.0".into())
     }
     /// Returns the version of AWS-LC's API, if that is the TLS library.
-    #[doc(hidden)]
     fn aws_lc_api_version(&self) -> Option<u32> {
         None
     }
@@ -49,7 +48,6 @@ pub trait World {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
     /// Opens a large file that each host keeps current itself, and that reloads and pushes therefore do not copy.
     /// Returns `None` if the content is only available from [`Self::read`].
-    #[doc(hidden)]
     fn open(&self, _path: &Path) -> io::Result<Option<std::fs::File>> {
         Ok(None)
     }
@@ -58,12 +56,10 @@ pub trait World {
     /// Returns true if the path is a directory.
     fn is_dir(&self, path: &Path) -> bool;
     /// Returns the time at which a file was last written, if that is known.
-    #[doc(hidden)]
     fn modified(&self, _path: &Path) -> Option<std::time::SystemTime> {
         None
     }
     /// Returns the wrapped world, if this one applies a `default-path` directory.
-    #[doc(hidden)]
     fn without_default_path(&self) -> Option<&dyn World> {
         None
     }
@@ -73,7 +69,6 @@ pub trait World {
 ///
 /// The methods are those of [`World`], and default to calling [`Self::inner`]. A wrapper that redirects or
 /// restricts paths must therefore consider every method that takes one.
-#[doc(hidden)]
 pub trait WorldWrapper {
     /// Returns the wrapped world.
     fn inner(&self) -> &dyn World;

@@ -187,7 +187,6 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
-    #[doc(hidden)]
     pub fn announce_routes(
         &mut self,
         client: RouteClient,
@@ -230,7 +229,6 @@ impl Cluster {
     }
 
     /// Returns the observer's extension, plus the commands that involve other nodes.
-    #[doc(hidden)]
     pub fn extension(&self) -> lb_engine::extension::Extension {
         self.observer.files.attach_authority(&self.authority());
         let mut extension = self.observer.extension();
@@ -270,14 +268,12 @@ impl Cluster {
     }
 
     /// Returns whether this node holds all VIPs, could drain their connections, and has no peer to take them over.
-    #[doc(hidden)]
     pub fn is_only_holder(&self) -> bool {
         let holds_all = self.observer.report().addresses.iter().all(|address| address.holds);
         holds_all && self.spares() && self.routes.is_none() && !self.observer.has_successor()
     }
 
     /// Returns whether this node has handed a VIP over to a node that serves fewer backends.
-    #[doc(hidden)]
     pub fn has_poorer_successor(&self) -> bool {
         let peers_serve_less = self.flags.iter().any(|flags| flags.peers_serve_less.load(Ordering::Relaxed));
         let is_other = |holder: &String| *holder != self.observer.about.me.name;
@@ -287,7 +283,6 @@ impl Cluster {
 
     /// Makes [`Self::stop`] keep the connections open, because a node that starts on this machine will hold the VIPs
     /// again.
-    #[doc(hidden)]
     pub fn restart_alone(&self) {
         for flags in &self.flags {
             flags.restarts_alone.store(true, Ordering::Relaxed);
@@ -302,7 +297,6 @@ impl Cluster {
 
     /// Returns whether the kernel is still sending data on VIP connections that would stay open after
     /// [`Self::retire`]. This includes sockets that the proxy has already closed.
-    #[doc(hidden)]
     pub fn is_sending(&self) -> bool {
         let vips: Vec<IpAddr> = self.observer.current_about().addresses.iter().map(|(ip, _)| *ip).collect();
         self.spares() && kernel::has_unacknowledged_data(&vips).unwrap_or(false)
@@ -310,7 +304,6 @@ impl Cluster {
 
     /// Returns whether this node must keep serving clients after [`Self::retire`] hands over the VIPs.
     /// Clients still reach this node until the new holder's `notify` command has rerouted the VIPs.
-    #[doc(hidden)]
     pub fn serves_after_handover(&self) -> bool {
         self.flags.iter().any(|flags| flags.serves_after_handover.load(Ordering::Relaxed))
     }

@@ -52,9 +52,7 @@
 //! - A real-time thread whose work grows with traffic calls `urgency::pace`, so that it cannot starve its machine.
 //! - A lasting fault is reported with `Events::raise`, which logs it once and shows it in every node's status.
 
-#[doc(hidden)]
 pub mod cluster;
-#[doc(hidden)]
 pub mod control;
 pub mod health;
 mod management;

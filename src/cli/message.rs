@@ -75,7 +75,7 @@ impl Messages {
     }
 
     /// Prints a message with the given severity. A warning is also counted.
-    pub(crate) fn emit(&self, severity: Severity, text: &str) {
+    fn emit(&self, severity: Severity, text: &str) {
         if severity == Severity::Warning {
             self.warnings.fetch_add(1, Ordering::Relaxed);
         }

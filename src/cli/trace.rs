@@ -17,9 +17,9 @@ use tracing_subscriber::util::SubscriberInitExt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Trace {
     /// Minimum level of the events to write.
-    pub(crate) level: Level,
+    level: Level,
     /// Whether to write one JSON object per line instead of text.
-    pub(crate) json: bool,
+    json: bool,
 }
 
 impl Trace {
@@ -27,7 +27,7 @@ impl Trace {
     pub(crate) const ALL: Self = Self { level: Level::DEBUG, json: false };
 
     /// Parses `LEVEL[,json]`.
-    pub(crate) fn parse(word: &str) -> Option<Self> {
+    pub(super) fn parse(word: &str) -> Option<Self> {
         let (level, json) = match word.split_once(',') {
             Some((level, "json")) => (level, true),
             Some(_) => return None,

@@ -26,33 +26,33 @@ const ABSTRACT_LENGTH: usize = 108;
 /// other sockets stay usable while DNS is down.
 const HOST_NAME_PREFIX: &str = "tcp@";
 
-pub(crate) fn default_file() -> PathBuf {
+pub(super) fn default_file() -> PathBuf {
     std::env::var_os(FILE_VARIABLE).map_or(DEFAULT_FILE.into(), PathBuf::from)
 }
 
 /// Returns whether the environment selects the [`default_file`].
-pub(crate) fn names_default_file() -> bool {
+pub(super) fn names_default_file() -> bool {
     std::env::var_os(FILE_VARIABLE).is_some_and(|file| !file.is_empty())
 }
 
 /// Returns whether `file` is the one that the packaged service runs.
-pub(crate) fn is_packaged_file(file: &Path) -> bool {
+pub(super) fn is_packaged_file(file: &Path) -> bool {
     file == Path::new(DEFAULT_FILE)
 }
 
 /// The running lb to connect to, as selected by the options `-f` and `--socket`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Target {
-    pub(crate) files: Vec<PathBuf>,
-    pub(crate) socket: Option<String>,
+pub(super) struct Target {
+    pub(super) files: Vec<PathBuf>,
+    pub(super) socket: Option<String>,
     /// Whether `files` holds the file that `lb cluster push` sends, instead of the value of `-f`. That file may be
     /// in another node's directory, so relative socket paths are tried in the working directory first.
-    pub(crate) is_pushed_file: bool,
+    pub(super) is_pushed_file: bool,
 }
 
 impl Target {
     /// Connects to the socket with the most rights that accepts the connection. Also returns its address.
-    pub(crate) fn connect(&self) -> Result<(Socket, String), String> {
+    pub(super) fn connect(&self) -> Result<(Socket, String), String> {
         let mut failures = Vec::new();
         for address in self.addresses()? {
             match connect(&address) {
@@ -64,7 +64,7 @@ impl Target {
     }
 
     /// Returns whether `other` connects to one of this target's sockets, and so to the same lb.
-    pub(crate) fn includes(&self, other: &Self) -> bool {
+    pub(super) fn includes(&self, other: &Self) -> bool {
         let Ok((_, address)) = other.connect() else { return false };
         let resolve = |path: &str| std::fs::canonicalize(path).unwrap_or_else(|_| path.into());
         self.addresses().is_ok_and(|all| all.iter().any(|own| resolve(own) == resolve(&address)))
@@ -116,11 +116,11 @@ impl Target {
     }
 
     /// Runs a command and returns its output.
-    pub(crate) fn query(&self, line: &str, timeout: Duration) -> Result<String, String> {
+    pub(super) fn query(&self, line: &str, timeout: Duration) -> Result<String, String> {
         self.query_with(line, None, timeout)
     }
 
-    pub(crate) fn query_with(
+    pub(super) fn query_with(
         &self,
         line: &str,
         payload: Option<&str>,
@@ -204,7 +204,7 @@ fn to_sock_addr(address: &str) -> io::Result<SockAddr> {
     }
 }
 
-pub(crate) fn connect(address: &str) -> io::Result<Socket> {
+pub(super) fn connect(address: &str) -> io::Result<Socket> {
     let address = to_sock_addr(address)?;
     let socket = Socket::new(address.domain(), Type::STREAM, None)?;
     if address.is_unix() {
@@ -216,14 +216,14 @@ pub(crate) fn connect(address: &str) -> io::Result<Socket> {
 }
 
 /// Appends a payload to a command, with an end marker that it does not contain.
-pub(crate) fn with_payload(line: &str, payload: &str) -> String {
+pub(super) fn with_payload(line: &str, payload: &str) -> String {
     let is_free = |end: &String| payload.lines().all(|line| line != end);
     let end = (0..).map(|number| format!("END{number}")).find(is_free).unwrap_or_default();
     format!("{line} <<{end}\n{}\n{end}\n", payload.strip_suffix('\n').unwrap_or(payload))
 }
 
 /// Sends a line without requesting its status, and copies the output.
-pub(crate) fn execute_raw(
+pub(super) fn execute_raw(
     mut socket: &Socket,
     line: &str,
     payload: Option<&str>,
@@ -244,7 +244,7 @@ fn without_empty_lines(text: &str) -> String {
 }
 
 /// Sends a line and copies its output as it arrives. The inner error is the message of the command that failed.
-pub(crate) fn execute(
+pub(super) fn execute(
     mut socket: &Socket,
     line: &str,
     payload: Option<&str>,

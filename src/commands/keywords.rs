@@ -39,7 +39,7 @@ const CLASSES: &[KeywordClass] = &[
 
 /// Formats the keyword lists for a comma-separated list of classes. `all` selects every class;
 /// `help` lists the classes.
-pub(crate) fn list(classes: &str) -> String {
+pub(super) fn list(classes: &str) -> String {
     let requested: Vec<&str> = classes.split(',').collect();
     let mut text = String::new();
     if requested.contains(&"help") {

@@ -9,7 +9,7 @@ use std::io::Write;
 
 /// Writes the rewritten files to stdout and diagnostics to stderr. Returns exit code 1 if a line is
 /// invalid or has no exact translation.
-pub(crate) fn print(options: &Options, messages: &Messages) -> u8 {
+pub(super) fn print(options: &Options, messages: &Messages) -> u8 {
     let world = HostWorld::new(options);
     let sources = match load::sources(options, &world) {
         Ok(sources) => sources,

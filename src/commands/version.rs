@@ -26,7 +26,7 @@ pub(super) fn run(words: &[String]) -> u8 {
 }
 
 /// Returns the output of `-v`, `-vv`, `-vq`, `-vqs` or `-vqb`.
-pub(crate) fn text(form: VersionForm) -> String {
+pub(super) fn text(form: VersionForm) -> String {
     match form {
         VersionForm::Quiet => format!("{VERSION}\n"),
         VersionForm::Short => format!("{COMPATIBLE}\n"),

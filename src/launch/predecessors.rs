@@ -17,7 +17,7 @@ const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Fetches the listening sockets of the process given by `-x`. On failure, prints an alert and
 /// returns `None`.
-pub(crate) fn sockets(old_socket: Option<&Path>, messages: &Messages) -> Option<Offered> {
+pub(super) fn sockets(old_socket: Option<&Path>, messages: &Messages) -> Option<Offered> {
     let Some(path) = old_socket else { return Some(Offered::default()) };
     let error = match listen::take_over(path) {
         Ok(sockets) => return Some(sockets),
@@ -40,7 +40,7 @@ pub(crate) fn sockets(old_socket: Option<&Path>, messages: &Messages) -> Option<
 ///
 /// # Errors
 /// Returns the last error of `bind`, after resuming the old processes with SIGTTIN.
-pub(crate) fn take_over<T, E>(
+pub(super) fn take_over<T, E>(
     old: Option<&cli::Predecessors>,
     mut bind: impl FnMut() -> Result<T, E>,
 ) -> Result<T, E> {
@@ -61,7 +61,7 @@ pub(crate) fn take_over<T, E>(
 }
 
 /// Signals the old processes to stop, once this process is ready.
-pub(crate) fn stop(old: Option<&cli::Predecessors>) {
+pub(super) fn stop(old: Option<&cli::Predecessors>) {
     if let Some(old) = old {
         signal_all(old, if old.graceful { Signal::SIGUSR1 } else { Signal::SIGTERM });
     }

@@ -18,7 +18,7 @@ pub(super) fn allowed_cpus() -> Vec<u32> {
 }
 
 /// Restricts the process to the CPUs that the `cpu-set` lines leave.
-pub(crate) fn restrict(global: &Global) -> nix::Result<()> {
+pub(super) fn restrict(global: &Global) -> nix::Result<()> {
     let mut words = global.all(setting::CPU_SET).flatten().peekable();
     if words.peek().is_none() {
         return Ok(());

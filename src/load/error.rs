@@ -107,7 +107,7 @@ pub(crate) enum ReloadError {
 
 /// The reason why this node rejects a pushed configuration.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PushError {
+pub(super) enum PushError {
     #[error("{0}")]
     MalformedBundle(String),
     #[error("config : there is no file to replace.")]

@@ -25,13 +25,13 @@ const LIBRARY_VARIABLES: [&str; 3] = ["TZ", "SSL_CERT_", "OPENSSL_"];
 pub(crate) struct FixedSettings {
     global: Global,
     environment: Vec<(String, String)>,
-    pub(crate) threads: usize,
+    pub(super) threads: usize,
     pub(crate) cluster: Option<Cluster>,
     /// The names and addresses on the `node` lines that were loaded last. `cluster` may be older, because a reload
     /// cannot apply every change.
     node_addresses: Vec<(String, SocketAddr)>,
     /// Whether `shared-config restricted` applies.
-    pub(crate) is_restricted: bool,
+    pub(super) is_restricted: bool,
 }
 
 impl FixedSettings {
@@ -47,7 +47,7 @@ impl FixedSettings {
     }
 
     /// Returns a clause such as "'user' has changed" for each setting of `config` that the worker cannot adopt.
-    pub(crate) fn changes(&self, config: &Config) -> Vec<String> {
+    pub(super) fn changes(&self, config: &Config) -> Vec<String> {
         let old = &self.global;
         let new = &config.global;
         let typed = [
@@ -92,7 +92,7 @@ impl FixedSettings {
     }
 
     /// Returns a clause for each changed setting of the `cluster` section.
-    pub(crate) fn cluster_changes(&self, config: &Config) -> Vec<String> {
+    pub(super) fn cluster_changes(&self, config: &Config) -> Vec<String> {
         let keywords = cluster::changed(self.cluster.as_ref(), config.cluster.as_ref());
         keywords.iter().map(|name| format!("cluster setting '{name}' has changed")).collect()
     }
@@ -104,7 +104,7 @@ impl FixedSettings {
     }
 
     /// Returns whether a node that restarts with `config` could not rejoin the nodes that have not restarted yet.
-    pub(crate) fn is_incompatible_with_peers(&self, config: &Config) -> bool {
+    pub(super) fn is_incompatible_with_peers(&self, config: &Config) -> bool {
         let (Some(old), Some(new)) = (&self.cluster, &config.cluster) else { return false };
         let has_moved_node = old.nodes.iter().any(|before| {
             new.nodes.iter().any(|after| after.name == before.name && after.address != before.address)
@@ -130,7 +130,7 @@ impl FixedSettings {
     ///
     /// The check is stricter without a monitor: a changed section then applies only at the next start, so a mistake
     /// would not be rolled back.
-    pub(crate) fn check_push(&self, config: &Config, has_monitor: bool) -> Result<(), PushError> {
+    pub(super) fn check_push(&self, config: &Config, has_monitor: bool) -> Result<(), PushError> {
         if has_monitor && config.shared_config() == setting::SharedConfig::Off {
             return Err(PushError::DisablesPushes);
         }
@@ -147,12 +147,12 @@ impl FixedSettings {
     }
 
     /// Records the `node` lines of a configuration that has been loaded.
-    pub(crate) fn record_node_addresses(&mut self, config: &Config) {
+    pub(super) fn record_node_addresses(&mut self, config: &Config) {
         self.node_addresses = listed_addresses(config);
     }
 
     /// Fails if `config` makes this node's own address a VIP, which the node would give up or block.
-    pub(crate) fn check_own_address(&self, config: &Config) -> Result<(), ClusterChangeError> {
+    pub(super) fn check_own_address(&self, config: &Config) -> Result<(), ClusterChangeError> {
         let (Some(old), Some(new)) = (&self.cluster, &config.cluster) else { return Ok(()) };
         let own = RejoinSettings::new(old, &self.global).address().map(|address| address.ip());
         let mut on_interfaces = new.addresses.iter().filter(|vip| vip.holding != Holding::BindOnly);
@@ -166,7 +166,7 @@ impl FixedSettings {
 
     /// Fails if the `cluster` section of `config` adds an interface that does not exist. A starting node waits for
     /// it, but on a reload a misspelt name would take down the VIPs that work.
-    pub(crate) fn check_new_interfaces(&self, config: &Config) -> Result<(), ClusterChangeError> {
+    pub(super) fn check_new_interfaces(&self, config: &Config) -> Result<(), ClusterChangeError> {
         let (Some(old), Some(new)) = (&self.cluster, &config.cluster) else { return Ok(()) };
         if cluster::is_witness(new, config) {
             return Ok(());
@@ -185,7 +185,7 @@ impl FixedSettings {
     }
 
     /// Returns a clause for each changed setting of the process layout: `daemon`, `master-worker` and `pidfile`.
-    pub(crate) fn layout_changes(&self, config: &Config) -> Vec<String> {
+    pub(super) fn layout_changes(&self, config: &Config) -> Vec<String> {
         let old = &self.global;
         let new = &config.global;
         describe_changed([
@@ -196,7 +196,7 @@ impl FixedSettings {
     }
 
     /// Returns the number of descriptors that `config` needs, if that exceeds the hard limit of this process.
-    pub(crate) fn excess_descriptors(&self, config: &Config) -> Option<u64> {
+    pub(super) fn excess_descriptors(&self, config: &Config) -> Option<u64> {
         let current = limits::current().ok()?;
         let limits = limits::compute(config, config.global.maxconn, self.threads as u64, current);
         (limits.required > current.hard).then_some(limits.required)

@@ -25,19 +25,19 @@ const FDS_PER_THREAD: u64 = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits {
     /// Maximum number of concurrent connections.
-    pub(crate) maxconn: u64,
+    pub(super) maxconn: u64,
     /// Total number of file descriptors needed: those for `maxconn` connections, plus listeners, health
     /// checks and other fixed uses.
-    pub(crate) descriptors: u64,
+    descriptors: u64,
     /// Minimum descriptor limit to set: `ulimit-n` if configured, otherwise `descriptors`.
     pub(crate) required: u64,
     /// Extra descriptors that connections may not use, kept for reloads and management. The limit includes them if the
     /// system allows it.
-    pub(crate) spare: u64,
+    spare: u64,
     /// The number of connections by which an automatic `maxconn` was lowered to make room for `spare`.
-    pub(crate) maxconn_reserve: u64,
+    pub(super) maxconn_reserve: u64,
     /// Upper bound for the descriptor limit (`fd-hard-limit`).
-    pub(crate) ceiling: u64,
+    ceiling: u64,
 }
 
 /// The soft and hard file descriptor limits of the process (`RLIMIT_NOFILE`).
@@ -77,7 +77,7 @@ pub(crate) enum FdLimitError {
 
 /// Returns the number of file descriptors needed for everything except proxied connections, such as
 /// listeners and health checks.
-pub(crate) fn fixed_descriptors(config: &Config, threads: u64) -> u64 {
+fn fixed_descriptors(config: &Config, threads: u64) -> u64 {
     let sockets = listening_sockets(config, threads);
     let stats: u64 =
         config.global.stats_sockets.iter().map(|socket| socket.bind.addresses.len() as u64).sum();
@@ -110,7 +110,7 @@ fn listener_descriptors(proxy: &Proxy, threads: u64) -> u64 {
 
 /// Computes the limits. If `maxconn` is `None`, it is derived from the current hard descriptor
 /// limit.
-pub(crate) fn compute(config: &Config, maxconn: Option<u64>, threads: u64, current_limit: FdLimit) -> Limits {
+pub(super) fn compute(config: &Config, maxconn: Option<u64>, threads: u64, current_limit: FdLimit) -> Limits {
     let fixed = fixed_descriptors(config, threads);
     let ceiling = config.global.fd_hard_limit.unwrap_or(DEFAULT_HARD_LIMIT);
     let available = current_limit.soft.max(current_limit.hard).min(ceiling);
@@ -145,7 +145,7 @@ impl Limits {
     ///
     /// # Errors
     /// Fails if the requested limit is not allowed, after raising the limit as far as possible.
-    pub(crate) fn raise(&self, FdLimit { soft, hard }: FdLimit) -> Result<(), FdLimitError> {
+    fn raise(&self, FdLimit { soft, hard }: FdLimit) -> Result<(), FdLimitError> {
         // Try to include the spare descriptors, but raise the hard limit only if it is too low without them.
         let with_spare = self.required.saturating_add(self.spare).min(self.ceiling);
         let try_raise = |limit: u64| {
@@ -178,7 +178,7 @@ impl Limits {
     ///
     /// # Errors
     /// Fails if the limit is too low.
-    pub(crate) fn check_sufficient(&self, soft: u64) -> Result<(), FdLimitError> {
+    fn check_sufficient(&self, soft: u64) -> Result<(), FdLimitError> {
         if soft >= self.descriptors {
             return Ok(());
         }

@@ -23,7 +23,8 @@ mod thread_warnings;
 pub(crate) mod tls_library;
 pub(crate) mod world;
 
-pub(crate) use error::{ClusterChangeError, LoadError, ProgramError, PushError, ReloadError, RestartError};
+use error::PushError;
+pub(crate) use error::{ClusterChangeError, LoadError, ProgramError, ReloadError, RestartError};
 pub(crate) use machine::{Fact, Machine};
 pub(crate) use refresh::LoadKind;
 pub(crate) use world::HostWorld;
@@ -71,7 +72,7 @@ pub(crate) struct Loaded {
     /// Cluster credentials read on a reload, which replace those of the running node.
     pub(crate) renewed_credentials: Option<lb_consensus::transport::Identity>,
     /// Whether the process is a cluster witness, which only votes.
-    pub(crate) is_witness: bool,
+    is_witness: bool,
     /// The text of the configuration files. With it, the master can start this configuration again, whatever is on the
     /// disk: to replace a stuck worker, or after a new worker has failed. Without a cluster, this is empty if the
     /// text exceeds [`MAX_SAVED_BYTES`].
@@ -118,7 +119,7 @@ impl Loaded {
 
 /// Whether a configuration is loaded at startup or on a reload.
 #[derive(Clone, Copy)]
-pub(crate) enum Stage<'a> {
+enum Stage<'a> {
     /// Initial load, before anything runs.
     Start,
     /// A reload in place, or the validation of files for one.
@@ -221,7 +222,7 @@ pub(crate) struct Parsed {
 
 impl Parsed {
     /// Returns the file and line of the first error, or an empty string if no error has a location.
-    pub(crate) fn first_error_place(&self) -> String {
+    fn first_error_place(&self) -> String {
         let errors = self.diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Alert);
         let place = errors.filter_map(|error| error.place.as_ref()).next();
         place.map(ToString::to_string).unwrap_or_default()
@@ -233,7 +234,7 @@ impl Parsed {
 }
 
 /// Parses `sources` and applies the command-line options. `world` provides access to files and the environment.
-pub(crate) fn parse(options: &Options, sources: Vec<parser::Source>, world: &dyn Machine) -> Parsed {
+fn parse(options: &Options, sources: Vec<parser::Source>, world: &dyn Machine) -> Parsed {
     let purpose = if options.action == Action::Run { Purpose::Reload } else { Purpose::Check };
     parse_for(purpose, options, sources, world)
 }
@@ -283,7 +284,7 @@ fn runs_as_haproxy() -> bool {
 ///
 /// # Errors
 /// Fails if the configuration is invalid.
-pub(crate) fn compile(
+fn compile(
     parsed: Parsed,
     options: &Options,
     messages: &Messages,

@@ -55,7 +55,7 @@ fn first_line(child: &mut Child) -> io::Result<Vec<u8>> {
 }
 
 /// A [`World`] that returns files with their private keys decrypted.
-pub(crate) struct Decrypting<'a> {
+pub(super) struct Decrypting<'a> {
     world: &'a dyn Machine,
     /// The program and its arguments. Empty without `ssl-passphrase-cmd`.
     command: &'a [String],
@@ -64,7 +64,7 @@ pub(crate) struct Decrypting<'a> {
 }
 
 impl<'a> Decrypting<'a> {
-    pub(crate) fn new(world: &'a dyn Machine, command: &'a [String]) -> Self {
+    pub(super) fn new(world: &'a dyn Machine, command: &'a [String]) -> Self {
         Self { world, command, known: Mutex::default() }
     }
 }

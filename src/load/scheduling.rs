@@ -13,7 +13,7 @@ static ORIGINAL_NICE: OnceLock<i32> = OnceLock::new();
 
 /// Returns `nbthread` or else the number of usable CPUs, limited by `thread-hard-limit`. Warns if the threads
 /// do not fit the CPUs.
-pub(crate) fn thread_count(global: &Global, messages: &Messages) -> usize {
+pub(super) fn thread_count(global: &Global, messages: &Messages) -> usize {
     let requested = global.nbthread.map_or_else(affinity::usable_cpus, |count| count as usize);
     let limit = global.nonzero(setting::THREAD_HARD_LIMIT).map_or(requested, |limit| limit as usize);
     if global.nbthread.is_some() && requested > limit {
@@ -32,7 +32,7 @@ pub(crate) fn thread_count(global: &Global, messages: &Messages) -> usize {
 }
 
 /// Applies `tune.renice.startup`, before the configuration is compiled.
-pub(crate) fn renice_for_startup(global: &Global, messages: &Messages) {
+pub(super) fn renice_for_startup(global: &Global, messages: &Messages) {
     if let Some(nice) = global.get(setting::RENICE_STARTUP) {
         ORIGINAL_NICE.get_or_init(sys::nice);
         renice(nice, messages);

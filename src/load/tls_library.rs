@@ -7,7 +7,7 @@ use lb_tls::{self as tls, installation, providers};
 use std::path::PathBuf;
 
 /// Prepares the library before its first use and before `chroot`. Returns an alert if that fails.
-pub(crate) fn start(config: &Config) -> Option<Diagnostic> {
+pub(super) fn start(config: &Config) -> Option<Diagnostic> {
     let before = crate::sys::objects::paths();
     let result = providers::load(config);
     // The objects that have just appeared are providers and their dependencies.
@@ -27,7 +27,7 @@ pub(crate) fn start(config: &Config) -> Option<Diagnostic> {
 }
 
 /// Returns a clause that names an updated file of the library, which only a new process can load.
-pub(crate) fn update() -> Option<String> {
+pub(super) fn update() -> Option<String> {
     installation::changed_file().map(|path| format!("'{}' has changed", path.display()))
 }
 

@@ -560,13 +560,9 @@ mod tests {
         assert!(perform(Order::Install(1, b"bad".to_vec())).is_err(), "an install is validated");
         perform(Order::Install(1, b"second".to_vec())).unwrap();
         assert!(perform(Order::Restore).is_err());
-        assert!(
-            matches!(perform(Order::Look), Ok(Report::Standing(standing)) if standing.version().0 == 1)
-        );
+        assert!(matches!(perform(Order::Look), Ok(Report::Standing(standing)) if standing.version().0 == 1));
         fs::write(&path, "repaired").unwrap();
         perform(Order::Restore).unwrap();
-        assert!(
-            matches!(perform(Order::Look), Ok(Report::Standing(standing)) if standing.version().0 == 0)
-        );
+        assert!(matches!(perform(Order::Look), Ok(Report::Standing(standing)) if standing.version().0 == 0));
     }
 }

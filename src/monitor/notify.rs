@@ -15,11 +15,11 @@ pub(crate) struct Notify {
 
 impl Notify {
     /// Reports that the worker accepts connections.
-    pub(crate) fn ready(self) {
+    pub(super) fn ready(self) {
         self.notify(&format!("READY=1\nMAINPID={}\nSTATUS=Ready.\n", process::id()));
     }
 
-    pub(crate) fn reloading(self) {
+    pub(super) fn reloading(self) {
         if let Ok(now) = clock_gettime(ClockId::CLOCK_MONOTONIC) {
             let now = Duration::from(now).as_micros();
             self.notify(&format!("RELOADING=1\nSTATUS=Reloading Configuration.\nMONOTONIC_USEC={now}\n"));
@@ -27,7 +27,7 @@ impl Notify {
     }
 
     /// Reports that a reload was refused and the previous configuration still runs.
-    pub(crate) fn reload_failed(self) {
+    pub(super) fn reload_failed(self) {
         self.notify("READY=1\nSTATUS=Reload failed!\n");
     }
 

@@ -34,18 +34,18 @@ const NOBODY: u32 = 65_534;
 
 /// The input of a rehearsal process.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Job {
-    pub(crate) files: Vec<PathBuf>,
+pub(super) struct Job {
+    pub(super) files: Vec<PathBuf>,
     /// This node's name in the cluster.
-    pub(crate) node: Option<String>,
+    pub(super) node: Option<String>,
     /// The running text of all `files`. If it is empty, the files are read from the disk.
-    pub(crate) sources: Vec<SavedFile>,
+    pub(super) sources: Vec<SavedFile>,
     /// The running text of the first file with its maps and lists, if pushes are enabled.
-    pub(crate) running: Option<Bundle>,
+    pub(super) running: Option<Bundle>,
     /// A configuration that has passed the checks of a push.
-    pub(crate) proposed: Option<Bundle>,
+    pub(super) proposed: Option<Bundle>,
     /// A [`TaskFrame`] in JSON.
-    pub(crate) task: String,
+    pub(super) task: String,
 }
 
 #[derive(Deserialize)]
@@ -62,14 +62,14 @@ enum Task {
 struct TaskFrame(Task, Vec<String>, Option<LiveState>);
 
 /// The process of a job, which ends when this is dropped.
-pub(crate) struct Running {
+pub(super) struct Running {
     child: ChildGuard,
     output: OwnedFd,
     errors: OwnedFd,
 }
 
 impl Job {
-    pub(crate) fn start(&self) -> io::Result<Running> {
+    pub(super) fn start(&self) -> io::Result<Running> {
         let output = memory_file::create(b"")?;
         let errors = memory_file::create(b"")?;
         let encoded = encode(self).map_err(io::Error::other)?;
@@ -116,7 +116,7 @@ impl Job {
 
 impl Running {
     /// Returns the report in JSON, once the job has ended.
-    pub(crate) fn poll(&mut self) -> Option<Result<Vec<u8>, String>> {
+    pub(super) fn poll(&mut self) -> Option<Result<Vec<u8>, String>> {
         // An error means that the monitor's main loop has already collected the process.
         if let Ok(None) = self.child.try_wait() {
             return None;

@@ -12,7 +12,6 @@ mod traits;
 pub use converter::Converter;
 pub use fetch::Fetch;
 pub(crate) use signature::{Param, Signature};
-#[doc(hidden)]
 pub use traits::Traits;
 
 use crate::model::Class;

@@ -19,7 +19,6 @@ pub struct Balance {
 
 impl Proxy {
     /// Returns the `balance` line, or one with the default algorithm of HAProxy 3.3 and later.
-    #[doc(hidden)]
     pub fn effective_balance(&self) -> Cow<'_, Balance> {
         if let Some(balance) = &self.balance {
             return Cow::Borrowed(balance);

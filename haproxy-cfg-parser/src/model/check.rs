@@ -33,7 +33,6 @@ pub enum CheckKind {
     /// `option external-check`: run an external command.
     External,
     /// `option mysql-check` with `post-80`, and the user name.
-    #[doc(hidden)]
     MySql8(String),
 }
 

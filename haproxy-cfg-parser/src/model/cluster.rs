@@ -98,7 +98,6 @@ impl Config {
 }
 
 /// A setting that applies to one VIP group, or to all.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scoped<T> {
     /// The argument of `for`, which selects the group that contains this VIP. `None` selects all groups.
@@ -114,7 +113,6 @@ impl<T> Scoped<T> {
 }
 
 /// The account under which a script runs.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptUser {
     pub user: String,
@@ -123,7 +121,6 @@ pub struct ScriptUser {
 }
 
 /// The state of a VIP group on one node, in keepalived's terms.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupState {
     Master,
@@ -133,7 +130,6 @@ pub enum GroupState {
 }
 
 /// A command that runs when a VIP group enters a state.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateScript {
     pub state: GroupState,
@@ -145,7 +141,6 @@ pub struct StateScript {
 
 /// A kernel route that exists only on the holder of a VIP group. Without a gateway and an interface, it is
 /// a blackhole route.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VirtualRoute {
     pub destination: IpAddr,

@@ -5,7 +5,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The digests by section name, which is empty for `global`. Sections of different kinds may share an entry.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct SectionDigests {
     pub by_name: BTreeMap<String, SectionDigest>,
     /// Covers the lines outside the `cluster` section before variables are expanded, and the files read for them.
@@ -15,7 +14,6 @@ pub struct SectionDigests {
 }
 
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct SectionDigest {
     /// Covers the lines, and the files that the parser has read for them. A proxy's covers only such files.
     pub hash: u64,

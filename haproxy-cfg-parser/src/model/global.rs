@@ -96,29 +96,22 @@ pub struct Global {
     /// Location of the first `global` section.
     pub place: Option<Place>,
     /// The thread groups, and the `cpu-map` lines with their groups.
-    #[doc(hidden)]
     pub thread_groups: super::ThreadGroups,
     /// `httpclient.*` settings.
-    #[doc(hidden)]
     pub http_client: HttpClient,
     /// Address families listed by `dns-accept-family`.
-    #[doc(hidden)]
     pub dns_families: Vec<String>,
     /// Base directories for relative paths, as (first line affected, directory). Each `default-path` line
     /// adds an entry. So does the start of every file that follows such a line.
-    #[doc(hidden)]
     pub default_paths: Vec<(Place, std::path::PathBuf)>,
     /// The options of `unix-bind`, as pairs of name and value.
-    #[doc(hidden)]
     pub unix_bind: Vec<(String, String)>,
     /// Every line of the section as its keyword and arguments, for the settings that have no field.
-    #[doc(hidden)]
     pub lines: Vec<(&'static str, Vec<String>)>,
 }
 
 impl Global {
     /// Returns the base directory for relative paths on the line at `place`.
-    #[doc(hidden)]
     pub fn default_directory(&self, place: &Place) -> &std::path::Path {
         let entry =
             self.default_paths.iter().rfind(|(from, _)| from.file == place.file && from.line <= place.line);
@@ -127,7 +120,6 @@ impl Global {
 }
 
 /// The `httpclient.*` settings.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct HttpClient {
     pub resolvers_disabled: bool,
@@ -165,7 +157,6 @@ pub struct CpuMap {
 impl CpuMap {
     /// Returns the CPUs that `cpu-map` assigns to `thread`. Threads are numbered from 1. Later lines override
     /// earlier ones.
-    #[doc(hidden)]
     pub fn cpus_of(maps: &[Self], thread: u32) -> Option<&[u32]> {
         let map = maps.iter().rev().find(|map| (map.first..=map.last).contains(&thread))?;
         if map.auto {

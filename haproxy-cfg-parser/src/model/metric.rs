@@ -6,7 +6,6 @@ use std::num::NonZeroU64;
 
 /// A `metric` line. The engine validates the names, the buckets and the limit.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct MetricLine {
     pub place: Place,
     pub is_in_defaults: bool,

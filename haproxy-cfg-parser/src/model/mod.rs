@@ -39,32 +39,25 @@ pub use bind::*;
 pub use check::*;
 pub use cluster::*;
 pub use defaults::*;
-#[doc(hidden)]
 pub use digests::{SectionDigest, SectionDigests};
 pub use discover::*;
 pub use error_page::*;
 pub use expr::*;
 pub use global::*;
-#[doc(hidden)]
 pub use metric::MetricLine;
-#[doc(hidden)]
 pub use module_settings::{BandwidthFilter, BandwidthScope, CompressionLimits, LuaScript, ModuleSettings};
 pub use otel::*;
 pub use peers::*;
 pub use proxy::*;
-#[doc(hidden)]
 pub use refusal::Refusal;
 pub use resolvers::*;
 pub use rule::{Action, ActionArg, Rule, UseBackend, UseServer};
 pub use section::*;
 pub use server::*;
-#[doc(hidden)]
 pub use spoe::{SpoeAgent, SpoeEngine, SpoeEvent, SpoeMessage};
-#[doc(hidden)]
 pub use statement::Statement;
 pub use status::*;
 pub use table::*;
-#[doc(hidden)]
 pub use thread_groups::ThreadGroups;
 pub use uses::*;
 
@@ -112,15 +105,11 @@ pub struct Config {
     pub mailers: Vec<Mailers>,
     /// The `cluster` section.
     pub cluster: Option<Cluster>,
-    #[doc(hidden)]
     pub modules: ModuleSettings,
-    #[doc(hidden)]
     pub line_conditions: module_settings::LineConditions,
     /// The `healthcheck` sections, each stored as a backend that has only a name and checks.
-    #[doc(hidden)]
     pub healthchecks: Vec<Proxy>,
     /// The final `default-server` settings of each backend that has any, by backend and then by name.
-    #[doc(hidden)]
     pub default_servers: std::collections::BTreeMap<String, std::collections::BTreeMap<String, ServerLine>>,
     /// Environment variables after all `setenv`, `presetenv`, `unsetenv` and `resetenv` lines.
     pub environment: Vec<(String, String)>,
@@ -128,14 +117,11 @@ pub struct Config {
     /// implement.
     pub uses: Uses,
     /// Hashes of the sections that are not proxies.
-    #[doc(hidden)]
     pub digests: SectionDigests,
     /// Whether this is the running configuration again, with other certificates, lists or maps. Loading it keeps all
     /// runtime changes.
-    #[doc(hidden)]
     pub is_refresh: bool,
     /// Whether the program that loads this configuration was started under the name `haproxy`.
-    #[doc(hidden)]
     pub runs_as_haproxy: bool,
 }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default)]
 pub struct ModuleSettings {
     /// Whether the configuration is compiled for `lb explain` and similar commands, which have no private keys.
-    #[doc(hidden)]
     pub is_rehearsal: bool,
     /// The `filter bwlim-in` and `filter bwlim-out` lines of all proxies.
     pub bandwidth: Vec<BandwidthFilter>,
@@ -22,17 +21,14 @@ pub struct ModuleSettings {
     /// The pattern files that precede `-i` on their ACL's line, and so stay case-sensitive.
     pub case_sensitive_files: Vec<(Place, String)>,
     /// The host names among the inline patterns of ACLs.
-    #[doc(hidden)]
     pub acl_hosts: Vec<(Place, String)>,
     /// The ACL expressions that span several words, each with all words of its ACL after the first.
-    #[doc(hidden)]
     pub split_acls: Vec<(Place, String, Vec<String>)>,
     /// The valid forms that the model cannot represent, for the engine to reject.
     pub refusals: Vec<(Place, super::Refusal)>,
     /// The `lua-load` and `lua-load-per-thread` lines, in order.
     pub lua: Vec<LuaScript>,
     /// The `metric` lines of all sections, in order.
-    #[doc(hidden)]
     pub metrics: Vec<super::MetricLine>,
 }
 
@@ -96,16 +92,13 @@ pub type LineConditions = HashMap<Place, Condition>;
 
 impl Mode {
     /// `mode log`, which is also the mode of `log-forward` sections.
-    #[doc(hidden)]
     pub const LOG: Self = Self::Other("log");
     /// The mode of `udp-lb` sections.
-    #[doc(hidden)]
     pub const UDP: Self = Self::Other("udp");
 }
 
 impl ServerLine {
     /// Returns the SNI if it is a constant, written as `sni str(<name>)`.
-    #[doc(hidden)]
     pub fn constant_sni(&self) -> Option<String> {
         let name = self.sni.as_ref()?;
         match (name.fetch.name, &name.fetch.args[..], &name.converters[..]) {
@@ -117,7 +110,6 @@ impl ServerLine {
 
 impl super::Address {
     /// Returns the number of ports in the address's range, or 1 if it has no range.
-    #[doc(hidden)]
     pub fn port_count(&self) -> u64 {
         match self {
             Self::Inet { ports: (first, last), .. } => 1 + u64::from(last.saturating_sub(*first)),
@@ -132,7 +124,6 @@ impl LogForward {
 
     /// Returns the frontend that is equivalent to this section. Its `bind` lines include the `dgram-bind` lines,
     /// which have the pseudo-option `dgram`.
-    #[doc(hidden)]
     pub fn to_frontend(&self) -> Proxy {
         let mut datagrams = self.datagrams.clone();
         for line in &mut datagrams {

@@ -24,7 +24,6 @@ pub struct Resolvers {
     /// `accepted_payload_size`: maximum response size advertised to name servers, in bytes.
     pub payload: u16,
     /// Connection options of the name servers that use TCP. Each has the name of its `nameserver` line.
-    #[doc(hidden)]
     pub streams: Vec<super::ServerLine>,
 }
 

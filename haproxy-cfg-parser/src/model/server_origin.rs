@@ -33,13 +33,11 @@ impl Config {
     ///
     /// # Errors
     /// Fails if `origin` is malformed, or names something that the configuration files do not declare.
-    #[doc(hidden)]
     pub fn server_origin(&self, backend: &str, origin: &str) -> Result<ServerLine, String> {
         self.resolve_origin(origin, backend, None, &Place::default())
     }
 
     /// Returns the sorted names of a backend's `default-server` settings. The unnamed ones have the name `""`.
-    #[doc(hidden)]
     pub fn default_server_names(&self, backend: &str) -> impl Iterator<Item = &str> {
         self.default_servers.get(backend).into_iter().flat_map(BTreeMap::keys).map(String::as_str)
     }

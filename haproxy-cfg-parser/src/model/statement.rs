@@ -3,7 +3,6 @@
 use super::Place;
 
 /// A line after tokenising and the expansion of variables.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Statement {
     pub place: Place,

@@ -8,7 +8,6 @@
 ///
 /// List a new field after a semicolon, as in `Name { old, older; new }`. It is then encoded only if it differs from
 /// its type's default, so a configuration that does not use it keeps its hash.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! pin_structs {
     ($($name:ident { $($field:ident),+ $(; $($added:ident),+)? })+) => {$(
@@ -25,7 +24,6 @@ macro_rules! pin_structs {
 }
 
 /// Implements [`Pinned`] for enums. The names of the variants and of their named fields are part of the encoding.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! pin_enums {
     ($($name:ident { $($variant:ident $(($($item:ident),+))? $({ $($field:ident),+ })?),+ })+) => {$(

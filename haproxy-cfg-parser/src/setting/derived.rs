@@ -5,13 +5,11 @@ use crate::setting::{self, Kind};
 
 impl Global {
     /// Returns whether `no-quic` or `tune.quic.listen off` disables the QUIC listeners.
-    #[doc(hidden)]
     pub fn disables_quic(&self) -> bool {
         self.has(setting::NO_QUIC) || self.get(setting::QUIC_LISTEN) == Some(false)
     }
 
     /// Returns whether a `setcap` line lists the capability `name`.
-    #[doc(hidden)]
     pub fn keeps_capability(&self, name: &str) -> bool {
         self.all(setting::SETCAP).flatten().flat_map(|list| list.split(',')).any(|kept| kept == name)
     }
@@ -19,13 +17,11 @@ impl Global {
 
 impl Proxy {
     /// Returns whether the health checks use UDP (`option udp-check`).
-    #[doc(hidden)]
     pub fn checks_over_udp(&self) -> bool {
         self.options.has(setting::OPTION_UDP_CHECK)
     }
 
     /// Returns the name, arguments and location of each `filter` line, in order.
-    #[doc(hidden)]
     pub fn filter_lines(&self) -> Vec<(&'static str, &[String], &Place)> {
         let mut lines = Vec::new();
         for (key, args, place) in self.lines() {
@@ -44,14 +40,12 @@ impl Proxy {
 impl BindOptions {
     /// Returns whether `address` is a TCP port range so large that a socket per port and thread could exhaust the
     /// file descriptors.
-    #[doc(hidden)]
     pub fn has_one_socket_per_port(&self, address: &Address) -> bool {
         const MAX_SHARED_PORTS: u64 = 256;
         address.port_count() > MAX_SHARED_PORTS && !self.has(setting::DGRAM)
     }
 
     /// Returns whether the line's addresses are `quic4@` or `quic6@`.
-    #[doc(hidden)]
     pub fn is_quic(&self) -> bool {
         self.get(setting::DGRAM) == Some(setting::Datagrams::Quic)
     }
@@ -59,14 +53,12 @@ impl BindOptions {
 
 impl ServerLine {
     /// Returns whether the server's address selects QUIC.
-    #[doc(hidden)]
     pub fn is_quic(&self) -> bool {
         self.get(setting::DGRAM) == Some(setting::Datagrams::Quic)
     }
 
     /// Returns whether the default connection of a health check uses QUIC. As in HAProxy, `addr` and `port` select
     /// TCP.
-    #[doc(hidden)]
     pub fn is_checked_over_quic(&self) -> bool {
         let follows_traffic = self.check.addr.is_none() && self.check.port.is_none();
         self.is_quic() && self.get(setting::CHECK_PROTO).map_or(follows_traffic, |name| name == "quic")
@@ -75,7 +67,6 @@ impl ServerLine {
 
 impl Config {
     /// Returns who may replace the configuration. A `cluster` section that allows pushes overrides `global`.
-    #[doc(hidden)]
     pub fn shared_config(&self) -> setting::SharedConfig {
         match self.cluster.as_ref().filter(|cluster| cluster.shared_config) {
             Some(cluster) if cluster.is_restricted => setting::SharedConfig::Restricted,
@@ -85,7 +76,6 @@ impl Config {
     }
 
     /// Returns the argument of `rollback-on`. A line in the `cluster` section overrides one in `global`.
-    #[doc(hidden)]
     pub fn rollback_on(&self) -> Option<setting::RollbackLevel> {
         let in_cluster = self.cluster.as_ref().and_then(|cluster| cluster.rollback_on.as_deref());
         in_cluster.and_then(setting::RollbackLevel::parse).or(self.global.get(setting::ROLLBACK_ON))
@@ -93,7 +83,6 @@ impl Config {
 
     /// Returns the section that defines the health check of `server`: its `healthcheck`, or else `backend`. Returns
     /// `None` if the named section does not exist.
-    #[doc(hidden)]
     pub fn check_section<'a>(&'a self, server: &ServerLine, backend: &'a Proxy) -> Option<&'a Proxy> {
         match server.get(setting::HEALTHCHECK) {
             Some(name) => self.healthchecks.iter().find(|section| section.name == name),

@@ -66,7 +66,6 @@ impl<K> Key<Proxy, K> {
 
 macro_rules! accessors {
     ($($owner:ident.$lines:ident: $scope:ident),*) => {$(
-        #[doc(hidden)]
         impl $owner {
             /// Returns the key and the arguments of every setting, in order.
             pub fn settings(&self) -> impl DoubleEndedIterator<Item = (Key<$scope, Flag>, &[String])> {
@@ -97,7 +96,6 @@ macro_rules! accessors {
 
 accessors!(Global.lines: Global, Proxy.others: Proxy, Options.others: Options, BindOptions.others: Line, ServerLine.others: Line);
 
-#[doc(hidden)]
 impl Global {
     /// Returns a size for which zero means the default.
     pub fn nonzero(&self, key: Key<Self, Size>) -> Option<u64> {
@@ -105,7 +103,6 @@ impl Global {
     }
 }
 
-#[doc(hidden)]
 impl Proxy {
     /// Returns the key, the arguments and the location of every setting, in order.
     pub fn lines(&self) -> impl DoubleEndedIterator<Item = (Key<Self, Flag>, &[String], &Place)> {
@@ -123,7 +120,6 @@ impl Proxy {
     }
 }
 
-#[doc(hidden)]
 impl ServerLine {
     /// Returns whether `on` is the later of two opposite options, or `None` if the line has neither.
     pub fn switch(&self, on: Key<Line, Flag>, off: Key<Line, Flag>) -> Option<bool> {

@@ -4,11 +4,9 @@
 //! The tables describe syntax. The engine implements the behaviour and matches entries by name. The entry of
 //! a section, a keyword, or a `bind` or `server` option also records whether lb's core implements it.
 
-#[doc(hidden)]
 pub use crate::language::Traits;
 pub use crate::language::{Converter, Fetch, Row, Type, acl, converter, fetch, format, reach, section_of};
 pub use crate::rule::action;
-#[doc(hidden)]
 pub use crate::section::keywords::{
     CoreSupport, Demands, core_support, global_demands, is_shared_in_cluster,
 };
@@ -35,7 +33,6 @@ pub fn rows() -> Vec<Row> {
 /// Returns the `global` keywords whose change requires a new worker process.
 ///
 /// For a keyword that has a field of its own in [`Global`], compare that field rather than its lines.
-#[doc(hidden)]
 pub fn fixed_globals() -> impl Iterator<Item = Key<Global, Flag>> {
     global_demands().filter(|(_, demands)| demands.needs_new_worker).map(|(name, _)| Key::new(name))
 }

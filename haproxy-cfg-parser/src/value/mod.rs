@@ -46,13 +46,11 @@ pub fn parse_size(text: &str) -> Option<u64> {
 
 impl crate::model::ServerLine {
     /// Returns whether the address selects a datagram socket, as `udp@` does.
-    #[doc(hidden)]
     pub fn is_datagram(&self) -> bool {
         is_datagram(&self.address_text)
     }
 
     /// Returns whether the address has a prefix that selects IPv6, as `ipv6@` does.
-    #[doc(hidden)]
     pub fn selects_ipv6(&self) -> bool {
         Family::from_prefix(&self.address_text) == Family::V6
     }

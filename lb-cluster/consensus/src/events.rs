@@ -47,7 +47,6 @@ pub struct Events {
 impl Events {
     /// Creates a handle that only logs at debug level and keeps no history. The Raft instances of
     /// additional VIP groups use it, because their events would duplicate those of the main instance.
-    #[doc(hidden)]
     pub fn quiet() -> Self {
         Self { quiet: true, ..Self::default() }
     }
@@ -75,13 +74,11 @@ impl Events {
 
     /// Logs a warning once, and lists it in every node's `lb cluster status` until [`Self::resolve`]. `subject`
     /// distinguishes problems with the same `code`, and may be empty.
-    #[doc(hidden)]
     pub fn raise(&self, code: &'static str, subject: &str, text: String) {
         self.raise_as(Severity::Warning, code, subject, text);
     }
 
     /// Like [`Self::raise`], with the severity of the log line.
-    #[doc(hidden)]
     pub fn raise_as(&self, severity: Severity, code: &'static str, subject: &str, text: String) {
         let key = (code, subject.to_owned());
         let mut problems = self.problems.lock();
@@ -95,7 +92,6 @@ impl Events {
     }
 
     /// Removes a problem from the list. Returns whether it was listed.
-    #[doc(hidden)]
     pub fn resolve(&self, code: &'static str, subject: &str) -> bool {
         let mut problems = self.problems.lock();
         // Avoid allocating a key in the usual case.
@@ -106,13 +102,11 @@ impl Events {
     }
 
     /// Returns the code and the text of each current problem.
-    #[doc(hidden)]
-    pub fn problems(&self) -> Vec<(&'static str, String)> {
+    fn problems(&self) -> Vec<(&'static str, String)> {
         self.problems.lock().iter().map(|((code, _), problem)| (*code, problem.text.clone())).collect()
     }
 
     /// Returns the current problems for a status report, labelled with the name `node`.
-    #[doc(hidden)]
     pub fn problems_of(&self, node: &str) -> Vec<Problem> {
         let mut problems = Vec::new();
         for ((code, _), OpenProblem { text, raised_at }) in self.problems.lock().iter() {

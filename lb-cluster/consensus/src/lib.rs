@@ -41,14 +41,10 @@
 
 pub mod counts;
 pub mod events;
-#[doc(hidden)]
 pub mod messages;
-#[doc(hidden)]
 pub mod peer_tasks;
 pub mod raft;
-#[doc(hidden)]
 pub mod runtime;
-#[doc(hidden)]
 pub mod simulation;
 pub mod state;
 pub mod store;

@@ -22,7 +22,7 @@ use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
 /// Lowest real-time priority.
-pub(crate) const PRIORITY: i32 = 1;
+const PRIORITY: i32 = 1;
 /// The [`Resource::RLIMIT_NICE`] value that permits a nice value of -20. The limit is expressed as 20 minus
 /// the nice value.
 const MAX_NICE_RLIMIT: u64 = 40;
@@ -99,7 +99,6 @@ pub fn allow() {
 ///
 /// # Errors
 /// Fails if that thread cannot be spawned, or if the calling thread cannot return to normal priority.
-#[doc(hidden)]
 pub fn preserve_across<T>(drop_privileges: impl FnOnce() -> T) -> io::Result<T> {
     let is_allowed = getrlimit(Resource::RLIMIT_RTPRIO).is_ok_and(|(soft, _)| soft > 0);
     // The spawner thread is unnecessary if the resource limit permits real-time priority. It is also skipped if this
@@ -140,7 +139,6 @@ fn raise_inheritable_priority() -> io::Result<()> {
 }
 
 /// Spawns a thread with the highest priority that `raise_priority` or [`preserve_across`] can provide.
-#[doc(hidden)]
 pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     let builder = Builder::new().name(name.into());
     let start = move || {
@@ -159,7 +157,6 @@ pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<Joi
 
 /// Raises the calling thread's priority as far as permitted. Child threads and processes do not
 /// inherit it.
-#[doc(hidden)]
 pub fn raise_priority() {
     let raised = sys::set_realtime(PRIORITY).or_else(|_| sys::set_min_nice());
     if let Err(error) = raised {
@@ -171,7 +168,6 @@ pub fn raise_priority() {
 
 /// Charges the calling thread's CPU time to the budget, and blocks for up to 20 ms if that is spent. Returns whether
 /// the budget is low, in which case a busy thread must call again within milliseconds.
-#[doc(hidden)]
 pub fn pace() -> bool {
     let Some(charged) = CHARGED_CPU_TIME.get() else { return false };
     let total = cpu_time().unwrap_or(charged);

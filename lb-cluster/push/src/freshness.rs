@@ -168,7 +168,6 @@ impl State {
 
 impl Files {
     /// Records the names and hashes of the sections and pattern files that the proxy has loaded.
-    #[doc(hidden)]
     pub fn record_load(&self, sections: Vec<(String, u64)>) {
         let hashes = Sections::new(NodeId::default(), String::new(), sections).sections;
         let is_catching_up = std::mem::take(&mut self.staging().results.is_catching_up);
@@ -188,7 +187,6 @@ impl Files {
 
     /// Returns whether this node must rank below nodes with current files. This is also true for a starting node until
     /// its first round is done. `last_holder` returns the node that holds the VIPs or held them last.
-    #[doc(hidden)]
     pub fn is_outdated(&self, last_holder: impl FnOnce() -> Option<NodeId>) -> bool {
         let state = self.0.freshness.state.lock();
         let is_starting = state.has_loaded && !state.is_first_round_done && !self.0.is_witness;

@@ -20,7 +20,7 @@ pub(super) struct Entry {
     pub(super) length: usize,
     /// Whether the version only stores files (`lb cluster store`), and so leaves the configuration alone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_storage: bool,
+    is_storage: bool,
     /// The version that this one has replaced. It is repeated here because its own entry may be trimmed from the
     /// history. `None` for the first version, and if lb 0.5 or older has rewritten the history.
     #[serde(default, skip_serializing_if = "Option::is_none")]

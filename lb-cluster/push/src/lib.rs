@@ -57,22 +57,15 @@ mod standalone;
 mod trial;
 
 pub use crate::messages::config::Digest;
-#[doc(hidden)]
 pub use deploy::lists::{ChangedKeys, LoadNotice, VersionLoad, assign, keys_of};
 pub(crate) use deploy::push::{INTERRUPTED, PushRequest};
-#[doc(hidden)]
 pub use deploy::push::{TRIAL_EXTRA_TIME, WATCH};
 pub use deploy::step::{FileStatus, InstallRecord};
-#[doc(hidden)]
 pub use disk::tls_paths::tls_paths;
-#[doc(hidden)]
 pub use merge::tls_commands::TlsCommandState;
-#[doc(hidden)]
 pub use merge::tls_files::{TlsFile, TlsFiles};
-#[doc(hidden)]
 pub use merge::version::mark_in_place;
 pub use register::Register;
-#[doc(hidden)]
 pub use standalone::Standalone;
 
 use crate::events::Events;
@@ -98,7 +91,7 @@ use trial::traffic;
 
 /// Default minimum percentage of each backend's servers that must stay up while a pushed configuration is
 /// monitored, or else it is rolled back.
-pub const MIN_UP: u8 = 50;
+const MIN_UP: u8 = 50;
 /// Maximum size of a pushed configuration, in bytes.
 pub const MAX_TEXT: usize = (4 << 20) - (64 << 10);
 /// Maximum number of push requests queued on this node.
@@ -142,32 +135,28 @@ struct LocalMember {
 impl Files {
     /// Creates this node's state for configuration pushes (`lb cluster push`). Messages are logged to
     /// `events`.
-    #[doc(hidden)]
     pub fn new(events: Events) -> Self {
         Self(Arc::new(Inner { events, ..Inner::default() }))
     }
 
     /// Like [`Self::new`], for a witness.
-    #[doc(hidden)]
     pub fn for_witness(events: Events) -> Self {
         Self(Arc::new(Inner { events, is_witness: true, ..Inner::default() }))
     }
 
     /// Enables configuration pushes, using `writer` to write the file.
-    pub fn enable(&self, writer: ConfigWriter) {
+    fn enable(&self, writer: ConfigWriter) {
         self.attach_writer(writer, true);
     }
 
     /// Like [`Self::enable`], for a writer that may only read.
-    #[doc(hidden)]
     pub fn attach_writer(&self, writer: ConfigWriter, is_writable: bool) {
         self.0.writer.get_or_init(|| Arc::new(writer.into()));
         self.0.is_writable.store(is_writable, Relaxed);
     }
 
     /// Returns whether this node takes part in configuration pushes, and can start one.
-    #[doc(hidden)]
-    pub fn accepts_pushes(&self) -> bool {
+    fn accepts_pushes(&self) -> bool {
         self.follows_pushes() && !self.0.is_witness
     }
 
@@ -177,7 +166,6 @@ impl Files {
     }
 
     /// Sets the replica and the node name. Must be called before the node starts.
-    #[doc(hidden)]
     pub fn attach_replica(&self, replica: Arc<Replica>, name: String) {
         self.0.member.get_or_init(|| LocalMember { replica, name });
     }
@@ -196,19 +184,16 @@ impl Files {
 
     /// Attaches the running proxy, whose server states are monitored after a configuration push to decide
     /// whether to roll it back.
-    #[doc(hidden)]
     pub fn attach_engine(&self, active_plan: &Arc<ActivePlan>) {
         self.0.active_plan.get_or_init(|| Arc::clone(active_plan));
     }
 
     /// Attaches the replicator of runtime commands.
-    #[doc(hidden)]
     pub fn attach_authority(&self, authority: &Arc<dyn Authority>) {
         self.0.authority.get_or_init(|| Arc::downgrade(authority));
     }
 
     /// Returns this node's copy of the replicated record of which configuration version is current.
-    #[doc(hidden)]
     pub fn register(&self) -> Register {
         match self.replica() {
             Some(replica) => replica.look(|state, _| Register::read(state)),
@@ -244,13 +229,11 @@ impl Files {
     }
 
     /// Returns the configuration version running on this node.
-    #[doc(hidden)]
     pub fn version(&self) -> u64 {
         self.staging().version
     }
 
     /// Lists the parts of the running configuration that `lb status` checks.
-    #[doc(hidden)]
     pub fn status_coverage(&self) -> Vec<String> {
         self.0
             .active_plan
@@ -260,7 +243,6 @@ impl Files {
     }
 
     /// Returns whether the running configuration has a stick table with `cluster`.
-    #[doc(hidden)]
     pub fn has_cluster_table(&self) -> bool {
         let Some(active_plan) = self.0.active_plan.get() else { return false };
         let plan = active_plan.plan();
@@ -268,14 +250,12 @@ impl Files {
     }
 
     /// Returns the running configuration's settings for the status.
-    #[doc(hidden)]
     pub fn status_settings(&self) -> Option<Arc<lb_engine::status::Settings>> {
         lb_engine::status::Settings::of(&self.0.active_plan.get()?.plan())
     }
 
     /// Returns whether the version on trial is failing on this node, or has run too briefly to be judged. `time` is how
     /// long it has run. In a rolling restart, the next node waits until this returns false.
-    #[doc(hidden)]
     pub fn is_unproven(&self, time: Duration) -> bool {
         let Some(trial) = self.register().trial else { return false };
         let TrialStatus { failed, low, .. } = self.trial_status();
@@ -285,7 +265,6 @@ impl Files {
     }
 
     /// Returns whether the cluster has rolled back the version that this node is still loading.
-    #[doc(hidden)]
     pub fn is_loading_rejected_version(&self) -> bool {
         let loading = self.staging().results.loading;
         self.register().undone.is_some_and(|undone| Some(undone.number) == loading)
@@ -293,7 +272,6 @@ impl Files {
 
     /// Takes the names of the ACL and map files in the version that is being loaded, and returns a predicate that
     /// matches those files. After the first call, the predicate of a further call matches nothing.
-    #[doc(hidden)]
     pub fn take_installed_lists(&self) -> impl Fn(&str) -> bool + use<> {
         let lists = std::mem::take(&mut self.staging().results.lists);
         let index = names::NameIndex::new(&lists);
@@ -301,13 +279,11 @@ impl Files {
     }
 
     /// Returns a hash of the running configuration before its variables were expanded.
-    #[doc(hidden)]
     pub fn text_hash(&self) -> Option<u64> {
         Some(self.0.active_plan.get()?.plan().config.digests.text_hash)
     }
 
     /// Returns the hashes of the loaded TLS files. Beyond a size limit, the rest share one entry.
-    #[doc(hidden)]
     pub fn tls_files(&self) -> std::collections::BTreeMap<String, u64> {
         let files = self
             .0
@@ -319,21 +295,18 @@ impl Files {
     }
 
     /// Returns the modification time of each pattern file on the disk, in nanoseconds since 1970.
-    #[doc(hidden)]
     pub async fn list_stamps(&self) -> Vec<(String, u64)> {
         serde_json::from_slice(&self.request_text(Order::ListStamps).await.unwrap_or_default())
             .unwrap_or_default()
     }
 
     /// Returns what a new worker needs in order to continue a trial.
-    #[doc(hidden)]
     pub fn export(&self) -> Vec<u8> {
         serde_json::to_vec(&self.staging().results).unwrap_or_default()
     }
 
     /// Restores the state from [`Self::export`]. `has_failed` means that the worker for the new version failed to
     /// start.
-    #[doc(hidden)]
     pub fn import(&self, state: &[u8], has_failed: bool) {
         // The state is empty if the previous worker was not in a cluster.
         let mut results: InstallResults = serde_json::from_slice(state).unwrap_or_default();
@@ -419,7 +392,6 @@ impl Files {
     }
 
     /// Handles a request that belongs to a configuration push, sent by the node named `from`.
-    #[doc(hidden)]
     pub async fn handle_request(&self, from: &str, request: ConfigRequest) -> ConfigResponse {
         match request {
             ConfigRequest::Compare(message) => self.compare(from, &message),
@@ -519,7 +491,6 @@ fn join_names(names: &[String]) -> String {
 }
 
 /// Runs the tasks for configuration pushes and for the comparison of files until the future is dropped.
-#[doc(hidden)]
 pub async fn run(node: Arc<Node>, files: Files, view: watch::Receiver<Option<View>>) {
     let Some(me) = files.node_name() else { return };
     let (push_tx, push_rx) = mpsc::channel(PUSH_QUEUE_CAPACITY);

@@ -37,16 +37,16 @@ pub struct Version {
     /// Version number, starting at 1. Numbers of rolled-back versions are not reused.
     pub number: u64,
     /// Digest of the content.
-    pub digest: Digest,
+    pub(crate) digest: Digest,
     /// Length of the content in bytes.
-    pub length: usize,
+    pub(crate) length: usize,
     /// Time of the push, in milliseconds since the Unix epoch.
     pub at: u64,
     /// Name of the node that initiated the push.
     pub asked: String,
     /// Whether this configuration version overwrites a node's configuration file even if that was edited
     /// manually.
-    pub force: bool,
+    pub(crate) force: bool,
     // Records that were stored by 0.4 or older lack the remaining fields.
     /// Set for a store, and `None` for a push.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -67,7 +67,7 @@ pub(crate) struct Storage {
     pub(crate) names: Vec<String>,
     /// The number of the last push before this store. A node that has missed that push must also install the
     /// configuration, and not only the stored files.
-    pub(crate) config_of: u64,
+    config_of: u64,
     /// Whether the other nodes merge the stored ACL and map files with their local edits, instead of overwriting them.
     /// Always false in a store that lb 0.5 has initiated.
     #[serde(default)]
@@ -119,12 +119,12 @@ pub struct Trial {
     pub version: Version,
     /// Names of the nodes that validated the version and run it during the trial. The other nodes install
     /// it only after the cluster has accepted it.
-    pub nodes: Vec<String>,
+    pub(crate) nodes: Vec<String>,
     /// Minimum percentage of each backend's servers that must be up for the configuration on trial to be
     /// accepted.
-    pub min_up: u8,
+    pub(crate) min_up: u8,
     /// Time in seconds for which the nodes run the new configuration on trial before it is accepted.
-    pub watch: u64,
+    pub(crate) watch: u64,
     // Records that were stored by 0.3 or older lack the remaining fields.
     rollback_on: Option<RollbackOn>,
     /// The user who has pushed the version.
@@ -204,7 +204,6 @@ pub struct Register {
     pub(super) history: History,
     /// What changed in the traffic during the trial of the accepted version.
     #[serde(default)]
-    #[doc(hidden)]
     pub notes: String,
 }
 
@@ -293,13 +292,13 @@ impl Register {
         Self { kept: Some(version), ..self }.with_updated_history()
     }
 
-    /// Returns the revision number. Only [`Self::tried`], [`Self::settled`] and [`Self::rolled_back`] raise it.
+    /// Returns the revision number. Only `Self::tried`, `Self::settled` and `Self::rolled_back` raise it.
     pub fn turn(&self) -> u64 {
         self.turn
     }
 
     /// Returns the Raft log entry that replicates this record to all nodes.
-    pub fn decision(&self) -> Decision {
+    pub(crate) fn decision(&self) -> Decision {
         let json = serde_json::to_string(self).unwrap_or_default();
         Record::Push { revision: self.turn, json: &json }.encode()
     }
@@ -324,24 +323,24 @@ impl Register {
     }
 
     /// Returns the next unused version number.
-    pub fn next_number(&self) -> u64 {
+    pub(crate) fn next_number(&self) -> u64 {
         let on_trial = self.trial.as_ref().map_or(0, |trial| trial.version.number);
         self.accepted_number().max(on_trial).max(self.rolled_back_number()) + 1
     }
 
     /// Returns an updated record in which the pushed configuration `trial` has started its trial period.
-    pub fn tried(&self, trial: Trial) -> Self {
+    pub(crate) fn tried(&self, trial: Trial) -> Self {
         Self { turn: self.turn + 1, trial: Some(trial), ..self.clone() }.with_updated_history()
     }
 
     /// Returns an updated record in which the configuration on trial has been accepted.
-    pub fn settled(&self) -> Self {
+    pub(crate) fn settled(&self) -> Self {
         let kept = self.trial.as_ref().map(|trial| trial.version.clone()).or_else(|| self.kept.clone());
         Self { turn: self.turn + 1, kept, trial: None, ..self.clone() }.with_updated_history()
     }
 
     /// Returns an updated record in which the configuration on trial has been rolled back for `reason`.
-    pub fn rolled_back(&self, reason: &str) -> Self {
+    pub(crate) fn rolled_back(&self, reason: &str) -> Self {
         let mut end = reason.len().min(MAX_REASON_LENGTH);
         while !reason.is_char_boundary(end) {
             end -= 1;

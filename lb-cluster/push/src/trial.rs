@@ -27,7 +27,7 @@ pub(super) const REJECTED: &str = "The trial has failed: ";
 
 /// Outcome of a configuration trial.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// All nodes keep the new configuration version.
     Keep,
     /// All nodes roll back to their previous configuration, for the given reason.
@@ -37,7 +37,7 @@ pub enum Verdict {
 /// The leader's observations of the nodes while a pushed configuration is on trial. A new leader starts
 /// from scratch.
 #[derive(Debug)]
-pub struct TrialMonitor {
+pub(crate) struct TrialMonitor {
     started: Instant,
     /// Time at which all nodes were first found healthy on the new configuration version.
     loaded: Option<Instant>,
@@ -47,13 +47,13 @@ pub struct TrialMonitor {
 }
 
 impl TrialMonitor {
-    pub fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self { started: now, loaded: None, last_response: BTreeMap::new(), low_since: BTreeMap::new() }
     }
 
     /// Decides whether to keep or roll back a pushed configuration, or returns `None` if it is too early.
     /// `statuses` holds each node's status report, or `None` for an unreachable node.
-    pub fn evaluate(
+    pub(crate) fn evaluate(
         &mut self,
         trial: &Trial,
         statuses: &[(String, Option<TrialStatus>)],

@@ -67,7 +67,7 @@ impl OtherHolderCheck {
 /// The node's state at one step of a [`Permit`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Inputs {
-    pub(crate) now: Moment,
+    pub(super) now: Moment,
     /// Start of the current contact with a leader or, on a leader, with a quorum.
     pub(super) quorum_since: Option<Moment>,
     /// Whether the quorum has given this or another node a lease.
@@ -75,7 +75,7 @@ pub(super) struct Inputs {
     /// Whether this node could serve the VIPs.
     pub(super) is_able: bool,
     /// Whether this node serves them now.
-    pub(crate) holds: bool,
+    pub(super) holds: bool,
 }
 
 /// Permission to hold the VIPs without a quorum.

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Sorts `nodes` by their priority for running the health checks of the server `target`.
-pub fn order(target: TargetId, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
+pub(super) fn order(target: TargetId, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
     let mut nodes: Vec<_> = nodes.into_iter().collect();
     nodes.sort_by_key(|node| Reverse((weight(target, *node), *node)));
     nodes
@@ -25,32 +25,32 @@ fn weight(target: TargetId, node: NodeId) -> u64 {
 
 /// The nodes that can check one server, from this node's point of view.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProbeGroup {
+pub(super) struct ProbeGroup {
     /// This node's ID.
-    pub me: NodeId,
+    pub(super) me: NodeId,
     /// Reachable nodes on which the server is registered, including this node, in order of priority for
     /// checking the server.
-    pub all: Vec<NodeId>,
+    pub(super) all: Vec<NodeId>,
     /// Node responsible for checking the server.
-    pub prober: NodeId,
+    pub(super) prober: NodeId,
     /// Whether the cluster can commit a health state for the server, which requires a quorum.
-    pub quorum: bool,
+    pub(super) quorum: bool,
 }
 
 impl ProbeGroup {
     /// Returns whether this node is the one responsible for checking the server.
-    pub fn is_prober(&self) -> bool {
+    pub(super) fn is_prober(&self) -> bool {
         self.prober == self.me
     }
 
     /// Iterates over the other nodes in priority order.
-    pub fn others(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn others(&self) -> impl Iterator<Item = NodeId> {
         self.all.iter().copied().filter(|node| *node != self.me)
     }
 
     /// Returns this node's position in the line of nodes that can check the server. Only the node currently
     /// assigned to check it gets 0.
-    pub fn rank(&self) -> u32 {
+    pub(super) fn rank(&self) -> u32 {
         if self.is_prober() {
             return 0;
         }

@@ -38,13 +38,13 @@ const MAX_UPDATES_PER_TICK: usize = 1024;
 /// Lifetime of the cached count of servers that this node probes.
 const PROBE_COUNT_TTL: Duration = Duration::from_secs(1);
 /// Maximum number of servers with shared checks. Each node checks any further servers itself.
-pub const MAX_TARGETS: usize = 32_768;
+pub(super) const MAX_TARGETS: usize = 32_768;
 /// Maximum length of a server name in a replicated health state (`Verdict`), in bytes.
 const MAX_NAME: usize = 128;
 
 /// Shared health event to be logged or counted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum HealthEvent {
+pub(super) enum HealthEvent {
     /// The cluster agreed on the given health state for a server. The duration is how long the server had
     /// been failing this node's own checks by then.
     Agreed(Ruling, Duration),
@@ -86,11 +86,11 @@ pub struct Core {
     /// Server ID at which `expire_orphans` resumes its scan for the health states of deleted servers.
     orphan_cursor: TargetId,
     /// Servers whose health check tasks need to be woken. The caller drains this list and wakes them.
-    pub wakes: Vec<(TargetId, Wake)>,
+    pub(super) wakes: Vec<(TargetId, Wake)>,
     /// Events not yet logged.
-    pub events: Vec<HealthEvent>,
+    pub(super) events: Vec<HealthEvent>,
     /// Set when there may be messages to send to peers, or server health states to propose through Raft.
-    pub has_work: bool,
+    pub(super) has_work: bool,
     /// Number of servers evaluated in the last tick.
     #[cfg(test)]
     pub work: usize,
@@ -98,7 +98,7 @@ pub struct Core {
 
 impl Core {
     /// Creates the state of a node with no peers or servers.
-    pub fn new(me: NodeId) -> Self {
+    pub(super) fn new(me: NodeId) -> Self {
         Self {
             me,
             quorum: false,
@@ -126,39 +126,39 @@ impl Core {
     }
 
     /// Returns this node's ID.
-    pub fn me(&self) -> NodeId {
+    pub(super) fn me(&self) -> NodeId {
         self.me
     }
 
     /// Returns whether the cluster has a quorum, without which the nodes cannot agree on server health.
-    pub fn has_quorum(&self) -> bool {
+    pub(super) fn has_quorum(&self) -> bool {
         self.quorum
     }
 
     /// Returns whether this node trusts its own health checks. A node distrusts them when most of its servers
     /// fail at once, because its own network is then the likely cause.
-    pub fn trusts_own_checks(&self) -> bool {
+    pub(super) fn trusts_own_checks(&self) -> bool {
         self.trust.is_trusted()
     }
 
     /// Returns whether the cluster considers all servers up and none of them needs to be re-evaluated, for
     /// example after a failed check.
-    pub fn is_settled(&self) -> bool {
+    pub(super) fn is_settled(&self) -> bool {
         self.unsettled.len() == 0
     }
 
     /// Iterates over the servers registered on this node.
-    pub fn targets(&self) -> impl Iterator<Item = (TargetId, &Target)> {
+    pub(super) fn targets(&self) -> impl Iterator<Item = (TargetId, &Target)> {
         self.targets.iter().map(|(id, target)| (*id, target))
     }
 
     /// Returns the state of a registered server.
-    pub fn target(&self, id: TargetId) -> Option<&Target> {
+    pub(super) fn target(&self, id: TargetId) -> Option<&Target> {
         self.targets.get(&id)
     }
 
     /// Returns whether this node is cut off from a server that a reachable peer's checks report as up.
-    pub fn is_up_elsewhere(&self, id: TargetId, now: Duration) -> bool {
+    pub(super) fn is_up_elsewhere(&self, id: TargetId, now: Duration) -> bool {
         let is_reachable = |node: &NodeId| {
             self.peers.get(node).is_some_and(|peer| peer.is_present(now) && peer.targets.contains(&id))
         };
@@ -167,13 +167,13 @@ impl Core {
     }
 
     /// Returns this node's copy of the server health states committed through Raft.
-    pub fn verdicts(&self) -> &Verdicts {
+    pub(super) fn verdicts(&self) -> &Verdicts {
         &self.verdicts
     }
 
     /// Returns the reachable nodes on which this server is registered, and which of them is responsible for
     /// checking it.
-    pub fn probe_group(&self, target: TargetId, now: Duration) -> ProbeGroup {
+    pub(super) fn probe_group(&self, target: TargetId, now: Duration) -> ProbeGroup {
         let present = |peer: &Peer| peer.is_present(now) && peer.targets.contains(&target);
         let others = self.peers.iter().filter(|(_, peer)| present(peer)).map(|(node, _)| *node);
         let all = order(target, others.chain([self.me]));
@@ -191,7 +191,7 @@ impl Core {
     }
 
     /// Registers a server for shared checks. Returns false if `MAX_TARGETS` is reached.
-    pub fn register(&mut self, id: TargetId, name: &str, inter: Duration, state: Standing) -> bool {
+    pub(super) fn register(&mut self, id: TargetId, name: &str, inter: Duration, state: Standing) -> bool {
         if self.targets.contains_key(&id) {
             return true;
         }
@@ -214,7 +214,13 @@ impl Core {
     }
 
     /// Like [`Self::register`], for a server that each node checks for itself.
-    pub fn register_unshared(&mut self, id: TargetId, name: &str, inter: Duration, state: Standing) -> bool {
+    pub(super) fn register_unshared(
+        &mut self,
+        id: TargetId,
+        name: &str,
+        inter: Duration,
+        state: Standing,
+    ) -> bool {
         let is_registered = self.register(id, name, inter, state);
         if is_registered {
             self.unshared.insert(id);
@@ -223,17 +229,17 @@ impl Core {
     }
 
     /// Returns whether each node checks the server for itself.
-    pub fn is_unshared(&self, id: TargetId) -> bool {
+    pub(super) fn is_unshared(&self, id: TargetId) -> bool {
         self.unshared.contains(&id)
     }
 
     /// Returns the number of registered servers.
-    pub fn target_count(&self) -> usize {
+    pub(super) fn target_count(&self) -> usize {
         self.targets.len()
     }
 
     /// Unregisters a server whose checks are paused or removed.
-    pub fn unregister(&mut self, id: TargetId) {
+    pub(super) fn unregister(&mut self, id: TargetId) {
         if self.targets.remove(&id).is_some() {
             self.digest ^= digest(id);
             self.has_work = true;
@@ -243,25 +249,25 @@ impl Core {
     }
 
     /// Returns a peer's passing check result for a server that this node has not checked itself.
-    pub fn peer_result(&self, id: TargetId) -> Option<&Found> {
+    pub(super) fn peer_result(&self, id: TargetId) -> Option<&Found> {
         self.targets.get(&id)?.peer_result()
     }
 
     /// Returns why a server that this node does not check is down.
-    pub(crate) fn peer_failure(&self, id: TargetId) -> Option<&Found> {
+    pub(super) fn peer_failure(&self, id: TargetId) -> Option<&Found> {
         self.targets.get(&id)?.peer_failure()
     }
 
     /// Copies a server's up/down `state` from the proxy, because a runtime API command may have changed it.
     /// `counts_up` is true if the server's `rise`/`fall` counter is in the up range.
-    pub fn sync_state(&mut self, id: TargetId, state: Standing, counts_up: bool) {
+    pub(super) fn sync_state(&mut self, id: TargetId, state: Standing, counts_up: bool) {
         if let Some(target) = self.targets.get_mut(&id) {
             target.sync_state(state, counts_up);
         }
     }
 
     /// Returns whether this node should run the check that is due for a server.
-    pub fn should_check(&mut self, id: TargetId, state: Standing, now: Duration) -> bool {
+    pub(super) fn should_check(&mut self, id: TargetId, state: Standing, now: Duration) -> bool {
         let group = self.probe_group(id, now);
         let is_suspect = self.trust.is_suspect(id);
         let Some(target) = self.targets.get_mut(&id) else { return true };
@@ -276,14 +282,14 @@ impl Core {
     }
 
     /// Records the start of a check that this node runs regardless of [`Self::should_check`].
-    pub fn start_check(&mut self, id: TargetId) {
+    pub(super) fn start_check(&mut self, id: TargetId) {
         if let Some(target) = self.targets.get_mut(&id) {
             target.start_check();
         }
     }
 
     /// Processes the result of a local check.
-    pub fn on_check_result(&mut self, id: TargetId, view: View, state: Standing, now: Duration) {
+    pub(super) fn on_check_result(&mut self, id: TargetId, view: View, state: Standing, now: Duration) {
         let group = self.probe_group(id, now);
         let Some(target) = self.targets.get_mut(&id) else { return };
         target.state = state;
@@ -317,7 +323,7 @@ impl Core {
     }
 
     /// Handles a failed connection to a server by checking it locally for a while.
-    pub fn on_connect_failure(&mut self, id: TargetId, now: Duration) {
+    pub(super) fn on_connect_failure(&mut self, id: TargetId, now: Duration) {
         let Some(target) = self.targets.get_mut(&id) else { return };
         // If the cluster has already agreed that the server is down, this node is about to stop using it,
         // so no check is needed.
@@ -331,7 +337,7 @@ impl Core {
 
     /// Returns the state that the server should change to on this node, with the check result that
     /// justifies it, or `None` if unchanged.
-    pub fn resolve_state(
+    pub(super) fn resolve_state(
         &mut self,
         id: TargetId,
         state: Standing,
@@ -353,7 +359,7 @@ impl Core {
     }
 
     /// Applies the latest server health states committed through Raft.
-    pub fn apply_verdicts(&mut self, verdicts: &Verdicts, now: Duration) {
+    pub(super) fn apply_verdicts(&mut self, verdicts: &Verdicts, now: Duration) {
         let before = std::mem::replace(&mut self.verdicts, verdicts.clone());
         let removed = before.iter().filter(|(id, _)| verdicts.get(*id).is_none()).map(|(id, _)| (id, None));
         let current = verdicts.iter().map(|(id, verdict)| (id, Some(verdict)));
@@ -388,7 +394,7 @@ impl Core {
     /// Discards the check results of peers that have timed out, and re-evaluates the servers' health.
     /// Returns at most `max_findings` state changes to propose through Raft. `unix_millis` is the time in
     /// milliseconds since the Unix epoch.
-    pub fn tick(&mut self, max_findings: usize, unix_millis: u64, now: Duration) -> Vec<Finding> {
+    pub(super) fn tick(&mut self, max_findings: usize, unix_millis: u64, now: Duration) -> Vec<Finding> {
         self.expire_peers(now);
         self.update_contact(now);
         let mut findings = Vec::new();

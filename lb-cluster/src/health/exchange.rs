@@ -38,7 +38,12 @@ const MAX_FINDINGS_PER_ENTRY: usize = 150;
 type Proposal = Pin<Box<dyn Future<Output = Result<Outcome, Error>> + Send>>;
 
 /// Runs shared health checking until the future is dropped.
-pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: watch::Receiver<Option<View>>) {
+pub(crate) async fn run(
+    node: Arc<Node>,
+    health: Health,
+    counts: Arc<Counts>,
+    view: watch::Receiver<Option<View>>,
+) {
     if !health.exchanges_results() {
         return;
     }

@@ -14,7 +14,7 @@ const FLAP_WINDOW_INTERVALS: u32 = 10;
 /// Times of the recent up/down transitions in one server's cluster-wide health state, used to detect
 /// flapping.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FlapDetector {
+pub(super) struct FlapDetector {
     up: Option<bool>,
     times: VecDeque<Duration>,
 }
@@ -22,7 +22,7 @@ pub struct FlapDetector {
 impl FlapDetector {
     /// Records the time if `ruling`, the cluster's new decision on the server's health, changes the server
     /// from up to down or back. Ignores `Ruling::Disputed`, which means that the nodes disagree.
-    pub fn record(&mut self, ruling: Ruling, now: Duration) {
+    pub(super) fn record(&mut self, ruling: Ruling, now: Duration) {
         let Some(up) = ruling.is_up() else { return };
         let was_up = self.up.unwrap_or(true);
         self.up = Some(up);
@@ -36,7 +36,7 @@ impl FlapDetector {
 
     /// Returns whether the server would count as flapping if the cluster adopted `ruling` as its new up or
     /// down state.
-    pub fn would_flap(&self, ruling: Ruling, inter: Duration, now: Duration) -> bool {
+    pub(super) fn would_flap(&self, ruling: Ruling, inter: Duration, now: Duration) -> bool {
         let is_transition = ruling.is_up().is_some_and(|up| self.up.unwrap_or(true) != up);
         let window = inter * FLAP_WINDOW_INTERVALS;
         let recent = self.times.iter().filter(|time| **time + window >= now).count();
@@ -45,7 +45,7 @@ impl FlapDetector {
 
     /// Returns whether a server that is kept down because of flapping has passed its checks for long enough
     /// to be marked up again.
-    pub fn hold_expired(passing_since: Option<Duration>, inter: Duration, now: Duration) -> bool {
+    pub(super) fn hold_expired(passing_since: Option<Duration>, inter: Duration, now: Duration) -> bool {
         passing_since.is_some_and(|since| since + inter * FLAP_WINDOW_INTERVALS <= now)
     }
 }

@@ -32,8 +32,10 @@ mod trust;
 mod votes;
 
 pub use crate::messages::health::{Frame, Note, Standing, View};
-pub use exchange::run;
-pub use policy::{Health, HealthSnapshot, Membership, ServerHealth};
+pub(crate) use exchange::run;
+pub use policy::Health;
+use policy::Membership;
+pub(crate) use policy::{HealthSnapshot, ServerHealth};
 
 #[cfg(test)]
 mod tests;

@@ -11,7 +11,7 @@ mod reached;
 mod registration;
 pub(crate) mod snapshot;
 
-pub use snapshot::{HealthSnapshot, ServerHealth};
+pub(crate) use snapshot::{HealthSnapshot, ServerHealth};
 
 use super::core::Core;
 use crate::counts::Counts;
@@ -79,15 +79,15 @@ struct LockedState {
 
 /// The parts of the Raft status that are needed to share health checks between nodes.
 #[derive(Clone, Debug)]
-pub struct Membership {
+pub(super) struct Membership {
     /// This node's ID.
-    pub me: NodeId,
+    pub(super) me: NodeId,
     /// The other non-witness voters.
-    pub others: Vec<NodeId>,
+    pub(super) others: Vec<NodeId>,
     /// Whether the cluster has a quorum.
-    pub quorum: bool,
+    pub(super) quorum: bool,
     /// Whether this node is the leader.
-    pub leads: bool,
+    pub(super) leads: bool,
 }
 
 impl Health {
@@ -97,7 +97,6 @@ impl Health {
     }
 
     /// Creates the state of a node that runs all checks itself, and only compares the results with its peers'.
-    #[doc(hidden)]
     pub fn unshared(events: Events, counts: Arc<Counts>) -> Self {
         Self::with_mode(Mode::Compare, events, counts)
     }
@@ -125,7 +124,7 @@ impl Health {
     }
 
     /// Returns whether this node shares health check results with the other cluster nodes.
-    pub fn is_enabled(&self) -> bool {
+    fn is_enabled(&self) -> bool {
         self.0.mode == Mode::Share
     }
 

@@ -6,29 +6,29 @@ use std::collections::BTreeSet;
 
 /// Set of servers with a round-robin cursor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RoundRobinSet {
+pub(super) struct RoundRobinSet {
     all: BTreeSet<TargetId>,
     cursor: TargetId,
 }
 
 impl RoundRobinSet {
     /// Adds a server to the set.
-    pub fn insert(&mut self, id: TargetId) {
+    pub(super) fn insert(&mut self, id: TargetId) {
         self.all.insert(id);
     }
 
     /// Removes a server from the set.
-    pub fn remove(&mut self, id: TargetId) {
+    pub(super) fn remove(&mut self, id: TargetId) {
         self.all.remove(&id);
     }
 
     /// Returns the number of servers in the set.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.all.len()
     }
 
     /// Returns up to `count` servers after the cursor and advances it, leaving them in the set.
-    pub fn next(&mut self, count: usize) -> Vec<TargetId> {
+    pub(super) fn next(&mut self, count: usize) -> Vec<TargetId> {
         let mut next: Vec<_> = self.all.range(self.cursor..).take(count).copied().collect();
         let rest = count - next.len();
         next.extend(self.all.range(..self.cursor).take(rest));
@@ -39,7 +39,7 @@ impl RoundRobinSet {
     }
 
     /// Removes and returns up to `count` servers after the cursor.
-    pub fn take(&mut self, count: usize) -> Vec<TargetId> {
+    pub(super) fn take(&mut self, count: usize) -> Vec<TargetId> {
         let taken = self.next(count);
         for id in &taken {
             self.remove(*id);

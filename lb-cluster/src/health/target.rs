@@ -28,11 +28,11 @@ const CHECK_GRACE: Duration = Duration::from_secs(2);
 
 /// Messages and wake-ups produced by one state machine step.
 #[derive(Debug, Default)]
-pub struct Outputs {
+pub(super) struct Outputs {
     /// Messages to send, each to one peer or (`None`) to all.
-    pub notes: Vec<(Option<NodeId>, Note)>,
+    pub(super) notes: Vec<(Option<NodeId>, Note)>,
     /// Wake-up signals to deliver to the health check task of each listed server.
-    pub wakes: Vec<(TargetId, Wake)>,
+    pub(super) wakes: Vec<(TargetId, Wake)>,
 }
 
 /// Latest local check result, kept while this node checks the server.
@@ -79,14 +79,14 @@ struct Suspicion {
 /// Health state of one server, combining local check results, peers' results and the cluster's decision as
 /// committed through Raft.
 #[derive(Clone, Debug)]
-pub struct Target {
+pub(super) struct Target {
     id: TargetId,
     /// Name in the form `BACKEND/SERVER`.
-    pub name: String,
+    pub(super) name: String,
     /// Check interval.
     inter: Duration,
     /// State that this node uses for load balancing.
-    pub state: Standing,
+    pub(super) state: Standing,
     /// Highest sequence number seen so far on a request to recheck this server. Nodes send such requests to
     /// each other to confirm a failure.
     round: u32,
@@ -124,7 +124,7 @@ pub struct Target {
 impl Target {
     /// Creates the health state of a server. `ruling` is the cluster's current decision on the server's
     /// health, and `found` is the check result that led to it.
-    pub fn new(
+    pub(super) fn new(
         id: TargetId,
         name: String,
         inter: Duration,
@@ -158,46 +158,46 @@ impl Target {
     }
 
     /// Returns the cluster's decision on the server's health, as committed through Raft.
-    pub fn ruling(&self) -> Ruling {
+    pub(super) fn ruling(&self) -> Ruling {
         self.ruling
     }
 
     /// Returns the check interval.
-    pub fn inter(&self) -> Duration {
+    pub(super) fn inter(&self) -> Duration {
         self.inter
     }
 
     /// Returns whether the cluster considers the server up and this node has no result that could change that.
-    pub fn is_settled(&self) -> bool {
+    pub(super) fn is_settled(&self) -> bool {
         let is_stopping = self.local.as_ref().is_some_and(|own| own.view.standing == Standing::Stopping);
         self.ruling == Ruling::Up && self.suspicion.is_none() && !is_stopping
     }
 
     /// Returns whether this node is waiting for peers to confirm that the server is down.
-    pub fn is_confirming(&self) -> bool {
+    pub(super) fn is_confirming(&self) -> bool {
         self.suspicion.as_ref().is_some_and(|suspicion| suspicion.down_round.is_some())
     }
 
     /// Returns whether the last local check failed although the cluster does not consider the server down.
-    pub fn fails_locally(&self) -> bool {
+    pub(super) fn fails_locally(&self) -> bool {
         self.ruling.is_up() != Some(false) && self.local.as_ref().is_some_and(|own| !own.view.good)
     }
 
     /// Iterates over the latest known check result of each node, including this one.
-    pub fn views(&self, me: NodeId) -> impl Iterator<Item = (NodeId, &View)> {
+    pub(super) fn views(&self, me: NodeId) -> impl Iterator<Item = (NodeId, &View)> {
         let own = self.local.iter().map(move |own| (me, &own.view));
         own.chain(self.peer_results.iter().map(|(node, peer)| (*node, &peer.view)))
     }
 
     /// Returns a check result to cite in log messages as the reason why the server is in state `standing`
     /// on this node.
-    pub fn reason_for(&self, standing: Standing) -> Found {
+    pub(super) fn reason_for(&self, standing: Standing) -> Found {
         self.matching_result(standing.is_up()).unwrap_or_else(|| self.found.clone())
     }
 
     /// Returns a check result to cite in log messages as the reason for the cluster-wide health decision
     /// `ruling`.
-    pub fn reason_of(&self, ruling: Ruling) -> Found {
+    pub(super) fn reason_of(&self, ruling: Ruling) -> Found {
         self.matching_result(ruling.is_up() != Some(false)).unwrap_or_else(|| self.found.clone())
     }
 
@@ -210,7 +210,7 @@ impl Target {
     }
 
     /// Returns whether this node should check the server itself.
-    pub fn is_due(&self, group: &ProbeGroup, is_suspect: bool, now: Duration) -> bool {
+    pub(super) fn is_due(&self, group: &ProbeGroup, is_suspect: bool, now: Duration) -> bool {
         if !group.quorum || group.is_prober() || now < self.check_until || is_suspect {
             return true;
         }
@@ -230,14 +230,14 @@ impl Target {
 
     /// Records the start of a local check. If a peer requests a recheck after this point, the result of this
     /// check is too old to answer that request.
-    pub fn start_check(&mut self) {
+    pub(super) fn start_check(&mut self) {
         self.check_round = self.round;
         self.was_contradicted = self.is_failure_contradicted();
     }
 
     /// Copies two values from the running proxy, where a runtime API command may have changed them: the
     /// server's load-balancing `state`, and whether its rise/fall counter says that it is up (`counts_up`).
-    pub fn sync_state(&mut self, state: Standing, counts_up: bool) {
+    pub(super) fn sync_state(&mut self, state: Standing, counts_up: bool) {
         self.state = state;
         self.ruling_pending &= state == Standing::Stopping || self.ruling.is_up() != Some(state.is_up());
         if self.local.as_ref().is_some_and(|own| own.view.standing.is_up() != counts_up) {
@@ -247,12 +247,12 @@ impl Target {
     }
 
     /// Forces the next local result to be sent again, in case a peer missed it.
-    pub fn force_resend(&mut self) {
+    pub(super) fn force_resend(&mut self) {
         self.last_sent = None;
     }
 
     /// Returns a peer's passing result if the server is up and this node has no result of its own.
-    pub fn peer_result(&self) -> Option<&Found> {
+    pub(super) fn peer_result(&self) -> Option<&Found> {
         if self.local.is_some() || self.ruling != Ruling::Up {
             return None;
         }
@@ -261,7 +261,7 @@ impl Target {
     }
 
     /// Returns the latest reason for which the peers find the server down, if this node has no result of its own.
-    pub(crate) fn peer_failure(&self) -> Option<&Found> {
+    pub(super) fn peer_failure(&self) -> Option<&Found> {
         if self.local.is_some() || self.ruling.is_up() != Some(false) {
             return None;
         }
@@ -271,7 +271,7 @@ impl Target {
     }
 
     /// Discards local results, which go stale once this node stops checking the server.
-    pub fn stop_checking(&mut self) {
+    pub(super) fn stop_checking(&mut self) {
         self.local = None;
         self.suspicion = None;
         self.passing_since = None;
@@ -280,7 +280,7 @@ impl Target {
 
     /// Keeps the results and timeouts from before this node's return to the cluster out of its proposals, and repeats
     /// a check that could lead to one.
-    pub fn expire_evidence(&mut self, now: Duration, out: &mut Outputs) {
+    pub(super) fn expire_evidence(&mut self, now: Duration, out: &mut Outputs) {
         self.suspicion = None;
         if self.ruling == Ruling::Disputed {
             // Restart the wait for the peers' results, which were discarded while the peers were unreachable.
@@ -296,7 +296,7 @@ impl Target {
 
     /// Processes a local check result. Returns true if it is the first failure of a server that both this
     /// node and the cluster considered up.
-    pub fn on_check_result(
+    pub(super) fn on_check_result(
         &mut self,
         view: View,
         group: &ProbeGroup,
@@ -381,26 +381,26 @@ impl Target {
     }
 
     /// Handles a peer's request to confirm a failed health check, by checking the server immediately.
-    pub fn on_confirm_request(&mut self, round: u32, now: Duration, out: &mut Outputs) {
+    pub(super) fn on_confirm_request(&mut self, round: u32, now: Duration, out: &mut Outputs) {
         self.round = self.round.max(round);
         self.check_temporarily(now, out);
     }
 
     /// Makes this node check the server immediately and keep checking it for the next three check
     /// intervals.
-    pub fn check_temporarily(&mut self, now: Duration, out: &mut Outputs) {
+    pub(super) fn check_temporarily(&mut self, now: Duration, out: &mut Outputs) {
         self.check_until = now + self.inter * 3 + CHECK_GRACE;
         out.wakes.push((self.id, Wake::Now));
     }
 
     /// Returns whether this node is temporarily checking the server after a peer's request or a
     /// failed connection.
-    pub fn is_watched(&self, now: Duration) -> bool {
+    pub(super) fn is_watched(&self, now: Duration) -> bool {
         now < self.check_until
     }
 
     /// Records a peer's check result.
-    pub fn on_peer_result(&mut self, from: NodeId, round: u32, view: View, now: Duration) {
+    pub(super) fn on_peer_result(&mut self, from: NodeId, round: u32, view: View, now: Duration) {
         self.round = self.round.max(round);
         // A peer may report a failure without requesting a confirmation. Send it the next local result anyway, from
         // which it can detect that it alone cannot reach the server.
@@ -413,13 +413,13 @@ impl Target {
     }
 
     /// Discards the result of an unreachable peer. Returns true if that result was a failure.
-    pub fn forget(&mut self, node: NodeId) -> bool {
+    pub(super) fn forget(&mut self, node: NodeId) -> bool {
         self.peer_results.remove(&node).is_some_and(|peer| !peer.view.good)
     }
 
     /// Applies a new cluster-wide decision on the server's health. Returns how long the server had been
     /// failing this node's checks, if it was.
-    pub fn apply_ruling(
+    pub(super) fn apply_ruling(
         &mut self,
         ruling: Ruling,
         found: Found,
@@ -473,7 +473,7 @@ impl Target {
     /// The state depends on both the local checks and the cluster's decision.
     ///
     /// `response_age` is the time since the server last responded successfully to live traffic.
-    pub fn resolve(
+    pub(super) fn resolve(
         &self,
         group: &ProbeGroup,
         response_age: Option<Duration>,
@@ -509,7 +509,7 @@ impl Target {
     /// Returns true if the cluster has just declared the server down, although the server answered this
     /// node's traffic within the last check interval. This node then runs its own check before it marks the
     /// server down.
-    pub fn served_recently(&self, response_age: Option<Duration>, now: Duration) -> bool {
+    pub(super) fn served_recently(&self, response_age: Option<Duration>, now: Duration) -> bool {
         self.ruling == Ruling::Down
             && self.local.is_none()
             && self.state.is_up()

@@ -15,7 +15,7 @@ const MIN_DISTRUST_INTERVALS: u32 = 3;
 
 /// Tracks this node's recent health check failures to decide whether it can trust its own checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Trust {
+pub(super) struct Trust {
     /// Servers that recently failed this node's check, each with the time at which the failure is forgotten.
     /// A failure is remembered for one check interval.
     failures: BTreeMap<TargetId, Duration>,
@@ -32,20 +32,20 @@ struct Distrust {
 
 impl Trust {
     /// Returns whether this node trusts its own checks.
-    pub fn is_trusted(&self) -> bool {
+    pub(super) fn is_trusted(&self) -> bool {
         self.distrust.is_none()
     }
 
     /// Returns whether server `target` is among the failed servers that make this node suspect its own
     /// connectivity and distrust its health checks. This node keeps checking such servers.
-    pub fn is_suspect(&self, target: TargetId) -> bool {
+    pub(super) fn is_suspect(&self, target: TargetId) -> bool {
         self.distrust.as_ref().is_some_and(|distrust| distrust.failed_servers.contains(&target))
     }
 
     /// Records that a server failed this node's health check; `probed` is the number of servers that this
     /// node checks. Returns true if so many have now failed that the node suspects its own connectivity and
     /// starts to distrust its checks.
-    pub fn record_failure(
+    pub(super) fn record_failure(
         &mut self,
         target: TargetId,
         inter: Duration,
@@ -72,7 +72,7 @@ impl Trust {
     ///
     /// `still_fails` returns true for an unresolved failure: the server still fails here, but the cluster has not
     /// declared it down.
-    pub fn reevaluate(&mut self, still_fails: impl Fn(TargetId) -> bool, now: Duration) -> bool {
+    pub(super) fn reevaluate(&mut self, still_fails: impl Fn(TargetId) -> bool, now: Duration) -> bool {
         let Some(distrust) = self.distrust.as_mut().filter(|distrust| distrust.until <= now) else {
             return false;
         };

@@ -5,7 +5,7 @@ use crate::state::Ruling;
 /// Decides a server's health by counting the nodes whose check passed (`good`), failed (`bad`) or has no
 /// result yet (`pending`). Returns `None` if more results are needed. `all_queried` is true if all peers were
 /// requested to check the server, and false if only a few were.
-pub fn tally(good: usize, bad: usize, pending: usize, all_queried: bool) -> Option<Ruling> {
+pub(super) fn tally(good: usize, bad: usize, pending: usize, all_queried: bool) -> Option<Ruling> {
     match (good, bad, pending) {
         (0, 0, _) => None,
         // Only a few peers were queried, and their vote must be unanimous. Any mix of passed and failed

@@ -34,7 +34,7 @@ pub struct Group {
 
 impl Group {
     /// Returns the group's VIPs formatted for log messages.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         let addresses: Vec<_> = self.addresses.iter().map(IpAddr::to_string).collect();
         addresses.join(" and ")
     }

@@ -59,7 +59,6 @@ pub struct Settings {
 
 impl Settings {
     /// Returns the part that Raft uses.
-    #[doc(hidden)]
     pub fn of_node(&self) -> NodeSettings {
         NodeSettings {
             cluster: self.cluster.clone(),
@@ -132,7 +131,6 @@ impl Prepared {
     }
 
     /// Applies `bootstrap auto`. Call this before [`Self::spread`].
-    #[doc(hidden)]
     pub fn with_automatic_bootstrap(mut self, is_automatic: bool) -> Self {
         self.setup.is_automatic = is_automatic;
         self
@@ -162,13 +160,12 @@ impl Prepared {
     }
 
     /// Returns the local replica of the cluster state, initialised from the last snapshot.
-    pub fn replica(&self) -> Arc<Replica> {
+    pub(crate) fn replica(&self) -> Arc<Replica> {
         Arc::clone(&self.replica)
     }
 
     /// Returns whether other nodes may have stick table entries for this one, because it returns to a cluster or was
     /// invited to one.
-    #[doc(hidden)]
     pub fn expects_tables(&self) -> bool {
         let Settings { me, listed, identity, .. } = &self.settings;
         let contents = &self.setup.contents;
@@ -194,7 +191,7 @@ impl Prepared {
     }
 
     /// Returns this node's Raft ID.
-    pub fn node(&self) -> NodeId {
+    pub(crate) fn node(&self) -> NodeId {
         self.setup.node
     }
 

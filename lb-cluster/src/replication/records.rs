@@ -51,7 +51,7 @@ const TICKET_ROTATION_SECS: i64 = 8 * 3600;
 const TICKET_SEEDS_RECORD: &str = "seeds";
 
 /// What pushes and rollbacks have done to the records of TLS files, by name. A state holds for one version of a record.
-pub(crate) type CommandStates = BTreeMap<String, (Version, TlsCommandState)>;
+pub(super) type CommandStates = BTreeMap<String, (Version, TlsCommandState)>;
 
 /// Shared handle to this node's replicated TLS records.
 #[derive(Clone, Default)]
@@ -98,7 +98,7 @@ impl SecretReplicator {
     }
 
     /// Starts the thread that applies replicated secret records to the running proxy as they arrive.
-    pub(crate) fn attach_engine(&self, active_plan: &Arc<ActivePlan>) {
+    pub(super) fn attach_engine(&self, active_plan: &Arc<ActivePlan>) {
         self.0.active_plan.get_or_init(|| Arc::clone(active_plan));
 
         // Use tokio's channel. The sender has real-time priority, and on a full `std` channel it could spin while it
@@ -125,7 +125,7 @@ impl SecretReplicator {
 
     /// Adapts the records to the files that a push or a rollback has changed. Each node does that for itself, so the
     /// records keep their versions. Call this before [`Self::prepare`]. Returns the keys of the edits that have ended.
-    pub(crate) fn follow_version(&self, plan: &Plan, load: &VersionLoad) -> BTreeSet<String> {
+    pub(super) fn follow_version(&self, plan: &Plan, load: &VersionLoad) -> BTreeSet<String> {
         let mut ended = BTreeSet::new();
         let loaded = plan.store.file_hashes().into_iter().collect();
         let mut states = self.0.command_states.lock();
@@ -142,16 +142,16 @@ impl SecretReplicator {
         ended
     }
 
-    pub(crate) fn command_states(&self) -> CommandStates {
+    pub(super) fn command_states(&self) -> CommandStates {
         self.0.command_states.lock().clone()
     }
 
-    pub(crate) fn import_command_states(&self, states: CommandStates) {
+    pub(super) fn import_command_states(&self, states: CommandStates) {
         *self.0.command_states.lock() = states;
     }
 
     /// Applies all records to a newly loaded configuration, before it carries traffic.
-    pub(crate) fn prepare(&self, plan: &Plan) {
+    pub(super) fn prepare(&self, plan: &Plan) {
         // Until the cluster has ticket secrets, use some that this node can share if it becomes the leader.
         if plan.store.derived_ticket_keys.seeds().is_none()
             && let Some(seeds) = random_seeds()
@@ -169,7 +169,7 @@ impl SecretReplicator {
     }
 
     /// Returns the TLS files that runtime commands have edited.
-    pub(crate) fn edited_files(&self) -> Vec<FileCopy> {
+    pub(super) fn edited_files(&self) -> Vec<FileCopy> {
         let mut files = Vec::new();
         for (_, record) in self.export() {
             if let Body::File(copy) = record.body {
@@ -180,12 +180,12 @@ impl SecretReplicator {
     }
 
     /// Returns all records.
-    pub(crate) fn export(&self) -> Vec<(String, Record)> {
+    pub(super) fn export(&self) -> Vec<(String, Record)> {
         self.0.records.lock().iter().map(|(name, record)| (name.clone(), record.clone())).collect()
     }
 
     /// Stores the records of the process that this one replaces. Call this before [`Self::prepare`].
-    pub(crate) fn import(&self, records: Vec<(String, Record)>) {
+    pub(super) fn import(&self, records: Vec<(String, Record)>) {
         for (name, record) in records {
             if self.0.records.lock().put(name, record) {
                 self.0.written.send_replace(());
@@ -208,7 +208,7 @@ impl SecretReplicator {
     }
 
     /// Replicates TLS files changed by a local runtime API command.
-    pub(crate) fn publish(&self, copies: Vec<FileCopy>) {
+    pub(super) fn publish(&self, copies: Vec<FileCopy>) {
         for copy in copies {
             self.write(copy.key(), Body::File(copy));
         }
@@ -229,13 +229,13 @@ impl SecretReplicator {
     }
 
     /// Returns whether this node was the leader at the last status poll.
-    pub(crate) fn is_leader(&self) -> bool {
+    pub(super) fn is_leader(&self) -> bool {
         self.0.is_leader.load(Ordering::Relaxed)
     }
 
     /// Returns whether this node has received all of `peer`'s certificates, secrets and commands since this
     /// node started, and has applied them to the proxy.
-    pub(crate) fn is_synced_with(&self, peer: NodeId) -> bool {
+    pub(super) fn is_synced_with(&self, peer: NodeId) -> bool {
         self.0.synced_peers.lock().contains(&peer)
             && !self.0.broadcasts.is_catching_up()
             && self.0.processed.load(Ordering::Acquire) >= self.0.queued.load(Ordering::Acquire)

@@ -112,7 +112,7 @@ type CommandResult = Result<String, CommandError>;
 pub(super) type ResponseFuture = Pin<Box<dyn Future<Output = CommandResult> + Send>>;
 type CommandHandler = fn(&Observer, &[String]) -> Result<ResponseFuture, CommandError>;
 
-pub(super) fn ready(text: String) -> ResponseFuture {
+fn ready(text: String) -> ResponseFuture {
     Box::pin(std::future::ready(Ok(text)))
 }
 

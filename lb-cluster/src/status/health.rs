@@ -14,61 +14,61 @@ const VERDICTS: [Ruling; 5] = [Ruling::Up, Ruling::Stopping, Ruling::Down, Rulin
 
 /// One node's view of server health. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Report {
+pub(super) struct Report {
     /// Whether the nodes share their health check results: `on`, `off`, or `alone` if sharing is enabled
     /// but suspended for lack of a quorum.
-    pub sharing: &'static str,
+    sharing: &'static str,
     /// Whether this node trusts the results of its own health checks. It stops doing so when most of the
     /// servers that it checks fail at once, which suggests a local network fault.
-    pub trusts_itself: bool,
+    trusts_itself: bool,
     /// Servers in this node's configuration.
-    pub servers: Vec<Server>,
+    servers: Vec<Server>,
     /// Cluster-wide health states of servers that are configured on other nodes but not on this one.
-    pub elsewhere: Vec<ForeignServer>,
+    elsewhere: Vec<ForeignServer>,
 }
 
 /// Shared health status of one server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Server {
+struct Server {
     /// Server name, as `BACKEND/SERVER`.
-    pub name: String,
+    name: String,
     /// Identifier shared by all nodes that check this server with the same settings.
-    pub id: String,
+    id: String,
     /// Health verdict that the cluster has agreed on, or `own` if this node uses only its own checks.
-    pub verdict: &'static str,
+    verdict: &'static str,
     /// Time at which the cluster agreed on the server's current health state, in milliseconds since the
     /// Unix epoch; `None` for a server that is up.
-    pub since: Option<u64>,
+    since: Option<u64>,
     /// The server state that this node currently uses when it routes traffic.
-    pub here: &'static str,
+    here: &'static str,
     /// Node responsible for checking the server.
-    pub prober: Option<String>,
+    prober: Option<String>,
     /// The health check result of each node that currently checks the server.
-    pub views: Vec<Observation>,
+    views: Vec<Observation>,
 }
 
 /// One node's health check result for a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Observation {
+struct Observation {
     /// Name of the observing node.
-    pub node: String,
+    node: String,
     /// The server's state according to the health checks of the observing node.
-    pub sees: &'static str,
+    sees: &'static str,
     /// Whether the last check passed.
-    pub passed: bool,
+    passed: bool,
     /// Status code of the last check, such as `L4OK`.
-    pub status: &'static str,
+    status: &'static str,
 }
 
 /// A server that is configured only on other nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct ForeignServer {
+struct ForeignServer {
     /// Server name, as `BACKEND/SERVER`.
-    pub name: String,
+    name: String,
     /// Health verdict that the cluster has agreed on.
-    pub verdict: &'static str,
+    verdict: &'static str,
     /// Node that proposed this health verdict to the cluster.
-    pub by: String,
+    by: String,
 }
 
 impl Report {

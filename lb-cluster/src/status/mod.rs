@@ -10,7 +10,6 @@ mod health;
 mod maintenance;
 pub(crate) mod membership;
 mod metrics;
-#[doc(hidden)]
 pub mod overview;
 mod panel;
 mod reachability;
@@ -20,7 +19,8 @@ mod role_name;
 mod step_down;
 
 pub(crate) use error::CommandError;
-pub use report::{About, Report};
+pub(crate) use report::About;
+pub use report::Report;
 pub(crate) use restart::restart_flag_name;
 
 use crate::control::{DriverCommand, DriverFlags, View};
@@ -70,7 +70,6 @@ pub(crate) struct Group {
 impl Observer {
     /// Replaces the VIPs of a cluster that has one group, all on interfaces. The privileged helpers receive the
     /// list separately.
-    #[doc(hidden)]
     pub fn set_vips(&self, vips: Vec<lb_vip::kernel::InterfaceAddress>) {
         self.flags.reloaded_vips.send_replace(vips);
     }
@@ -113,7 +112,7 @@ impl Observer {
     }
 
     /// Returns each `routed` and `anycast` address, with the reason if this node does not announce it.
-    pub(crate) fn routes(&self) -> Vec<(IpAddr, Result<(), &'static str>)> {
+    fn routes(&self) -> Vec<(IpAddr, Result<(), &'static str>)> {
         self.routes.lock().clone()
     }
 
@@ -155,7 +154,7 @@ impl Observer {
 
     /// Returns the cluster's runtime API commands, metrics and statistics page sections, for registration
     /// with the proxy.
-    pub fn extension(&self) -> Extension {
+    pub(crate) fn extension(&self) -> Extension {
         let for_metrics = self.clone();
         let for_panels = self.clone();
         let mut commands = command::all(self);

@@ -71,7 +71,7 @@ pub(crate) struct Findings {
 pub struct Overview {
     pub cluster: String,
     pub node: String,
-    pub state: State,
+    state: State,
     /// Whether this node votes, and has caught up with a leader.
     pub is_member: bool,
     problems: Vec<Problem>,
@@ -115,7 +115,7 @@ struct Node {
 
 #[derive(Serialize, Deserialize)]
 pub struct Vip {
-    pub address: IpAddr,
+    address: IpAddr,
     pub holder: Option<String>,
 }
 
@@ -217,7 +217,6 @@ impl Overview {
 
     /// Returns the exit code of `lb cluster status`: 0 if all is well, 1 for warnings and 2 for an outage. Monitoring
     /// scripts rely on 2 meaning the loss of a VIP or of the quorum.
-    #[doc(hidden)]
     pub fn exit_code(&self) -> u8 {
         // Only the problems of the proxies' traffic list `nodes`. They count at most as warnings here.
         let is_outage = |problem: &Problem| problem.severity == State::Critical && problem.nodes.is_empty();
@@ -226,7 +225,6 @@ impl Overview {
     }
 
     /// Returns whether nodes other than `name` hold all addresses.
-    #[doc(hidden)]
     pub fn is_served_without(&self, name: &str) -> bool {
         let is_other = |holder: &Option<String>| holder.as_deref().is_some_and(|holder| holder != name);
         self.vips.iter().all(|vip| is_other(&vip.holder))

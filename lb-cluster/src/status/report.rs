@@ -13,144 +13,141 @@ use std::time::{Duration, Instant};
 
 /// Node and cluster settings that are fixed while the node runs.
 #[derive(Clone)]
-pub struct About {
+pub(crate) struct About {
     /// Name of the cluster.
-    pub cluster: String,
+    pub(crate) cluster: String,
     /// This node's name, address and witness flag.
-    pub me: Member,
+    pub(crate) me: Member,
     /// All nodes listed in the configuration.
-    pub listed: Vec<Member>,
+    pub(crate) listed: Vec<Member>,
     /// Each VIP and how an expired lease is enforced for it: `kernel` (nftables blocks its traffic) or `weak`
     /// (the address expires from the interface).
-    pub addresses: Vec<(IpAddr, &'static str)>,
+    pub(crate) addresses: Vec<(IpAddr, &'static str)>,
     /// Minimum and maximum Raft election timeout.
-    pub election: (Duration, Duration),
+    pub(crate) election: (Duration, Duration),
     /// Interval between the leader's heartbeats.
-    pub heartbeat: Duration,
+    pub(crate) heartbeat: Duration,
     /// Credentials with which this node authenticates to its peers.
-    pub identity: Identity,
+    pub(crate) identity: Identity,
 }
 
 /// Snapshot of one node's view of the cluster. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Report {
     /// Name of the cluster.
-    pub cluster: String,
+    pub(super) cluster: String,
     /// Name of this node.
-    pub node: String,
+    pub(crate) node: String,
     /// This node's Raft role, or `silent` until it has started and caught up with the others.
-    pub role: &'static str,
+    pub(super) role: &'static str,
     /// Current Raft term.
-    pub term: u64,
+    pub(super) term: u64,
     /// Whether this node is in contact with a leader or, as the leader, with a majority.
     pub quorum: bool,
     /// Name of the Raft leader, if known.
     pub leader: Option<String>,
     /// Name of the VIP holder, if known.
-    pub holder: Option<String>,
+    pub(super) holder: Option<String>,
     /// Whether this node holds the VIPs.
-    pub holds: bool,
+    pub(super) holds: bool,
     /// Whether `spread on` is in effect, so that different nodes can hold different VIPs.
-    pub is_spread: bool,
+    pub(super) is_spread: bool,
     /// Status of each VIP.
-    pub addresses: Vec<Address>,
+    pub(crate) addresses: Vec<Address>,
     /// Lease length in milliseconds: how long a leader may serve the VIPs after a majority has acknowledged
     /// it.
-    pub lease: u64,
+    pub(super) lease: u64,
     /// Remaining lease time in milliseconds, if this node holds the VIPs.
-    pub lease_left: Option<u64>,
+    pub(super) lease_left: Option<u64>,
     /// Minimum and maximum Raft election timeout, in milliseconds.
-    pub election_timeout: [u64; 2],
+    pub(super) election_timeout: [u64; 2],
     /// Interval between the leader's heartbeats, in milliseconds.
-    pub heartbeat: u64,
+    pub(super) heartbeat: u64,
     /// Index of the last Raft log entry.
-    pub last: Option<u64>,
+    pub(super) last: Option<u64>,
     /// Index of the last applied Raft log entry.
-    pub applied: Option<u64>,
+    pub(super) applied: Option<u64>,
     /// Days until this node's certificate expires.
-    pub certificate_days: Option<i32>,
+    pub(crate) certificate_days: Option<i32>,
     /// The cluster's members, or the configured nodes while no cluster has formed yet.
-    pub nodes: Vec<Node>,
+    pub(crate) nodes: Vec<Node>,
     /// Counters of served peer requests and rejected connections.
-    pub transport: Transport,
+    pub(super) transport: Transport,
     /// Whether this node is no longer a member.
-    #[doc(hidden)]
     pub removed: bool,
     /// Status of two-node failover; `None` unless `pair on` is configured.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub pair: Option<PairStatus>,
+    pub(crate) pair: Option<PairStatus>,
     /// Number of further node failures that the VIPs survive.
-    #[doc(hidden)]
-    pub tolerated_failures: u64,
+    pub(super) tolerated_failures: u64,
 }
 
 /// Failover status of a node in a two-node cluster with `pair on`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct PairStatus {
+pub(crate) struct PairStatus {
     /// Whether this node of a two-node cluster holds the VIPs without a quorum, because its peer is
     /// unreachable.
-    pub alone: bool,
+    pub(crate) alone: bool,
     /// Whether the `tie-breaker` address, which a node of a two-node cluster probes to test its own
     /// connectivity, responds.
-    pub tie_breaker: bool,
+    pub(super) tie_breaker: bool,
 }
 
 /// Status of one VIP.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Address {
     /// The virtual IP address.
-    pub ip: IpAddr,
+    pub(crate) ip: IpAddr,
     /// How an expired lease is enforced: `kernel` (nftables blocks the VIP's traffic) or `weak` (the address
     /// expires from the interface).
     pub guard: &'static str,
     /// Name of the VIP holder, if known.
-    pub holder: Option<String>,
+    pub(crate) holder: Option<String>,
     /// Whether this node holds the VIP.
-    pub holds: bool,
+    pub(crate) holds: bool,
 }
 
 /// Status of one cluster member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Node {
     /// Node name from the configuration.
-    pub name: String,
+    pub(crate) name: String,
     /// Raft node ID in hexadecimal; `None` until the node has joined.
-    pub id: Option<String>,
+    pub(super) id: Option<String>,
     /// Address on which the node accepts peer connections.
-    pub address: String,
+    pub(super) address: String,
     /// The node's role, as far as the reporting node can determine it.
-    pub role: &'static str,
+    pub(super) role: &'static str,
     /// Whether the node is a Raft voter.
-    pub votes: bool,
+    pub(super) votes: bool,
     /// Time since the last contact with the node.
     #[serde(rename = "heard")]
-    pub last_contact_ms: Option<u64>,
+    pub(super) last_contact_ms: Option<u64>,
     /// Whether the node has been in contact recently, or `None` if unknown. Always true for the
     /// local node.
     pub reachable: Option<bool>,
     /// Whether the node is in maintenance.
     pub maintenance: bool,
     /// Whether the node responds over TCP, but not to datagrams.
-    pub tcp_only: bool,
+    pub(super) tcp_only: bool,
 }
 
 /// Counters of the peer transport.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Transport {
+pub(super) struct Transport {
     /// Peer requests that this node has served.
-    pub requests: u64,
+    pub(super) requests: u64,
     /// Connections rejected because the source address belongs to no member.
-    pub strangers: u64,
+    pub(super) strangers: u64,
     /// Connections rejected by the per-source connection limit.
-    pub crowded: u64,
+    pub(super) crowded: u64,
     /// Number of failed handshakes on connections from other nodes.
-    pub handshakes: u64,
+    pub(super) handshakes: u64,
     /// Number of peer connections rejected because the peer's `cluster` section has different settings from
     /// this node's.
-    pub terms: u64,
+    pub(super) terms: u64,
     /// Malformed frames received.
-    pub malformed: u64,
+    pub(super) malformed: u64,
 }
 
 impl From<Counted> for Transport {

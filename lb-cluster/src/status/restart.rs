@@ -35,7 +35,6 @@ impl Observer {
     /// # Errors
     /// Fails if the restart could cause a long outage of the VIPs. With `is_forced`, a peer that has not rejoined after
     /// its own restart is no reason to fail.
-    #[doc(hidden)]
     pub fn await_restart_turn(
         &self,
         is_forced: bool,
@@ -99,7 +98,6 @@ impl Observer {
     }
 
     /// Blocks until this node has rejoined the cluster or has stopped, and lets the next node restart.
-    #[doc(hidden)]
     pub fn end_restart_turn(&self) {
         let began = now();
         let mut started = None;
@@ -122,7 +120,6 @@ impl Observer {
     }
 
     /// Blocks until this newly started node has its peers' stick tables, holds a VIP, or has waited for too long.
-    #[doc(hidden)]
     pub fn wait_for_tables(&self) {
         let began = now();
         let holds_vip = || {
@@ -161,13 +158,11 @@ impl Observer {
     }
 
     /// Returns what the restarted node needs in order to continue the trial of a pushed configuration.
-    #[doc(hidden)]
     pub fn export_push(&self) -> Vec<u8> {
         self.files.export()
     }
 
     /// Restores the state from [`Self::export_push`]. `has_failed` is whether the new configuration failed to start.
-    #[doc(hidden)]
     pub fn import_push(&self, state: &[u8], has_failed: bool) {
         self.files.import(state, has_failed);
     }

@@ -29,7 +29,7 @@ impl Announcer {
     }
 
     /// Returns whether an announcement is due, and if so records it as sent.
-    pub fn due(&mut self, now: Moment) -> bool {
+    pub(crate) fn due(&mut self, now: Moment) -> bool {
         let due = self.last.is_none_or(|last| now >= last + self.pause());
         if due {
             self.sent = self.sent.saturating_add(1);

@@ -63,7 +63,7 @@ impl DefaultVipBackend {
     }
 
     /// Makes the node healthy only while the `track-script` commands monitored by `watch` pass.
-    pub fn watching(self, watch: Option<Watch>) -> Self {
+    fn watching(self, watch: Option<Watch>) -> Self {
         self.watching_with(watch.map(|watch| Arc::new(Mutex::new(watch))))
     }
 
@@ -75,7 +75,6 @@ impl DefaultVipBackend {
     }
 
     /// Enables pair mode (failover in a two-node cluster without a quorum) if `prober` is given.
-    #[doc(hidden)]
     pub fn with_prober(mut self, prober: Option<impl Prober + 'static>) -> Self {
         self.prober = prober.map(|prober| Box::new(prober) as _);
         self
@@ -88,14 +87,12 @@ impl DefaultVipBackend {
     }
 
     /// Adds the group's own scripts and preemption delay.
-    #[doc(hidden)]
     pub fn with_policy(mut self, policy: GroupPolicy) -> Self {
         self.policy = policy;
         self
     }
 
     /// Adds the channel to the group's session agent, if it has one.
-    #[doc(hidden)]
     pub fn with_sessions(mut self, agent: Option<std::os::fd::OwnedFd>, traffic_threads: usize) -> Self {
         self.sessions =
             agent.map(|agent| SessionParts { lease: self.listen_lease.clone(), agent, traffic_threads });

@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 /// Operation that a VIP backend performs without blocking. Commands have no result; a later
 /// [`BackendHandle::status`] reports their effect.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub enum VipCommand<'a> {
     /// Installs the guard (the VIP packet filter) in its blocking state.
     RebuildGuard,
@@ -71,7 +70,6 @@ pub enum VipCommand<'a> {
 ///
 /// `status` is not called more often, because it reads from a socket and reports each event only once. Values
 /// that are needed between those calls, or only rarely, have their own methods.
-#[doc(hidden)]
 pub struct BackendHandle(Box<dyn VipBackend>);
 
 impl BackendHandle {
@@ -121,7 +119,6 @@ impl BackendHandle {
     }
 
     /// Returns whether this node has yet to reach one of the proxy's backends, as after its start or a cut.
-    #[doc(hidden)]
     pub fn is_unverified(&self) -> bool {
         self.0.is_unverified()
     }

@@ -28,7 +28,6 @@ const GUARD_LOSS_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Dur
 const BACKOFF_RESET_TIME: Duration = Duration::from_secs(10);
 
 /// Maximum time for which connections are kept behind the closed guard, in case this node reacquires the VIPs.
-#[doc(hidden)]
 pub const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// Inputs to one step of the VIP state machine.
@@ -152,7 +151,6 @@ impl Holder {
     }
 
     /// Returns when this node acquired the VIPs, if it holds them.
-    #[doc(hidden)]
     pub fn held_since(&self) -> Option<Moment> {
         self.active_lease.map(|active| active.since)
     }
@@ -160,7 +158,6 @@ impl Holder {
     /// Switches to the Raft term `term` without releasing the VIPs. If this node does not hold the VIPs, it
     /// may now acquire them in that term. A two-node cluster uses this to keep serving when it loses or
     /// regains its quorum.
-    #[doc(hidden)]
     pub fn continue_in(&mut self, term: u64) {
         self.active_lease = self.active_lease.map(|active| ActiveLease { term, ..active });
         self.term = term;
@@ -168,38 +165,32 @@ impl Holder {
     }
 
     /// Sets the length of future renewals.
-    #[doc(hidden)]
     pub fn set_lease(&mut self, lease: Lease) {
         self.lease = lease;
     }
 
     /// Returns the start of the current lease, which is the value of [`Inputs::acked`] that gives its expiry.
-    #[doc(hidden)]
     pub fn lease_start(&self) -> Option<Moment> {
         self.held_until()?.checked_sub(self.lease.length())
     }
 
     /// Returns the term in which this node holds the VIPs.
-    #[doc(hidden)]
     pub fn held_term(&self) -> Option<u64> {
         self.active_lease.map(|active| active.term)
     }
 
     /// Records that the connections outlive the release of the VIPs.
-    #[doc(hidden)]
     pub fn pause(&mut self, now: Moment) {
         self.paused = Some((self.term, now));
     }
 
     /// Records that the paused connections have been reset or have begun to drain.
-    #[doc(hidden)]
     pub fn cancel_pause(&mut self) {
         self.paused = None;
     }
 
     /// Ends the pause if the connections can no longer resume, and returns the reason. `other_term` returns the
     /// term in which another node is known to have acquired the VIPs.
-    #[doc(hidden)]
     pub fn end_pause(
         &mut self,
         now: Moment,

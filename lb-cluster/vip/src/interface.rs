@@ -21,7 +21,6 @@ pub trait VipBackend: Send {
     fn close(&mut self);
     /// Like [`Self::close`], but keeps the connections until the next `close`, in case the guard opens again.
     /// Requires [`Self::spares`].
-    #[doc(hidden)]
     fn pause(&mut self) {
         self.close();
     }
@@ -34,12 +33,10 @@ pub trait VipBackend: Send {
     /// Returns the backend's current status.
     fn sense(&mut self) -> VipStatus;
     /// Returns why the last [`Self::sense`] reported this node as unfit, if the backend can tell.
-    #[doc(hidden)]
     fn defects(&self) -> Defects {
         Defects::default()
     }
     /// Returns whether this node has yet to reach one of the proxy's backends, as after its start or a cut.
-    #[doc(hidden)]
     fn is_unverified(&self) -> bool {
         false
     }
@@ -63,24 +60,18 @@ pub trait VipBackend: Send {
     /// extend the time.
     fn drain(&mut self, _until: Instant) {}
     /// Routes the new connections of programs on this node to the new holder, for the rest of the drain.
-    #[doc(hidden)]
     fn divert(&mut self) {}
     /// Keeps the kernel from resetting unknown connections to the VIPs, until the session agent holds their packets.
-    #[doc(hidden)]
     fn mute_resets(&mut self) {}
     /// Starts or stops suppressing the resets of unknown connections to the VIPs, which a paused node may still have.
-    #[doc(hidden)]
     fn set_sparing(&mut self, _is_sparing: bool) {}
     /// Routes these connections of programs on this node to the new holder, which continues them.
-    #[doc(hidden)]
     fn disown(&mut self, _connections: &[Connection]) {}
     /// Takes what the session thread needs, if the group has a session agent.
-    #[doc(hidden)]
     fn take_sessions(&mut self) -> Option<SessionParts> {
         None
     }
     /// Returns the VIPs whose connections can be relayed to this node.
-    #[doc(hidden)]
     fn relayed_vips(&self) -> BTreeSet<IpAddr> {
         BTreeSet::new()
     }
@@ -108,39 +99,31 @@ pub trait VipBackend: Send {
     /// Starts forwarding the packets of the connections in `_added` to the node that serves them,
     /// identified by its MAC addresses in `_places`. Stops forwarding those of the connections in `_ended`.
     /// If both are empty, starts forwarding to the QUIC sockets in `_places`.
-    #[doc(hidden)]
     fn route(&mut self, _places: &[VipLocation], _added: &[Connection], _ended: &[Connection]) {}
     /// Returns whether this node can hold the VIPs as a last resort, when no node is healthy. This can be
     /// true even if [`Self::sense`] reports the node as unhealthy.
-    #[doc(hidden)]
     fn is_degraded(&self) -> bool {
         false
     }
     /// Returns whether updates to the list of relayed connections are still queued. Each call to the `sense`
     /// method applies more of them.
-    #[doc(hidden)]
     fn has_relay_backlog(&self) -> bool {
         false
     }
     /// Returns whether the last call to the `relay` method has yet to take effect.
-    #[doc(hidden)]
     fn is_starting_relay(&self) -> bool {
         false
     }
     /// Stores the encoded message with which the VIP agent reports this process's exit to the peers.
-    #[doc(hidden)]
     fn set_farewell(&mut self, _farewell: &[u8]) {}
     /// Replaces the list of the VIPs that drain, after a reload has changed those of the VIP agent.
-    #[doc(hidden)]
     fn set_vips(&mut self, _vips: &[InterfaceAddress]) {}
     /// Returns the group's own scripts and preemption delay.
-    #[doc(hidden)]
     fn policy(&mut self) -> Option<&mut GroupPolicy> {
         None
     }
     /// Returns the object that probes the tie-breaker address and the VIPs. Only a two-node cluster (pair
     /// mode) has one.
-    #[doc(hidden)]
     fn prober(&mut self) -> Option<&mut dyn Prober> {
         None
     }
@@ -148,7 +131,6 @@ pub trait VipBackend: Send {
 
 /// The resources of a VIP group's session thread.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct SessionParts {
     pub lease: lb_proxy::base::lease::ListenLease,
     /// The channel to the session agent.

@@ -41,28 +41,22 @@ mod announce;
 mod backend;
 mod drain;
 mod handle;
-#[doc(hidden)]
 pub mod handover;
 mod holder;
 mod interface;
 pub mod kernel;
 mod lease;
 pub mod notify;
-#[doc(hidden)]
 pub mod pair;
 mod preference;
-#[doc(hidden)]
 pub mod route;
 mod sys;
-#[doc(hidden)]
 pub mod tie_breaker;
 pub mod track;
 
 pub use announce::Announcer;
 pub use backend::DefaultVipBackend;
-#[doc(hidden)]
 pub use handle::{BackendHandle, VipCommand};
-#[doc(hidden)]
 pub use holder::MAX_PAUSE;
 pub use holder::{Action, Holder, Inputs, Reason};
 pub use interface::{SessionParts, VipBackend, VipStatus};

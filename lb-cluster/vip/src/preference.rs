@@ -42,7 +42,6 @@ pub struct Preference {
     /// Number of past VIP moves that are too old to lengthen the wait before the next move.
     expired_moves: u32,
     /// `preempt-delay`, which replaces the initial wait.
-    #[doc(hidden)]
     pub delay: Option<Duration>,
 }
 

@@ -136,7 +136,7 @@ impl ProbeSettings {
 ///
 /// # Errors
 /// Fails without `CAP_NET_RAW`.
-pub fn open(
+fn open(
     vips: Vec<InterfaceAddress>,
     tie_breaker: Option<IpAddr>,
 ) -> io::Result<(RemoteProber, ProbeService)> {

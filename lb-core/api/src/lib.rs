@@ -36,7 +36,6 @@ use lb_proxy::model::service::{Answer, Applet, Service};
 use std::sync::Arc;
 
 /// Provides `use-service api`.
-#[doc(hidden)]
 pub static MODULE: Module = Module {
     name: "api",
     services: &[ServiceSpec {

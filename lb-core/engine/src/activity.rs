@@ -15,27 +15,27 @@ use std::time::{Duration, Instant};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ThreadActivity {
     /// Number of live tasks.
-    pub tasks: u64,
+    pub(crate) tasks: u64,
     /// Number of client connections, including idle ones, plus the number of accept loops.
-    pub woken: u64,
+    pub(crate) woken: u64,
     /// Number of active HTTP exchanges, TCP sessions and runtime API sessions.
-    pub sessions: u64,
+    pub(crate) sessions: u64,
     /// Number of idle server connections.
-    pub idle_servers: u64,
+    pub(crate) idle_servers: u64,
     /// Number of idle buffer sets in this thread's pool. One set holds the buffers for one HTTP request.
-    pub sets: u64,
+    pub(crate) sets: u64,
     /// Number of pooled large buffers available for long bodies.
     pub large: u64,
     /// CPU time consumed since the thread started.
     pub cpu: Duration,
     /// Number of voluntary context switches.
-    pub waits: u64,
+    pub(crate) waits: u64,
     /// Number of involuntary context switches.
-    pub preempted: u64,
+    pub(crate) preempted: u64,
 }
 
 /// Returns the activity statistics of the calling thread.
-pub fn thread_activity() -> ThreadActivity {
+pub(crate) fn thread_activity() -> ThreadActivity {
     let (sets, large) = work::pooled();
     let usage = getrusage(UsageWho::RUSAGE_THREAD).ok();
     let micros = |time: TimeVal| Duration::from_micros(time.num_microseconds().unsigned_abs());

@@ -37,7 +37,7 @@ impl Extension {
 
 /// Maximum size in bytes of a command plus its payload, for commands that modify cluster state. All
 /// other commands must fit in `tune.bufsize`.
-pub const LONGEST_PAYLOAD: usize = 4 << 20;
+pub(crate) const LONGEST_PAYLOAD: usize = 4 << 20;
 
 /// The output of a command, or its error message.
 pub type CommandResult = Result<String, String>;
@@ -84,7 +84,6 @@ pub struct Panel {
 impl Panel {
     /// Header of a first column that holds `BACKEND/SERVER`. The page shows only the rows within its scope, and
     /// limits their number.
-    #[doc(hidden)]
     pub const SERVER_COLUMN: &'static str = "Backend/server";
 }
 

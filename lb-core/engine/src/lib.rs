@@ -40,13 +40,11 @@ mod dns;
 pub mod engine;
 pub mod extension;
 mod hold;
-#[doc(hidden)]
 pub mod judge;
 pub mod listen;
 mod ocsp_update;
 mod peers;
 pub mod stats;
-#[doc(hidden)]
 pub mod status;
 mod sys;
 mod syslog;

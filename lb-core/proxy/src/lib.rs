@@ -125,20 +125,12 @@
 //!   computes the position in one TCP stream from the position in the other. The session does not use its sockets while
 //!   the privileged VIP agent is working on them.
 
-#[doc(hidden)]
 pub mod base;
-#[doc(hidden)]
 pub mod builtin;
-#[doc(hidden)]
 pub mod change;
 pub mod compile;
-#[doc(hidden)]
 pub mod model;
-#[doc(hidden)]
 pub mod serve;
-#[doc(hidden)]
 pub mod testing;
-#[doc(hidden)]
 pub mod transfer;
-#[doc(hidden)]
 pub mod upstream;

@@ -40,7 +40,7 @@ pub fn frontend(text: &str) -> Result<Arc<Frontend>, Vec<Diagnostic>> {
 }
 
 /// Compiles an HTTP frontend named `f` containing the given directives.
-pub fn http_frontend(lines: &str) -> Arc<Frontend> {
+pub(crate) fn http_frontend(lines: &str) -> Arc<Frontend> {
     let text = format!(
         "defaults
             mode http

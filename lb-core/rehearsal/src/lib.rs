@@ -27,7 +27,6 @@
 //!
 //! A new lint check needs a row in `lint/checks.rs` and in the manual. It is reported with the requests that prove it,
 //! or from `lint/inspect` with a reason.
-#![doc(hidden)]
 
 mod absent;
 mod acme;

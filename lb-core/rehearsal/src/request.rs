@@ -30,7 +30,7 @@ pub struct Request {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub via: Option<IpAddr>,
     #[serde(skip)]
-    pub experiment: Option<Experiment>,
+    pub(crate) experiment: Option<Experiment>,
     pub response: Response,
     /// Values of the fetches, converters and actions that depend on live state.
     #[serde(deserialize_with = "texts")]
@@ -59,7 +59,7 @@ impl fmt::Display for Version {
 
 /// A departure from an ordinary rehearsal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Experiment {
+pub(crate) enum Experiment {
     /// No rule refuses the request, which shows what the rules protect.
     Unguarded,
     /// The caches keep their entries for later requests.
@@ -130,7 +130,7 @@ pub struct Response {
     pub body: String,
     /// Whether the server closes the connection instead.
     #[serde(skip)]
-    pub is_missing: bool,
+    pub(crate) is_missing: bool,
 }
 
 /// Accepts numbers and booleans as text.

@@ -20,7 +20,6 @@ use openssl::x509::{X509, X509NameBuilder, X509Req};
 
 /// Algorithm and size of generated keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum KeyType {
     /// ECDSA on the named curve.
     Curve(String),
@@ -29,11 +28,9 @@ pub enum KeyType {
 }
 
 /// The private key of an ACME account.
-#[doc(hidden)]
 pub struct Account(PKey<Private>);
 
 /// Encodes bytes as unpadded base64url, as ACME requires.
-#[doc(hidden)]
 pub fn encode(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
@@ -70,7 +67,6 @@ fn generate_key(kind: &KeyType) -> Result<PKey<Private>, ErrorStack> {
 
 /// The request-specific fields of a JWS protected header (RFC 8555, section 6.2).
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct JwsHeader<'a> {
     /// URL to which the request is sent.
     pub url: &'a str,
@@ -200,7 +196,6 @@ impl JwsCurve {
 ///
 /// # Errors
 /// Fails if the TLS library runs out of memory.
-#[doc(hidden)]
 pub fn create_csr(
     names: &[String],
     kind: &KeyType,

@@ -24,7 +24,6 @@ const MAX_SECRETS: usize = 16;
 
 /// A captured ClientHello, with each list truncated to `tune.ssl.capture-buffer-size`.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct CapturedHello {
     /// The ClientHello's `legacy_version`.
     pub version: u16,
@@ -56,7 +55,6 @@ struct CaptureState {
 
 /// Captured session data that is available to sample fetches.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct CapturedData {
     pub hello: Option<CapturedHello>,
     pub secrets: Vec<(String, String)>,
@@ -70,7 +68,6 @@ pub struct CapturedData {
 }
 
 /// Returns whether a sample fetch needs captured session data.
-#[doc(hidden)]
 pub fn needs_capture(fetch: &str) -> bool {
     const SUFFIXES: [&str; 6] =
         ["_random", "_session_key", "_unique_id", "_secret", "_traffic_secret_0", "_crtname"];

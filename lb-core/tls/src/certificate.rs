@@ -6,7 +6,6 @@ use openssl::x509::{GeneralNameRef, X509, X509NameEntryRef, X509NameRef};
 
 /// Selects a certificate's subject or issuer name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Side {
     Subject,
     Issuer,
@@ -14,7 +13,6 @@ pub enum Side {
 
 /// Selects the part of a distinguished name that a fetch returns.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct DnSelector {
     /// Attribute type, such as `CN`; `None` selects the whole name.
     part: Option<String>,
@@ -44,7 +42,7 @@ impl DnSelector {
     }
 
     /// Extracts the selected part of the name for display, or `None` if it is absent.
-    pub fn read(&self, certificate: &X509, side: Side) -> Option<String> {
+    pub(crate) fn read(&self, certificate: &X509, side: Side) -> Option<String> {
         self.select(certificate, side).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
     }
 
@@ -95,13 +93,11 @@ fn attribute_type(entry: &X509NameEntryRef) -> String {
 }
 
 /// Returns the type and value of a distinguished name attribute.
-#[doc(hidden)]
 pub fn entry(entry: &X509NameEntryRef) -> Option<(String, String)> {
     Some((attribute_type(entry), String::from_utf8_lossy(entry.data().as_slice()).into_owned()))
 }
 
 /// Formats the subject alternative names as `DNS:a.test, IP Address:192.0.2.1`.
-#[doc(hidden)]
 pub fn subject_alt_names(certificate: &X509) -> String {
     join_alt_names(certificate, |name| {
         let mut text = textual_name(name).or_else(|| crate::sys::general_name_text(name))?;
@@ -136,46 +132,38 @@ fn textual_name(name: &GeneralNameRef) -> Option<String> {
     name.uri().map(|uri| format!("URI:{uri}"))
 }
 
-#[doc(hidden)]
 pub fn serial(certificate: &X509) -> Option<Vec<u8>> {
     let bytes = certificate.serial_number().to_bn().ok()?.to_vec();
     Some(if bytes.is_empty() { vec![0] } else { bytes })
 }
 
-#[doc(hidden)]
 pub fn sha1(certificate: &X509) -> Option<Vec<u8>> {
     certificate.digest(MessageDigest::sha1()).ok().map(|digest| digest.to_vec())
 }
 
-#[doc(hidden)]
 pub fn der(certificate: &X509) -> Option<Vec<u8>> {
     certificate.to_der().ok()
 }
 
 /// Returns the certificate's one-based version.
-#[doc(hidden)]
 pub fn version(certificate: &X509) -> i64 {
     i64::from(crate::sys::certificate_version(certificate)) + 1
 }
 
-#[doc(hidden)]
 pub fn not_before(certificate: &X509) -> Option<String> {
     compact_time(&certificate.not_before().to_string())
 }
 
-#[doc(hidden)]
 pub fn not_after(certificate: &X509) -> Option<String> {
     compact_time(&certificate.not_after().to_string())
 }
 
 /// Returns the short name of the certificate's signature algorithm.
-#[doc(hidden)]
 pub fn signature_algorithm(certificate: &X509) -> Option<String> {
     short_name(certificate.signature_algorithm().object().nid())
 }
 
 /// Returns the short name of the certificate's public key algorithm.
-#[doc(hidden)]
 pub fn key(certificate: &X509) -> Option<String> {
     short_name(Nid::from_raw(certificate.public_key().ok()?.id().as_raw()))
 }

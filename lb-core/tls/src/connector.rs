@@ -36,7 +36,6 @@ const NO_CA_FILE: &str = "verify is enabled by default but no CA file specified.
 type LastSession = Arc<Mutex<Option<(Option<String>, SslSession)>>>;
 
 /// A compiled sample expression that yields the SNI. This crate only stores it; lb-proxy evaluates it.
-#[doc(hidden)]
 pub trait SniExpression: Any + Send + Sync {
     /// Returns the expression as written in the configuration.
     fn source(&self) -> &str;
@@ -45,7 +44,6 @@ pub trait SniExpression: Any + Send + Sync {
 /// Sources of the SNI sent to a server: the `sni` expression, the request's host or the health check's
 /// host.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct SniSources {
     /// The `sni` expression.
     pub explicit: Option<Box<dyn SniExpression>>,
@@ -60,7 +58,6 @@ pub struct SniSources {
 
 /// Whether connections to a server carry HTTP or raw bytes. Traffic and health checks can differ.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct HttpUse {
     pub in_traffic: bool,
     pub in_checks: bool,
@@ -94,7 +91,6 @@ pub struct Connector {
     for_traffic: i8,
     /// Whether health checks use TLS. `check-ssl` enables this. So does `ssl`, unless the check has its own
     /// `addr` or `port`.
-    #[doc(hidden)]
     pub for_checks: bool,
     /// Whether a server name that is an IP address is left out of the SNI; see
     /// [`SniSources::omits_ip_sni`].
@@ -102,13 +98,10 @@ pub struct Connector {
     /// Whether the server's certificate is verified.
     verifies: bool,
     /// Expression that yields the SNI.
-    #[doc(hidden)]
     pub name: Option<Box<dyn SniExpression>>,
     /// SNI for health checks (`check-sni`).
-    #[doc(hidden)]
     pub check_name: Option<String>,
     /// ALPN protocols offered by health checks (`check-alpn`).
-    #[doc(hidden)]
     pub check_protocols: Option<Protocols>,
     /// `verifyhost`: the name that the certificate must match if no SNI is sent.
     host: Option<String>,
@@ -213,7 +206,6 @@ impl Connector {
     ///
     /// # Errors
     /// Returns HAProxy's error message for invalid settings.
-    #[doc(hidden)]
     pub fn compile(
         line: &ServerLine,
         sni_sources: SniSources,
@@ -292,28 +284,24 @@ impl Connector {
     }
 
     /// Returns the name to use for traffic if the SNI expression has no value. Only the system's CAs need one.
-    #[doc(hidden)]
     #[inline]
     pub fn default_name(&self) -> Option<&str> {
         self.default_name.as_ref().map(|name| name.text.as_str())
     }
 
     /// Builds the TLS context now, so that the first connection does not have to.
-    #[doc(hidden)]
     pub fn prepare(&self) {
         // The settings are valid, so this fails only without memory. The first connection then tries again.
         let _ = self.context.load().get_or_build(&self.settings, &self.certificates);
     }
 
     /// Returns whether a TLS version stays enabled although a `no-...` keyword names it.
-    #[doc(hidden)]
     pub fn enables_excluded_version(&self) -> bool {
         self.settings.versions.enables_excluded()
     }
 
     /// Returns whether `other`, which was compiled from the same `server` line, has the same settings and file
     /// contents. Connections that one connector has opened are then valid for both.
-    #[doc(hidden)]
     pub fn has_same_configuration(&self, other: &Self) -> bool {
         let own = self.context.load();
         let theirs = other.context.load();
@@ -329,7 +317,6 @@ impl Connector {
 
     /// Returns the configured `ssl` setting as written in server state files: 1 for `ssl`, 0 for off, and -1
     /// for an explicit `no-ssl`.
-    #[doc(hidden)]
     #[inline]
     pub fn ssl_state_code(&self) -> i8 {
         self.for_traffic
@@ -370,13 +357,11 @@ impl Connector {
     }
 
     /// Returns whether the SNI may vary between requests.
-    #[doc(hidden)]
     pub fn has_dynamic_sni(&self) -> bool {
         self.name.as_ref().is_some_and(|name| !is_constant(name.source()))
     }
 
     /// Returns whether the server has `allow-0rtt`.
-    #[doc(hidden)]
     pub fn allows_early_data(&self) -> bool {
         self.settings.allow_0rtt == Some(true)
     }
@@ -388,7 +373,6 @@ impl Connector {
     ///
     /// # Errors
     /// Fails if the handshake fails or the deadline expires.
-    #[doc(hidden)]
     pub async fn connect(
         &self,
         io: Io,
@@ -444,7 +428,6 @@ impl Connector {
     ///
     /// # Errors
     /// Fails if `sni` is invalid.
-    #[doc(hidden)]
     pub fn quic_session(&self, sni: Option<&str>) -> Result<Ssl, Failure> {
         self.validate_sni(sni)?;
         self.session(sni).map_err(|error| Failure::Refused(library_reason(&error)))
@@ -583,7 +566,6 @@ impl ClientContext {
 }
 
 /// Returns whether an SNI expression is a constant string.
-#[doc(hidden)]
 pub fn is_constant(expression: &str) -> bool {
     expression.starts_with("str(") && !expression.contains("),")
 }

@@ -31,7 +31,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Creates TLS sessions for the clients of a `bind` line.
-#[doc(hidden)]
 pub struct Endpoint {
     /// TLS context in which every handshake starts, before SNI selects a certificate. Like the session
     /// ticket keys, it lasts as long as the `bind` line.
@@ -51,7 +50,6 @@ pub struct Endpoint {
 
 /// Properties of the frontend that affect the TLS setup of its `bind` line.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct EndpointUse {
     /// Whether lb parses the decrypted traffic as HTTP, rather than forwarding it as raw bytes.
     pub speaks_http: bool,
@@ -99,7 +97,6 @@ impl fmt::Debug for Endpoint {
 
 /// Error in the TLS configuration of a `bind` line.
 #[derive(Debug)]
-#[doc(hidden)]
 pub enum EndpointError {
     /// An invalid keyword or referenced file.
     Keyword(String),
@@ -398,13 +395,12 @@ impl Endpoint {
     ///
     /// # Errors
     /// Fails if the TLS library runs out of memory or does not support QUIC.
-    pub fn quic_handshake(&self, parameters: Vec<u8>) -> Result<QuicHandshake, ErrorStack> {
+    pub(crate) fn quic_handshake(&self, parameters: Vec<u8>) -> Result<QuicHandshake, ErrorStack> {
         self.quic_handshake_with_limits(parameters, Vec::new(), None)
     }
 
     /// Starts a handshake like [`Self::quic_handshake`], but resumes only sessions that had the same `limits`.
     /// These are the encoded transport limits that a client remembers with its ticket and applies to early data.
-    #[doc(hidden)]
     pub fn quic_handshake_with_limits(
         &self,
         parameters: Vec<u8>,

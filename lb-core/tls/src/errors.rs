@@ -109,7 +109,6 @@ pub(super) fn number(name: &str) -> Option<u32> {
 }
 
 /// Returns an error's full name: `X509_V_OK` for 0, or the number itself if it is unknown.
-#[doc(hidden)]
 pub fn name(number: i64) -> String {
     let known = usize::try_from(number).ok().and_then(|number| NAMES.get(number.checked_sub(1)?));
     match known {

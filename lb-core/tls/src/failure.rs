@@ -8,7 +8,6 @@ use std::fmt;
 
 /// Reason why a TLS handshake failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Failure {
     /// The handshake timed out.
     Timeout,
@@ -52,7 +51,6 @@ impl Failure {
     }
 
     /// Returns whether the peer has ended the handshake, for example because it does not trust lb's certificate.
-    #[doc(hidden)]
     pub fn is_by_peer(&self) -> bool {
         matches!(self, Self::Aborted(_) | Self::Closed | Self::Broken)
     }
@@ -102,7 +100,6 @@ impl Failure {
 
 /// A failed TLS handshake with a server.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct HandshakeError {
     pub why: Failure,
     /// The underlying library error, if any.
@@ -150,12 +147,10 @@ pub struct LibraryError {
 
 impl LibraryError {
     /// Returns the first error in the library's error stack.
-    #[doc(hidden)]
     pub fn of(error: &Error) -> Option<Self> {
         Self::first_of(error.ssl_error()?)
     }
 
-    #[doc(hidden)]
     pub fn first_of(stack: &openssl::error::ErrorStack) -> Option<Self> {
         let first = stack.errors().first()?;
         let part = first.library().unwrap_or_default();
@@ -165,7 +160,6 @@ impl LibraryError {
     }
 
     /// Returns whether lb rejected the client because no certificate matches its server name.
-    #[doc(hidden)]
     pub fn is_unrecognized_name(&self) -> bool {
         self.code == library::CLIENT_HELLO_REJECTED
     }

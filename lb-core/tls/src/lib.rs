@@ -31,11 +31,9 @@
 
 mod account;
 mod addresses;
-#[doc(hidden)]
 pub mod audit;
 mod ca;
 mod capture;
-#[doc(hidden)]
 pub mod certificate;
 mod cipher_aliases;
 mod companion;
@@ -44,12 +42,10 @@ mod context;
 mod crl;
 mod der;
 mod endpoint;
-#[doc(hidden)]
 pub mod errors;
 mod failure;
 mod generate;
 mod host_name;
-#[doc(hidden)]
 pub mod installation;
 mod list;
 mod multimap;
@@ -62,9 +58,7 @@ mod pem;
 mod policy;
 mod protocols;
 mod provenance;
-#[doc(hidden)]
 pub mod providers;
-#[doc(hidden)]
 pub mod quic;
 mod rehearsal;
 mod session_info;
@@ -78,60 +72,41 @@ mod updates;
 mod verify;
 mod versions;
 
-#[doc(hidden)]
 pub use account::{Account, JwsHeader, KeyType, create_csr, encode};
-#[doc(hidden)]
 pub use capture::{CapturedData, CapturedHello, has_received_hello, needs_capture};
 pub use connector::Connector;
-#[doc(hidden)]
 pub use connector::{HttpUse, SniExpression, SniSources, is_constant};
-#[doc(hidden)]
 pub use context::stapling_outcome;
-#[doc(hidden)]
 pub use endpoint::{Endpoint, EndpointError, EndpointUse};
 pub use failure::LibraryError;
-#[doc(hidden)]
 pub use failure::{Failure, HandshakeError};
-#[doc(hidden)]
 pub use list::CrtListLine;
-#[doc(hidden)]
 pub use ocsp::hex;
-#[doc(hidden)]
 pub use ocsp::text as response_text;
-#[doc(hidden)]
 pub use pair::CertifiedKey;
-#[doc(hidden)]
 pub use passphrase::{decrypt_key, has_encrypted_key};
 pub use pem::{PemError, pem_text};
 #[doc(hidden)]
 pub use protocols::{InvalidProtocolName, Protocols};
-#[doc(hidden)]
 pub use provenance::{OrderOptions, Provenance};
 pub use session_info::SessionInfo;
-#[doc(hidden)]
 pub use store::FormerChains;
-#[doc(hidden)]
 pub use store::decode;
-#[doc(hidden)]
 pub use store::hosts;
 pub use store::{Content, Edit, FileCopy, Kind, Secret, Store};
 pub use tickets::{Seeds, secret};
-#[doc(hidden)]
 pub use updates::{OUTCOMES, Update};
 
 use lb_wire::{clock, net, tls_hello};
 use sys::library;
 
 /// The version of the system's OpenSSL with which lb was built. `None` if the TLS library is bundled.
-#[doc(hidden)]
 pub const SYSTEM_HEADERS: Option<&str> = option_env!("LB_SYSTEM_OPENSSL");
 
 /// Keywords that this build's TLS library does not support, each with its error message.
-#[doc(hidden)]
 pub const UNSUPPORTED_KEYWORDS: &[(&str, &str)] = library::UNSUPPORTED_KEYWORDS;
 
 /// Returns the error message for a keyword that this build's TLS library does not support.
-#[doc(hidden)]
 pub fn unsupported_reason(name: &str) -> Option<&'static str> {
     UNSUPPORTED_KEYWORDS.iter().find(|(keyword, _)| *keyword == name).map(|(_, reason)| *reason)
 }
@@ -142,7 +117,6 @@ pub fn library() -> &'static str {
 }
 
 /// The version of AWS-LC's API, if that is the TLS library.
-#[doc(hidden)]
 pub const AWS_LC_API_VERSION: Option<u32> = library::AWS_LC_API_VERSION;
 
 /// Returns the TLS library's name and the OpenSSL API version that it implements. `.if` conditions in the

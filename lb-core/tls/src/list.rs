@@ -154,7 +154,6 @@ const OPTIONS: [(&str, bool); 23] = [
 const FILE_OPTIONS: [&str; 7] = ["ca-verify-file", "key", "ocsp", "issuer", "sctl", "ocsp-update", "jwt"];
 
 /// The parts of a crt-list line, as written.
-#[doc(hidden)]
 pub struct CrtListLine<'a> {
     pub file: &'a str,
     pub options: &'a str,

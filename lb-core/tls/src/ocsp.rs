@@ -78,7 +78,6 @@ pub(crate) fn next_update(response: &[u8], id: &OcspCertId) -> Option<i64> {
 }
 
 /// Formats a DER response as text, or returns `None` if it cannot be parsed.
-#[doc(hidden)]
 pub fn text(response: &[u8]) -> Option<String> {
     sys::ocsp_text(&*OcspResponse::from_der(response).ok()?)
 }
@@ -94,7 +93,6 @@ pub(crate) fn parts(id: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
 }
 
 /// Encodes bytes as hexadecimal.
-#[doc(hidden)]
 pub fn hex(bytes: &[u8], upper_case: bool) -> String {
     bytes.iter().map(|byte| if upper_case { format!("{byte:02X}") } else { format!("{byte:02x}") }).collect()
 }

@@ -87,7 +87,6 @@ impl CompanionFile {
 
 /// A certificate and its associated data, possibly still incomplete.
 #[derive(Clone, Default)]
-#[doc(hidden)]
 pub struct CertificateDraft {
     /// Whether an offline command such as `lb explain` has read this certificate from its file. The key may then be a
     /// dummy, and need not match. False for the placeholder that replaces an unreadable file.
@@ -114,7 +113,6 @@ pub struct CertificateDraft {
 }
 
 /// A certificate with its matching private key, ready for use.
-#[doc(hidden)]
 pub struct CertifiedKey {
     /// Name in the certificate store and in the runtime API.
     pub(crate) name: Arc<str>,

@@ -2,13 +2,11 @@
 
 /// An ALPN protocol list in wire format, in order of preference.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-#[doc(hidden)]
 pub struct Protocols(Vec<u8>);
 
 /// The error for an ALPN protocol name that is empty or too long (RFC 7301 3.1).
 #[derive(Debug, thiserror::Error)]
 #[error("'alpn' : each protocol name must have 1 to 255 characters")]
-#[doc(hidden)]
 pub struct InvalidProtocolName;
 
 /// HTTP versions that lb supports towards clients and towards servers.

@@ -8,7 +8,6 @@ const PREFIX: &str = "# acme: ";
 const OPTIONS_PREFIX: &str = "# acme-options: ";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Provenance {
     /// URL of the ACME directory.
     pub directory: String,
@@ -20,7 +19,6 @@ pub struct Provenance {
 
 /// The settings of an `acme` section that shape its certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct OrderOptions {
     /// The canonical name of the configured key type.
     pub key_type: String,

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use std::sync::LazyLock;
 
 /// Whether lb implements QUIC for this build's kind of TLS library.
-pub const IS_SUPPORTED: bool = cfg!(not(feature = "aws-lc"));
+pub(crate) const IS_SUPPORTED: bool = cfg!(not(feature = "aws-lc"));
 
 /// Returns whether the running TLS library has the interface that QUIC needs.
 pub fn is_available() -> bool {
@@ -33,7 +33,6 @@ static TRANSPORT_LIMITS: LazyLock<Result<Index<Ssl, Vec<u8>>, ErrorStack>> = Laz
 
 /// Encryption levels, as indices into [`Transcript`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // the names are those of RFC 9001
 pub enum Level {
     Initial,
     Early,

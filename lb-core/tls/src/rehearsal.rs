@@ -26,7 +26,6 @@ pub(crate) fn read(file: &str, world: &dyn World) -> Result<CertificateDraft, Ce
 }
 
 /// What a handshake would negotiate.
-#[doc(hidden)]
 pub struct Rehearsed {
     pub certificate: String,
     pub needs_client_certificate: bool,
@@ -36,7 +35,6 @@ pub struct Rehearsed {
     pub session: SessionInfo,
 }
 
-#[doc(hidden)]
 impl Endpoint {
     /// Returns a generated certificate and key in PEM format, to replace a missing file.
     pub fn placeholder() -> Result<String, String> {

@@ -49,7 +49,6 @@ pub struct SessionInfo {
     /// Result of verifying the peer's certificate; 0 if it was valid or not requested.
     pub verified: i32,
     /// Verification errors in the peer's chain.
-    #[doc(hidden)]
     pub verify_errors: VerifyErrors,
     /// The peer's certificate.
     pub peer: Option<X509>,
@@ -63,7 +62,6 @@ pub struct SessionInfo {
     /// Key exchange group in OpenSSL's numbering; 0 if there is none.
     group: i64,
     /// Extra handshake data, captured only if sample fetches need it.
-    #[doc(hidden)]
     pub captured: Option<Box<CapturedData>>,
     /// The library error that ended the handshake, if any.
     pub error: Option<LibraryError>,
@@ -71,7 +69,6 @@ pub struct SessionInfo {
 
 impl SessionInfo {
     /// Collects the properties of a session whose handshake has completed or failed with `error`.
-    #[doc(hidden)]
     pub fn of(session: &SslRef, error: Option<LibraryError>) -> Self {
         let cipher = session.current_cipher();
         let bits = cipher.map(|cipher| cipher.bits());
@@ -97,7 +94,6 @@ impl SessionInfo {
     }
 
     /// Returns the key exchange group's name, in upper case as in HAProxy.
-    #[doc(hidden)]
     pub fn group(&self) -> Option<String> {
         if self.group == 0 {
             return None;

@@ -39,7 +39,6 @@ pub(crate) enum Verify {
 
 /// TLS settings of one `bind` line, `server` line or crt-list entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-#[doc(hidden)]
 pub struct Settings {
     pub(crate) versions: Versions,
     /// Cipher list for TLS 1.2 and earlier.
@@ -194,12 +193,10 @@ impl Settings {
 
 /// TLS settings from the `global` section.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Defaults {
     /// Whether the configuration is loaded for an offline command such as `lb explain`, which needs no private keys.
     pub(crate) is_rehearsal: bool,
     /// `ocsp-update.httpproxy`: the HTTP proxy through which OCSP responses are fetched.
-    #[doc(hidden)]
     pub ocsp_proxy: Option<String>,
     /// Defaults for `bind` lines.
     pub(crate) bind: Settings,
@@ -407,7 +404,6 @@ impl Defaults {
     }
 
     /// Resolves a CA or CRL path against `ca-base`.
-    #[doc(hidden)]
     pub fn ca_path(&self, path: &str) -> String {
         join_base(self.ca_base.as_deref(), path)
     }

@@ -136,7 +136,6 @@ impl TicketKeys {
 
 /// Ticket keys of the `bind` lines that have no key file.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct DerivedKeys {
     /// Random secrets from which the ticket keys are derived. The cluster replicates them, so that all nodes
     /// derive the same keys.

@@ -14,7 +14,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Description of each possible result of an OCSP update, indexed by the result's numeric code.
-#[doc(hidden)]
 pub const OUTCOMES: [&str; 6] = [
     "Unknown",
     "Update successful",
@@ -158,7 +157,6 @@ impl Entry {
 }
 
 /// An OCSP request that is due to be sent.
-#[doc(hidden)]
 pub struct Update {
     pub name: String,
     pub url: String,
@@ -167,7 +165,6 @@ pub struct Update {
 
 /// The OCSP update schedule of a certificate store.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Updates {
     settings: Mutex<BTreeMap<String, UpdateSetting>>,
     entries: Mutex<BTreeMap<String, Entry>>,
@@ -284,7 +281,6 @@ impl Updates {
 impl Store {
     /// Schedules OCSP updates. Called after the configuration is compiled, and after a crt-list is
     /// replaced. A certificate without an OCSP response is updated immediately.
-    #[doc(hidden)]
     pub fn schedule_ocsp_updates(&self) {
         if self.defaults.disables_ocsp_update {
             return;
@@ -344,7 +340,6 @@ impl Store {
     /// `false` if that is not possible.
     ///
     /// A certificate without scheduled updates must already have an OCSP response and a responder URL.
-    #[doc(hidden)]
     pub fn update_now(&self, name: &str) -> bool {
         let files = self.files();
         let pair = files
@@ -369,7 +364,6 @@ impl Store {
     ///
     /// # Errors
     /// Returns HAProxy's error message.
-    #[doc(hidden)]
     pub fn verify_ocsp(&self, name: &str, response: &[u8]) -> Result<(), &'static str> {
         let pair = self.certificate(name);
         let found = pair.as_ref().and_then(|pair| pair.ocsp_cert_id().zip(pair.parts.find_issuer()));
@@ -380,7 +374,6 @@ impl Store {
 
     /// Records the result of an OCSP update for the certificate `name` and schedules its next update.
     /// Returns the certificate's total numbers of successful and failed updates.
-    #[doc(hidden)]
     pub fn record_ocsp_update(&self, name: &str, outcome: u8) -> (u32, u32) {
         let expiry = self.certificate(name).and_then(|pair| {
             let response = pair.ocsp.load_full()?;

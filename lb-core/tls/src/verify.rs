@@ -92,7 +92,6 @@ pub(crate) struct ExpectedHost {
 
 /// Snapshot of a session's verification errors: leaf error, CA error and the depth of the CA error.
 #[derive(Clone, Copy, Debug, Default)]
-#[doc(hidden)]
 pub struct VerifyErrors {
     pub certificate: i32,
     pub ca: i32,

@@ -39,7 +39,6 @@ pub fn now() -> Instant {
 }
 
 /// Reads the real clock and advances the cached time to it, so that no later [`now`] precedes the result.
-#[doc(hidden)]
 #[inline]
 pub fn refresh() -> Instant {
     let now = Instant::now();
@@ -57,7 +56,6 @@ pub fn step<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// Runs `work`, during which [`now`] returns `instant`. Simulations use this to supply their own time.
-#[doc(hidden)]
 #[inline]
 pub fn step_at<T>(instant: Instant, work: impl FnOnce() -> T) -> T {
     /// Guard that restores the previous cached time, even on panic.
@@ -113,7 +111,6 @@ pub fn at(instant: Instant) -> u64 {
 }
 
 /// Converts `instant` to microseconds since process start.
-#[doc(hidden)]
 #[inline]
 pub fn micros_at(instant: Instant) -> u64 {
     match LAST_CONVERSION.get() {
@@ -129,7 +126,6 @@ pub fn micros_at(instant: Instant) -> u64 {
 }
 
 /// Converts `instant` to wall-clock time. This is cheaper than reading the wall clock for every request.
-#[doc(hidden)]
 #[inline]
 pub fn wall_time(instant: Instant) -> SystemTime {
     let Anchor { monotonic, wall, .. } = match ANCHOR.get() {

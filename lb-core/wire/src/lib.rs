@@ -33,26 +33,20 @@
 //! - Everything is bounded: buffers by `tune.bufsize`, and headers by `tune.http.maxhdr`.
 //! - `unsafe` is confined to `sys`.
 
-#[doc(hidden)]
 pub mod backoff;
-#[doc(hidden)]
 pub mod channel;
 pub mod clock;
 pub mod connect;
-#[doc(hidden)]
 pub mod file;
 pub mod http;
 pub mod net;
 pub mod process;
-#[doc(hidden)]
 pub mod protocol_counters;
 pub mod proxy_protocol;
 pub mod rdp;
 pub mod sessions;
 pub mod sys;
-#[doc(hidden)]
 pub mod text;
 pub mod thread;
 pub mod tls_hello;
-#[doc(hidden)]
 pub mod tuning;

@@ -2,12 +2,9 @@
 //!
 //! These values are statics because `show info`, logs and sample fetches report them for the whole process.
 
-#[doc(hidden)]
 pub mod child;
 mod numbering;
-#[doc(hidden)]
 pub mod shortage;
-#[doc(hidden)]
 pub mod trimming;
 
 use crate::sys;
@@ -139,7 +136,6 @@ pub struct Live {
     /// Number of log messages that were dropped (`DroppedLogs`).
     pub dropped_logs: AtomicU64,
     /// Number of messages that `log-forward` sections have received.
-    #[doc(hidden)]
     pub received_logs: AtomicU64,
     /// Whether a soft stop has begun (`stopping`).
     pub stopping: AtomicBool,
@@ -167,7 +163,6 @@ pub struct Live {
     /// Memory limit of the process in MiB, or 0 for none (`Memmax_MB`).
     pub memory: AtomicU64,
     /// Bytes that count towards `maxzlibmem` (`ZlibMemUsage`).
-    #[doc(hidden)]
     pub compression_memory: AtomicU64,
     exchange_numbers: Numbering,
 }
@@ -182,7 +177,6 @@ impl Live {
     }
 
     /// Makes all later results of [`Self::next_exchange`] consecutive.
-    #[doc(hidden)]
     pub fn number_exchanges_consecutively(&self) {
         self.exchange_numbers.make_consecutive();
     }

@@ -4,7 +4,6 @@ use crate::thread::Counter;
 
 /// An event on an HTTP/2 connection that `show stat` counts.
 #[derive(Clone, Copy, Debug)]
-#[allow(missing_docs)] // the names follow the frame types and the statistics columns
 pub enum H2Event {
     HeadersReceived,
     DataReceived,
@@ -73,7 +72,6 @@ impl PendingEvents {
 ///
 /// A connection can move between threads, so the gauges wrap around and only their sum is meaningful.
 #[derive(Debug, Default)]
-#[allow(missing_docs)] // each field is named after its statistics column
 pub struct ProtocolCounters {
     pub ssl_sess: Counter,
     pub ssl_reused_sess: Counter,
@@ -90,7 +88,6 @@ pub struct ProtocolCounters {
     pub http_upgrades: Counter,
     /// The parts of a frontend's `bin` and `bout` that HTTP/2 and HTTP/3 have carried.
     pub multiplexed_bytes: [Counter; 2],
-    #[doc(hidden)]
     pub h2_events: [Counter; H2_EVENT_COUNT],
 }
 

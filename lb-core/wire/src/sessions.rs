@@ -12,7 +12,6 @@
 
 mod flag;
 
-#[doc(hidden)]
 pub use flag::KillFlag;
 
 use crate::clock::whole_millis;
@@ -267,14 +266,12 @@ impl Entry {
     }
 
     /// Records that the session has no server any more.
-    #[doc(hidden)]
     pub fn leave_server(&self) {
         self.0.update_summary(|row| row.server = Identity::default());
     }
 
     /// Subscribes the session to `flag`, so that raising the flag kills the session. The subscription ends when that
     /// `Arc` is dropped. If the flag is already raised, the session is killed at once.
-    #[doc(hidden)]
     pub fn follow(&self, flag: &Arc<KillFlag>) {
         SESSIONS.with_borrow_mut(|sessions| {
             let Some(record) = sessions.get_mut(self.0.key()) else { return };
@@ -284,7 +281,6 @@ impl Entry {
     }
 
     /// Records the request line for `show sess show-uri`.
-    #[doc(hidden)]
     pub fn set_request_line(&self, line: &[u8]) {
         let key = self.0.key();
         SESSIONS.with_borrow_mut(|sessions| {
@@ -391,7 +387,7 @@ impl KillWatch {
 
     /// Returns whether the session was killed and its task has noticed.
     #[inline]
-    pub fn is_ending(self) -> bool {
+    pub(crate) fn is_ending(self) -> bool {
         SESSIONS.with_borrow(|sessions| {
             sessions.get(self.key()).is_some_and(|record| record.kill_state == KillState::Ending)
         })
@@ -399,12 +395,11 @@ impl KillWatch {
 }
 
 /// Lists the calling thread's sessions.
-pub fn rows() -> Vec<SessionSummary> {
+fn rows() -> Vec<SessionSummary> {
     SESSIONS.with_borrow(|sessions| sessions.iter().map(|(_, record)| record.row).collect())
 }
 
 /// A session with the details that only `show sess` needs.
-#[doc(hidden)]
 pub struct Listed {
     pub row: SessionSummary,
     /// Whether the session waits without a timeout, or still exists after being killed.
@@ -413,13 +408,11 @@ pub struct Listed {
 }
 
 /// Lists the calling thread's sessions for `show sess`.
-#[doc(hidden)]
-pub fn list(with_request_lines: bool) -> Vec<Listed> {
+fn list(with_request_lines: bool) -> Vec<Listed> {
     list_matching(with_request_lines, |_| true)
 }
 
 /// Like [`list`], but copies only the sessions that match `predicate`.
-#[doc(hidden)]
 pub fn list_matching(with_request_lines: bool, predicate: impl Fn(&SessionSummary) -> bool) -> Vec<Listed> {
     let listed = |(key, record): (usize, &Record)| Listed {
         row: record.row,
@@ -454,7 +447,6 @@ pub fn kill(predicate: impl Fn(&SessionSummary) -> bool) -> usize {
 }
 
 /// Kills the calling thread's sessions whose [`KillFlag`] is raised.
-#[doc(hidden)]
 pub fn kill_flagged() {
     SESSIONS.with_borrow_mut(|sessions| {
         for (_, record) in sessions {

@@ -2,13 +2,10 @@
 #![allow(unsafe_code)]
 
 mod control;
-#[doc(hidden)]
 pub mod datagram;
-#[doc(hidden)]
 pub mod descriptors;
 #[cfg(feature = "aws-lc")]
 pub(crate) mod early;
-#[doc(hidden)]
 pub mod migration;
 #[cfg(not(feature = "aws-lc"))]
 pub(crate) mod openssl;
@@ -42,7 +39,6 @@ pub(crate) fn unacknowledged_bytes(socket: &impl AsFd) -> io::Result<libc::c_int
 }
 
 /// Restores the automatic sizing of a socket's buffers, which setting a size disables. Requires Linux 5.15.
-#[doc(hidden)]
 pub fn unlock_buffer_sizes(socket: &impl AsFd) -> io::Result<()> {
     const SO_BUF_LOCK: libc::c_int = 72;
     set_option(socket, libc::SOL_SOCKET, SO_BUF_LOCK, &0_i32.to_ne_bytes())
@@ -159,7 +155,6 @@ pub(crate) fn zero_limits_in_child(command: &mut Command, resources: &'static [R
 }
 
 /// Has the kernel kill the child of `command` when the thread that spawns it ends.
-#[doc(hidden)]
 pub fn kill_child_with_thread(command: &mut Command) {
     let set_death_signal =
         || nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).map_err(io::Error::from);
@@ -168,7 +163,6 @@ pub fn kill_child_with_thread(command: &mut Command) {
 }
 
 /// Returns a socket's `TCP_INFO`. Fields that an older kernel lacks are zero.
-#[doc(hidden)]
 pub fn tcp_info(socket: &impl AsFd) -> io::Result<libc::tcp_info> {
     let mut info = std::mem::MaybeUninit::<libc::tcp_info>::zeroed();
     let mut size = std::mem::size_of::<libc::tcp_info>() as libc::socklen_t;
@@ -189,7 +183,6 @@ pub fn tcp_info(socket: &impl AsFd) -> io::Result<libc::tcp_info> {
 
 /// Returns the headers of a connection's SYN packet, if its listener has `TCP_SAVE_SYN`. The kernel frees them
 /// after the first call.
-#[doc(hidden)]
 pub fn take_saved_syn(socket: &impl AsFd) -> Option<Vec<u8>> {
     let mut headers = [0_u8; 2048];
     let mut size = headers.len() as libc::socklen_t;
@@ -211,7 +204,6 @@ pub fn take_saved_syn(socket: &impl AsFd) -> Option<Vec<u8>> {
 }
 
 /// Resets a TCP connection at once, even if another descriptor keeps its socket open.
-#[doc(hidden)]
 pub fn disconnect(socket: BorrowedFd<'_>) {
     // Connecting to `AF_UNSPEC` dissolves the connection; see connect(2).
     let unspecified = libc::sockaddr { sa_family: libc::AF_UNSPEC as _, sa_data: [0; 14] };

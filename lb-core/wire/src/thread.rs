@@ -3,7 +3,6 @@
 //! Each thread updates its counters with plain loads and stores on its own cache lines
 //! (`PerThread`). Readers sum them on demand.
 
-#[doc(hidden)]
 pub mod handshake_queue;
 mod limit;
 mod mailbox;
@@ -17,10 +16,9 @@ pub use limit::Limit;
 pub use mailbox::{Mailboxes, ThreadJob};
 pub use per_thread::PerThread;
 pub(crate) use phase::set_alarm;
-pub use phase::{Phase, PhaseWatch, phase, phase_watchers, set_phase, wake, wake_all, watch_phase};
-#[doc(hidden)]
+pub(crate) use phase::wake;
+pub use phase::{Phase, PhaseWatch, phase, phase_watchers, set_phase, wake_all, watch_phase};
 pub use phase::{is_in_grace_period, is_superseded, must_close, ring_alarms, supersede};
-#[doc(hidden)]
 pub use progress::{Label, Progress};
 pub use rate::Rate;
 pub use rate_limit::RateLimit;

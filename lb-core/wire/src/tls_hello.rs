@@ -69,7 +69,6 @@ impl<'a> ClientHello<'a> {
     }
 
     /// Iterates over the client's ALPN protocols, in order of preference.
-    #[doc(hidden)]
     pub fn protocols(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let first = self.extension(ALPN).and_then(|list| split_vector(list.get(2..)?, 1));
         std::iter::successors(first, |(_, rest)| split_vector(rest, 1)).map(|(name, _)| name)
@@ -78,7 +77,6 @@ impl<'a> ClientHello<'a> {
 
 /// Returns the extension types of a ClientHello without a record header, two bytes each. Returns `None` for other
 /// messages.
-#[doc(hidden)]
 pub fn extension_types(message: &[u8]) -> Option<Vec<u8>> {
     let [CLIENT_HELLO, _, _, _, body @ ..] = message else { return None };
     let mut rest = parse(body)?.extensions;
@@ -149,7 +147,6 @@ fn first_message(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, Short> {
 ///
 /// # Errors
 /// Returns [`Short`] if the message is split and incomplete.
-#[doc(hidden)]
 pub fn join_records(bytes: &[u8]) -> Result<Option<Vec<u8>>, Short> {
     let [HANDSHAKE, 3..=0xFF, _, after_version @ ..] = bytes else { return Ok(None) };
     let Some((_, mut rest)) = split_vector(after_version, 2) else { return Ok(None) };

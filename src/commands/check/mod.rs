@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// Prints the result and the compatibility report for a configuration that loaded. Returns the exit
 /// code.
-pub(crate) fn report_loaded(loaded: &Loaded, options: &Options, messages: &Messages) -> u8 {
+pub(super) fn report_loaded(loaded: &Loaded, options: &Options, messages: &Messages) -> u8 {
     let code = verdict(loaded, options, messages);
     // Like HAProxy, print only the verdict for a configuration that loads.
     if options.report.is_some() {
@@ -24,7 +24,7 @@ pub(crate) fn report_loaded(loaded: &Loaded, options: &Options, messages: &Messa
 
 /// Prints the error and the compatibility report for a configuration that failed to load. Returns
 /// the exit code.
-pub(crate) fn report_failure(failure: &LoadError, options: &Options, messages: &Messages) -> u8 {
+pub(super) fn report_failure(failure: &LoadError, options: &Options, messages: &Messages) -> u8 {
     messages.alert(&failure.to_string());
     if let LoadError::Invalid(config) | LoadError::ZeroWarning(config) = failure {
         print_report(config, 1, options, messages);

@@ -43,19 +43,19 @@ type Subjects<'a> = BTreeMap<&'a str, BTreeMap<&'a str, Item<'a>>>;
 
 /// Report of the differences between how lb and HAProxy handle a configuration. It can also be built for an
 /// invalid configuration.
-pub(crate) struct Report {
+pub(super) struct Report {
     gaps: Vec<Gap>,
 }
 
 impl Report {
     /// Finds the places where lb treats `config` differently from HAProxy. `world` provides access to the
     /// files that the configuration refers to.
-    pub(crate) fn new(config: &Arc<Config>, world: &dyn World) -> Self {
+    pub(super) fn new(config: &Arc<Config>, world: &dyn World) -> Self {
         Self { gaps: gaps(config, world) }
     }
 
     /// Returns whether the configuration uses a feature that lb does not implement.
-    pub(crate) fn has_unimplemented(&self) -> bool {
+    pub(super) fn has_unimplemented(&self) -> bool {
         self.gaps.iter().any(|gap| gap.kind == Kind::Unbuilt)
     }
 
@@ -68,7 +68,7 @@ impl Report {
     }
 
     /// Formats the report as text. The text is empty if lb handles the configuration exactly as HAProxy does.
-    pub(crate) fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         let mut text = String::new();
         for (kind, title, _) in KINDS {
             let subjects = self.subjects(kind);
@@ -93,7 +93,7 @@ impl Report {
     }
 
     /// Formats the report as a JSON object. `code` is the exit code of the check.
-    pub(crate) fn json(&self, code: u8) -> String {
+    pub(super) fn json(&self, code: u8) -> String {
         let mut text = format!("{{\"lb\":{},\"exit_code\":{code}", json_text(env!("CARGO_PKG_VERSION")));
         for (kind, _, name) in KINDS {
             let subjects = self.subjects(kind);

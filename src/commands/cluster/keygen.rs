@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
-pub(crate) const USAGE: &str = "Usage: lb cluster keygen DIR NODE...\n\n\
+pub(super) const USAGE: &str = "Usage: lb cluster keygen DIR NODE...\n\n\
     Writes to DIR:\n    ca.pem    the CA certificate that all nodes trust (ca-file)\n    \
     ca.key    the CA key, which no node needs: store it elsewhere\n    \
     NODE.pem  a node's certificate and key (crt)\n\n\

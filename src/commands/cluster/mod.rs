@@ -126,7 +126,7 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
 ];
 
 /// Runs the subcommand in `words`, the arguments after `cluster`.
-pub(crate) fn run(words: &[String]) -> u8 {
+pub(super) fn run(words: &[String]) -> u8 {
     let starts_with_help = words.first().is_some_and(|word| word == "help");
     let words = if starts_with_help { &words[1..] } else { words };
     let wants_help = starts_with_help

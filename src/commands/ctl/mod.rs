@@ -27,7 +27,7 @@ after '--' are never options.
 Exit code: 0 success; 1 the command failed; 2 wrong usage, or no answer from lb.
 ";
 
-pub(crate) fn run(words: &[String]) -> u8 {
+pub(super) fn run(words: &[String]) -> u8 {
     parse_and_send(words).unwrap_or_else(|error| report(error, "ctl", USAGE, 2))
 }
 
@@ -145,7 +145,7 @@ fn continues_command(words: &[String], word: &str) -> bool {
 }
 
 /// Makes `word` a single argument of a command.
-pub(crate) fn escape(word: &str) -> String {
+pub(super) fn escape(word: &str) -> String {
     let mut escaped = String::new();
     for c in word.chars() {
         if matches!(c, ' ' | '\t' | ';' | '\\' | '<') {

@@ -15,7 +15,7 @@ use options::{Format, Options};
 use report::Report;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 
-pub(crate) const COMMAND: &str = "halog";
+pub(super) const COMMAND: &str = "halog";
 
 /// Longer lines are cut to this many bytes. lb itself logs at most 65,535.
 const MAX_LINE: u64 = 1 << 20;
@@ -23,7 +23,7 @@ const BUFFER_SIZE: usize = 64 << 10;
 /// Limit on the size of a report's tables, in bytes.
 const MAX_TABLES_SIZE: usize = 1 << 30;
 
-pub(crate) fn run(arguments: &[String]) -> u8 {
+pub(super) fn run(arguments: &[String]) -> u8 {
     if arguments.iter().any(|word| word == "-h" || word == "--help") {
         crate::cli::message::show(options::HELP);
         return 0;

@@ -349,7 +349,7 @@ pub(crate) fn diff(words: &[String]) -> u8 {
     })
 }
 
-pub(crate) fn lint(words: &[String]) -> u8 {
+pub(super) fn lint(words: &[String]) -> u8 {
     run_or_show_help(words, Subcommand::Lint, || {
         let mut is_sarif = false;
         let mut common = CommonArguments::parse(words, Subcommand::Lint, 0..=usize::MAX, |name, _| {

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 const HEADER: &str = "# lb loads these lines while the configuration has no 'cluster' section.\n";
 
 /// The result of [`restore`].
-pub(crate) enum Restored {
+pub(super) enum Restored {
     /// The files have a section, or there is no copy.
     NotNeeded,
     /// The copy was appended to the sources.
@@ -30,7 +30,7 @@ pub(crate) enum Restored {
 }
 
 /// Returns the path of the copy that belongs to the configuration `file`.
-pub(crate) fn path(file: &Path) -> PathBuf {
+pub(super) fn path(file: &Path) -> PathBuf {
     hidden(file, "cluster")
 }
 
@@ -49,7 +49,7 @@ fn starts_with_keyword(line: &[u8], keyword: &str) -> bool {
 }
 
 /// Returns whether one of `sources` has the header of a `cluster` section, without parsing them.
-pub(crate) fn has_section(sources: &[Source]) -> bool {
+pub(super) fn has_section(sources: &[Source]) -> bool {
     sources.iter().any(|source| lines_with(&source.bytes, "cluster").next().is_some())
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn copy(file: &Path, sources: &[Source], world: &dyn Machine) -> io::
 }
 
 /// Appends the copy to `sources`, if they have no section and this machine is still a member.
-pub(crate) fn restore(file: &Path, sources: &mut Vec<Source>, world: &dyn Machine) -> Restored {
+pub(super) fn restore(file: &Path, sources: &mut Vec<Source>, world: &dyn Machine) -> Restored {
     let mut copy = match copy(file, sources, world) {
         Ok(copy) => copy,
         Err(error) if error.kind() == io::ErrorKind::NotFound || has_section(sources) => {

@@ -54,7 +54,7 @@ struct Route {
 pub(crate) struct Placement {
     pub(crate) interface: String,
     /// Whether the VIP is in a subnet of the interface. Otherwise a route leads there.
-    pub(crate) is_in_subnet: bool,
+    pub(super) is_in_subnet: bool,
 }
 
 impl Subnet {
@@ -103,12 +103,12 @@ impl Network {
     }
 
     /// Returns whether `ip` is an address of this machine.
-    pub(crate) fn has(&self, ip: IpAddr) -> bool {
+    pub(super) fn has(&self, ip: IpAddr) -> bool {
         ip.is_loopback() || self.addresses.iter().any(|own| own.subnet.ip == ip)
     }
 
     /// Returns whether no interface has an address that other machines could use.
-    pub(crate) fn is_down(&self) -> bool {
+    pub(super) fn is_down(&self) -> bool {
         self.addresses.iter().all(|own| is_link_local(own.subnet.ip))
     }
 

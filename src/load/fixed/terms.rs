@@ -94,7 +94,7 @@ impl RejoinSettings {
     }
 
     /// Describes each change in `new` with which this node could not rejoin the peers that still have these settings.
-    pub(super) fn conflicts(&self, new: &Self) -> Vec<&'static str> {
+    fn conflicts(&self, new: &Self) -> Vec<&'static str> {
         let name_and_role =
             |settings: &Self| settings.node.as_ref().map(|(name, _, witness)| (name.clone(), *witness));
         let is_listed = new.node.is_some();

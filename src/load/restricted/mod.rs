@@ -91,7 +91,7 @@ fn was_opened(path: &Path) -> bool {
     USAGE.lock().opened.contains(&absolute(path))
 }
 
-pub(crate) fn record_opened(path: &Path) {
+pub(super) fn record_opened(path: &Path) {
     let opened = &mut USAGE.lock().opened;
     if opened.len() < MAX_KNOWN_PATHS {
         opened.insert(absolute(path));
@@ -146,7 +146,7 @@ fn aliases(path: &Path) -> Vec<PathBuf> {
     aliases
 }
 
-pub(crate) fn record_use(path: &Path, access: Access) {
+pub(super) fn record_use(path: &Path, access: Access) {
     let known = &mut USAGE.lock().paths;
     if known.len() < MAX_KNOWN_PATHS {
         known.insert((absolute(path), access));
@@ -154,7 +154,7 @@ pub(crate) fn record_use(path: &Path, access: Access) {
 }
 
 /// Returns the paths that `plan` uses at run time.
-pub(crate) fn runtime_paths(plan: &Plan) -> impl Iterator<Item = (PathBuf, Access)> {
+fn runtime_paths(plan: &Plan) -> impl Iterator<Item = (PathBuf, Access)> {
     // Only `acme` sections name these files, and a restricted push cannot change those.
     let acme_files = lb_acme::private_files(&plan.config);
     let grants = lb_proxy::compile::grants(plan).0;
@@ -282,7 +282,7 @@ pub(crate) struct Policy<'a> {
 }
 
 impl<'a> Policy<'a> {
-    pub(crate) fn new(tree: &'a Tree, protected: &'a Protected, installed: &'a [Statement]) -> Self {
+    pub(super) fn new(tree: &'a Tree, protected: &'a Protected, installed: &'a [Statement]) -> Self {
         Self { tree, protected, installed: PrivilegedLines::new(installed) }
     }
 
@@ -303,7 +303,7 @@ impl<'a> Policy<'a> {
         has_extension(path, DATA_EXTENSIONS) || is_in_data_directory && !has_extension(path, CODE_EXTENSIONS)
     }
 
-    pub(crate) fn may_read(&self, path: &Path) -> bool {
+    pub(super) fn may_read(&self, path: &Path) -> bool {
         let is_data = self.is_inside(path) && (self.has_data_name(path) || !path.is_file());
         !self.protected.contains(path)
             && (is_data || is_system_file(path) || was_opened(path) || was_accessed(path, Access::Read))
@@ -320,7 +320,7 @@ impl<'a> Policy<'a> {
     }
 
     /// Lists what the pushed lines and files may not do. Nothing may be compiled unless the list is empty.
-    pub(crate) fn check_push(&self, statements: &[Statement], files: &Files) -> Vec<String> {
+    pub(super) fn check_push(&self, statements: &[Statement], files: &Files) -> Vec<String> {
         let mut violations = PrivilegedLines::new(statements).violations(&self.installed);
         for (name, content) in files {
             let path = self.tree.path_of(name);
@@ -337,7 +337,7 @@ impl<'a> Policy<'a> {
     }
 
     /// Lists the paths that the compiled configuration may not use at run time.
-    pub(crate) fn check_grants(&self, plan: &Plan) -> Vec<String> {
+    pub(super) fn check_grants(&self, plan: &Plan) -> Vec<String> {
         let is_allowed = |(path, access): &(PathBuf, Access)| match access {
             Access::Write => self.may_write(path) || was_accessed(path, Access::Write),
             Access::Read => self.may_read(path),

@@ -9,9 +9,9 @@ use haproxy_cfg_parser::model::Level;
 pub(super) struct Command {
     pub(super) words: &'static [&'static str],
     /// Usage shown by `help`, if it differs from the command's words.
-    pub(super) usage: &'static str,
+    usage: &'static str,
     pub(super) level: Level,
-    pub(super) doc: &'static str,
+    doc: &'static str,
     /// Whether the command acts on the session, and so runs in the master even if a worker is selected.
     pub(super) is_setting: bool,
     pub(super) run: fn(&mut Session, &mut CommandContext<'_>, &[&str]) -> CommandOutput,

@@ -71,15 +71,15 @@ impl ReloadStats {
 
 /// A worker process, as `show proc` lists it.
 pub(crate) struct WorkerInfo {
-    pub(crate) pid: i32,
-    pub(crate) version: String,
-    pub(crate) uptime: Duration,
+    pub(super) pid: i32,
+    pub(super) version: String,
+    pub(super) uptime: Duration,
     /// Number of reloads since the worker was current.
     pub(crate) reloads: u32,
 }
 
 /// Operations of the monitor that master CLI commands use.
-pub(crate) trait Master {
+pub(super) trait Master {
     /// Returns the current worker, followed by the old ones that are still running, newest first.
     fn workers(&self) -> Vec<WorkerInfo>;
     /// Returns the environment of the running configuration.
@@ -148,17 +148,17 @@ impl MasterSocket {
     }
 
     /// Records the messages of the start, for `show startup-logs`.
-    pub(crate) fn record_start(&mut self, logs: String) {
+    pub(super) fn record_start(&mut self, logs: String) {
         self.reloads.logs = logs;
     }
 
     /// Records a reload that was not triggered through the master CLI.
-    pub(crate) fn record_reload(&mut self, outcome: &ReloadOutcome) {
+    pub(super) fn record_reload(&mut self, outcome: &ReloadOutcome) {
         self.reloads.record(outcome);
     }
 
     /// Returns the descriptors and events to poll.
-    pub(crate) fn sources(&self) -> Vec<Source<'_>> {
+    pub(super) fn sources(&self) -> Vec<Source<'_>> {
         let mut sources = Vec::new();
         for Listener { socket, clients, .. } in &self.listeners {
             if count_connected(clients) < MAX_CLIENTS {
@@ -171,7 +171,7 @@ impl MasterSocket {
     }
 
     /// Accepts pending connections and serves all clients without blocking.
-    pub(crate) fn serve(&mut self, master: &mut dyn Master) {
+    pub(super) fn serve(&mut self, master: &mut dyn Master) {
         let mut context = CommandContext {
             version: VERSION,
             sockets: &self.description,

@@ -81,7 +81,6 @@ pub fn find(name: &str) -> Option<&'static Converter> {
 }
 
 /// Returns the properties of the converter `name`. A module's converter has the defaults.
-#[doc(hidden)]
 pub fn traits(name: &str) -> Traits {
     static INDEX: LazyLock<HashMap<&str, Traits>> = LazyLock::new(|| {
         FAMILIES.into_iter().flatten().map(|row| (row.signature.name, row.traits)).collect()

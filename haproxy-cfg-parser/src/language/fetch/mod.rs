@@ -80,7 +80,6 @@ pub fn find(name: &str) -> Option<&'static Fetch> {
 }
 
 /// Returns the properties of the fetch `name`. A module's fetch has the defaults.
-#[doc(hidden)]
 pub fn traits(name: &str) -> Traits {
     static INDEX: LazyLock<HashMap<&str, Traits>> = LazyLock::new(|| {
         FAMILIES.into_iter().flatten().map(|row| (row.signature.name, row.traits)).collect()

@@ -41,7 +41,6 @@ impl Digest {
     }
 
     /// Returns the digest in hexadecimal, which is safe as a file name. Returns `None` if a peer sent a malformed one.
-    #[doc(hidden)]
     pub fn hex(&self) -> Option<&str> {
         let is_valid = self.0.len() == HEX_LENGTH && self.0.bytes().all(|byte| byte.is_ascii_hexdigit());
         is_valid.then_some(self.0.as_str())
@@ -98,43 +97,35 @@ pub enum ConfigRequest {
     /// hash and an edit counter for each section of the sender's configuration.
     ///
     /// Response: a single `Piece` with the receiver's hashes and counters.
-    #[doc(hidden)]
     Compare(Vec<u8>),
     /// Downloads the lines of the given version that also apply to a witness (a node that only votes).
     ///
     /// Response: a single `Piece`, which is `None` unless the receiver runs that version.
-    #[doc(hidden)]
     SharedLines(u64),
     /// Requests that a witness validate the given lines of a pushed `cluster` section.
     ///
     /// Response: `Checked`.
-    #[doc(hidden)]
     CheckLines(Vec<u8>),
     /// Downloads the hashes of the receiver's ACL, map and PEM files.
     ///
     /// Response: the `Piece` that starts at the given byte offset.
-    #[doc(hidden)]
     Digests(usize),
     /// Downloads the edits that other programs have made to the receiver's ACL, map and certificate files.
     ///
     /// Response: the `Piece` that starts at the given byte offset.
-    #[doc(hidden)]
     LocalEdits(usize),
     /// Downloads the receiver's record of which runtime edits of ACL and map files are in force.
     ///
     /// Response: the `Piece` that starts at the given byte offset.
-    #[doc(hidden)]
     ListHistory(usize),
     /// Downloads the report on the receiver's last rollback: the number of the version that it undid, and its messages
     /// for the operator about what the rollback discarded.
     ///
     /// Response: the `Piece` that starts at the given byte offset.
-    #[doc(hidden)]
     RestoreNotes(usize),
     /// Downloads the clients and servers that the receiver had before the given version.
     ///
     /// Response: a single `Piece`.
-    #[doc(hidden)]
     Observations(u64),
 }
 

@@ -14,7 +14,6 @@ pub struct Connection {
 
 impl Connection {
     /// Creates a connection from the addresses of a socket, which for a dual-stack one can be IPv4-mapped.
-    #[doc(hidden)]
     pub fn canonical(client: SocketAddr, address: SocketAddr) -> Self {
         let canonical = |end: SocketAddr| SocketAddr::new(end.ip().to_canonical(), end.port());
         Self { client: canonical(client), address: canonical(address) }
@@ -37,7 +36,6 @@ impl VipLocation {
     ///
     /// The wire format has no field for QUIC sockets, so each is sent as an address in the discard prefix `100::/64`
     /// (RFC 6666), whose last six bytes hold the port and the connection ID prefix.
-    #[doc(hidden)]
     pub fn quic_socket(&self) -> Option<(u16, [u8; 4])> {
         let IpAddr::V6(ip) = self.ip else { return None };
         let [1, 0, 0, 0, 0, 0, 0, 0, 0, 0, high, low, prefix @ ..] = ip.octets() else { return None };

@@ -24,7 +24,6 @@ pub enum Rank {
 /// The faults that make a node [`Rank::Degraded`]. They are counted, so that a check that fails on all nodes hides no
 /// other. Field order is part of the wire format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Defects {
     /// Number of backends that only other nodes reach, or whose listener accepts no connections.
     pub services: u8,
@@ -39,7 +38,6 @@ pub struct Defects {
 /// The fields are the one list by which nodes are ranked: the first that differs decides, and `prefer` breaks a tie.
 /// [`Rank`] and [`Defects`] are the form in which the list is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub struct Fitness {
     is_able: bool,
     is_in_service: bool,

@@ -6,7 +6,6 @@ use std::fmt;
 
 /// Bytes that are serialised with one copy. A `Vec<u8>` is serialised element by element.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Blob(pub Vec<u8>);
 
 impl Serialize for Blob {

@@ -38,7 +38,6 @@ const ATTEMPTS_BEFORE_OUTSIDE: u32 = 10;
 
 /// Progress of `bootstrap auto` on a node with an empty data directory.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub enum Founding {
     /// The peers have not been queried, or the cluster is forming or has formed.
     #[default]
@@ -272,13 +271,11 @@ impl BootstrapWarning {
 
 impl Node {
     /// Returns the progress of `bootstrap auto`.
-    #[doc(hidden)]
     pub fn founding(&self) -> Founding {
         self.founding.lock().clone()
     }
 
     /// Checks that `member` is running and has no Raft state, so that it can be added.
-    #[doc(hidden)]
     pub async fn require_empty(&self, member: Member) -> Result<(), Error> {
         let mut link = Link::new(self.caller.clone(), member.clone());
         let reason = match send_request(&mut link, None, Request::NodeInfo, REQUEST_TIMEOUT).await {
@@ -297,7 +294,6 @@ impl Node {
     ///
     /// The node votes for a candidate that does not exist, which to Raft is an ordinary failed election. The ID is
     /// the highest because openraft orders the votes of one term by it.
-    #[doc(hidden)]
     pub async fn raise_term(&self, term: u64) {
         let last_log = self.raft.data_metrics().borrow_watched().last_log;
         // An error means that the node has stopped.

@@ -13,7 +13,6 @@ const MAX_REQUEST_INTERVAL: Duration = Duration::from_secs(3);
 
 /// State of the network path to a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Reach {
     #[default]
     Full,
@@ -24,7 +23,6 @@ pub enum Reach {
 
 /// This node's observations of one peer.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Contact {
     name: String,
     pub reach: Reach,
@@ -55,7 +53,6 @@ struct State {
 
 /// Shared handle to the observations of all peers of one Raft instance.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Contacts(Arc<Mutex<State>>);
 
 impl Contacts {

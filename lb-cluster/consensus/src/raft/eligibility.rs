@@ -31,7 +31,6 @@ const REPORT_TTL: Duration = Duration::from_millis(2500);
 
 /// A node's report on its own ability to hold the VIPs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct SelfReport {
     pub rank: Rank,
     /// Whether the node holds the VIPs without a quorum. Only a two-node cluster (`pair` mode) allows this,
@@ -52,7 +51,6 @@ impl SelfReport {
 
 /// A peer's report on its ability to hold the VIPs, with the send time of the query that it answered.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct PeerReport {
     pub report: SelfReport,
     pub queried: Instant,
@@ -60,7 +58,6 @@ pub struct PeerReport {
 
 /// Shared handle to the reports in which this node and its peers state their ability to hold the VIPs.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Eligibility(Arc<Shared>);
 
 #[derive(Debug, Default)]

@@ -52,7 +52,6 @@ impl Line {
     ///
     /// # Errors
     /// Fails if no response arrives within `limit`.
-    #[doc(hidden)]
     pub async fn send_table_updates(
         &mut self,
         with_ack: TableUpdatesWithAck,
@@ -69,7 +68,6 @@ impl Line {
     ///
     /// # Errors
     /// Fails if no response arrives within `limit`.
-    #[doc(hidden)]
     pub async fn send_handover(
         &mut self,
         message: HandoverMessage,
@@ -85,7 +83,6 @@ impl Line {
     ///
     /// # Errors
     /// Fails if no response arrives within `limit`.
-    #[doc(hidden)]
     pub async fn sync_secrets(&mut self, sync: SyncMessage, limit: Duration) -> Result<SyncMessage, Error> {
         match self.request(Request::SyncSecrets(sync), limit).await.map_err(request_failed)? {
             Response::SecretsSynced(sync) => Ok(sync),
@@ -97,7 +94,6 @@ impl Line {
     ///
     /// # Errors
     /// Fails if no response arrives within `limit`.
-    #[doc(hidden)]
     pub async fn sync_broadcasts(
         &mut self,
         update: Update,
@@ -113,7 +109,6 @@ impl Line {
     ///
     /// # Errors
     /// Returns the reason why the command failed there or was not confirmed within `limit`.
-    #[doc(hidden)]
     pub async fn run_command(&mut self, words: Vec<String>, limit: Duration) -> Result<(), String> {
         match self.request(Request::Command(words), limit).await {
             Ok(Response::Executed(result)) => result,
@@ -123,14 +118,12 @@ impl Line {
     }
 
     /// Returns whether the peer responds and still has the expected node ID.
-    #[doc(hidden)]
     pub async fn is_reachable(&mut self, limit: Duration) -> bool {
         matches!(self.request(Request::Members, limit).await, Ok(Response::Members(_)))
     }
 
     /// Requests the peer's report on its ability to hold the VIPs. Returns `None` if it does not respond
     /// within `limit`.
-    #[doc(hidden)]
     pub async fn query_eligibility(&mut self, limit: Duration) -> Option<SelfReport> {
         match self.request(Request::Fitness { from_member: true }, limit).await.ok()? {
             Response::Fitness(report, defects) => Some(SelfReport { defects, ..report }),
@@ -149,7 +142,6 @@ impl Line {
     ///
     /// # Errors
     /// Fails if no response arrives within `limit`.
-    #[doc(hidden)]
     pub async fn send_config_request(
         &mut self,
         request: ConfigRequest,

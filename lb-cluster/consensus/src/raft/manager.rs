@@ -14,7 +14,6 @@ use std::time::Duration;
 
 /// Handler of management requests. The text of an error is sent to the requesting node.
 #[async_trait]
-#[doc(hidden)]
 pub trait Manager: Send + Sync {
     /// Handles a request from a member of the cluster.
     async fn handle(&self, peer: &Member, request: &[u8]) -> Result<Vec<u8>, String>;
@@ -26,7 +25,6 @@ pub trait Manager: Send + Sync {
 pub(super) type ManagerSlot = Arc<OnceLock<Arc<dyn Manager>>>;
 
 /// A connection to another node's [`Manager`]. It works on any runtime.
-#[doc(hidden)]
 pub struct ManagerLink {
     link: Link,
     is_slow: bool,
@@ -34,7 +32,6 @@ pub struct ManagerLink {
 
 impl ManagerLink {
     /// Returns whether the last call timed out although the peer's port had accepted the connection.
-    #[doc(hidden)]
     pub fn is_slow(&self) -> bool {
         self.is_slow
     }
@@ -52,30 +49,25 @@ impl ManagerLink {
 }
 
 impl Node {
-    #[doc(hidden)]
     pub fn set_manager(&self, manager: Arc<dyn Manager>) {
         self.manager.get_or_init(|| manager);
     }
 
-    #[doc(hidden)]
     pub fn manager_link(&self, member: Member) -> ManagerLink {
         ManagerLink { link: Link::new(self.caller.clone(), member), is_slow: false }
     }
 
     /// Durably stores the node's pinned keys.
-    #[doc(hidden)]
     pub async fn store_trust(&self, trust: Vec<u8>) -> std::io::Result<()> {
         self.writer.flush(vec![Write::Set(Fact::Trust, trust)]).await
     }
 
     /// Durably stores the record of which runtime edits of ACL and map files are in force.
-    #[doc(hidden)]
     pub async fn store_list_history(&self, record: Vec<u8>) -> std::io::Result<()> {
         self.writer.flush(vec![Write::Set(Fact::Lists, record)]).await
     }
 
     /// Durably stores whether this node's data directory was found to be a copy.
-    #[doc(hidden)]
     pub async fn store_duplicate_flag(&self, is_duplicate: bool) -> std::io::Result<()> {
         self.writer.flush(vec![Write::Set(Fact::Duplicate, vec![is_duplicate.into()])]).await
     }

@@ -24,7 +24,6 @@ const UDP_BACKOFF_AFTER: Duration = Duration::from_secs(6);
 
 /// The timeouts with which a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Timing {
     /// Maximum election timeout.
     pub election_timeout: Duration,

@@ -69,9 +69,8 @@ pub use eligibility::{PeerReport, SelfReport};
 pub use line::Line;
 pub use manager::{Manager, ManagerLink};
 pub use network::is_snapshot;
-pub use node::{
-    Changes, Error, Listen, ListenerConfig, Node, fits_in_entry, listen_on, listen_on_shared_port,
-};
+pub use node::fits_in_entry;
+pub use node::{Changes, Error, Listen, ListenerConfig, Node, listen_on, listen_on_shared_port};
 pub use proposals::Undecided;
 pub use relay_inbox::{ConnectionUpdate, HandoverMessage, RelayInbox};
 pub use replica::Replica;
@@ -92,7 +91,6 @@ use std::time::Duration;
 
 /// Default of the maximum election timeout. With a shorter timeout, a node disables the optimisations that skip
 /// wake-ups and heartbeats. Timeouts for bulk transfers scale with the election timeout, but not below this value.
-#[doc(hidden)]
 pub const DEFAULT_ELECTION_TIMEOUT: Duration = Duration::from_millis(300);
 
 openraft::declare_raft_types!(

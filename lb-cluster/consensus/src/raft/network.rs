@@ -183,7 +183,6 @@ pub(super) enum Response {
 }
 
 /// Returns whether an encoded request carries a snapshot chunk.
-#[doc(hidden)]
 pub fn is_snapshot(request: &[u8]) -> bool {
     decode::<Envelope>(request).is_ok_and(|envelope| matches!(envelope.request, Request::Snapshot(_)))
 }

@@ -82,14 +82,13 @@ pub enum Error {
 }
 
 /// Parameters for accepting connections from other nodes.
-#[doc(hidden)]
 pub struct ListenerConfig {
     /// This node's name and credentials.
     pub caller: Caller,
     /// Nodes allowed to connect.
     pub roster: Roster,
     /// Transport counters to update.
-    pub(crate) counters: Arc<Counters>,
+    counters: Arc<Counters>,
     /// Recipient of incoming datagrams.
     pub port: Port,
 }
@@ -128,7 +127,6 @@ pub struct Node {
     pub(super) started: Instant,
     /// Whether this node, while its Raft log was still empty, found a peer that already belongs to a
     /// cluster.
-    #[doc(hidden)]
     pub has_found_cluster: Arc<AtomicBool>,
     tasks: Tasks,
     /// Keeps the data directory locked while the node runs.
@@ -144,7 +142,6 @@ impl Node {
     /// Updates the caller's cached `status` if `has_changed` is set or Raft has stopped. On a leader, always
     /// updates it, because the times of the followers' acknowledgements change without setting `has_changed`.
     /// Returns whether the new status differs.
-    #[doc(hidden)]
     pub fn refresh_status(&self, status: &mut Status, has_changed: bool) -> bool {
         let metrics = self.metrics.borrow_watched();
         if !has_changed && status.role != Role::Leader && metrics.running_state.is_ok() {
@@ -155,7 +152,6 @@ impl Node {
     }
 
     /// Returns the inbox for handover messages from previous VIP holders.
-    #[doc(hidden)]
     pub fn relay_inbox(&self) -> &RelayInbox {
         &self.relay_inbox
     }
@@ -166,13 +162,11 @@ impl Node {
     }
 
     /// Returns the highest commit index that a leader has sent. This node's own log may still be shorter.
-    #[doc(hidden)]
     pub fn leader_commit(&self) -> u64 {
         self.leader_commit.load(Ordering::Relaxed)
     }
 
     /// Returns whether this node's log lacks entries that are committed, or that it had acknowledged.
-    #[doc(hidden)]
     pub fn is_behind(&self) -> bool {
         self.floor.is_above(self.raft.data_metrics().borrow_watched().last_log)
     }
@@ -187,13 +181,11 @@ impl Node {
 
     /// Returns the timeouts that apply to this node in `role`. A leader must call this after reading the status
     /// from which it derives its lease, so that the result covers every follower that has acknowledged that lease.
-    #[doc(hidden)]
     pub fn timing(&self, role: Role) -> Timing {
         if role == Role::Leader { self.messenger.leader_timing() } else { self.messenger.configured }
     }
 
     /// Prepares the notice that the monitor (the supervising process) sends to the other members if this process dies.
-    #[doc(hidden)]
     pub fn farewell(&self, status: &Status) -> Farewell {
         let peers = status.seats.iter().filter(|seat| seat.node != status.node);
         let endpoint = &self.messenger.endpoint;
@@ -201,7 +193,6 @@ impl Node {
     }
 
     /// Returns when the current leader's monitor reported that the leader has died and its VIP traffic is blocked.
-    #[doc(hidden)]
     pub fn leader_departed_at(&self) -> Option<Instant> {
         let reported = *self.departure.reported.borrow();
         let (vote, at) = reported?;
@@ -212,14 +203,12 @@ impl Node {
 
     /// Clears the time of the last contact with a leader, which is meaningless once this node is the leader
     /// itself.
-    #[doc(hidden)]
     pub fn forget_leader_contact(&self) {
         *self.last_leader_contact.lock() = None;
     }
 
     /// Sends a heartbeat. While all followers respond, heartbeats alternate between two halves of them,
     /// because one half plus the leader is a quorum.
-    #[doc(hidden)]
     pub fn send_heartbeat(&self) {
         self.heartbeat_schedule.start_round(&heartbeat_schedule::others(&self.metrics.borrow_watched()));
         // Do not wait if Raft's command queue is full, because Raft is then about to contact the followers
@@ -229,7 +218,6 @@ impl Node {
 
     /// Probes the other followers before this node campaigns, and records which of them fail to respond. Such failures
     /// indicate a network outage rather than a dead leader, so the next pre-vote waits for the leader to reappear.
-    #[doc(hidden)]
     pub async fn probe_followers(&self) {
         let Status { node, leader, seats, .. } = self.status();
         let others =
@@ -241,7 +229,6 @@ impl Node {
 
     /// Runs a pre-vote and, if that succeeds, an election. This does not disrupt a reachable
     /// leader.
-    #[doc(hidden)]
     pub async fn campaign(&self) {
         // An error means that the node has stopped, so there is nothing to do.
         let _ = self.raft.trigger().elect(true).await;
@@ -254,7 +241,6 @@ impl Node {
     }
 
     /// Returns this node's and its peers' reports on their ability to hold the VIPs.
-    #[doc(hidden)]
     pub fn eligibility(&self) -> &Eligibility {
         &self.eligibility
     }
@@ -266,7 +252,6 @@ impl Node {
     }
 
     /// Returns the local copy of the replicated state.
-    #[doc(hidden)]
     pub fn replica(&self) -> Arc<Replica> {
         self.machine.replica()
     }
@@ -307,7 +292,6 @@ impl Node {
     }
 
     /// Like [`Self::line`], for idempotent requests that packet loss must not delay.
-    #[doc(hidden)]
     pub fn urgent_line(&self, to: NodeId, member: Member) -> Line {
         Line::urgent(to, Link::new(self.caller.clone(), member), self.messenger.clone())
     }
@@ -409,7 +393,6 @@ impl Node {
     }
 
     /// Returns whether the cluster is in joint consensus.
-    #[doc(hidden)]
     pub fn is_in_joint_consensus(&self) -> bool {
         self.metrics.borrow_watched().membership_config.membership().get_joint_config().len() > 1
     }

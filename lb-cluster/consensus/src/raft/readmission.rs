@@ -62,7 +62,6 @@ fn next_repair(status: &Status, listed: &[Member], responses: &[NodeResponse]) -
 
 impl Node {
     /// Keeps repairing the membership. Returns at once without `bootstrap auto`.
-    #[doc(hidden)]
     pub async fn readmit_nodes(&self) {
         let Some(listed) = &self.automatic_members else { return };
         loop {

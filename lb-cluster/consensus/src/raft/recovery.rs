@@ -76,7 +76,6 @@ impl Node {
     ///
     /// # Errors
     /// Fails if the node is a witness, is not a voter, or still has a quorum.
-    #[doc(hidden)]
     pub async fn recover(&self) -> Result<(), Error> {
         let refused = |reason: &str| Err(Error::Settings(format!("{reason} Nothing was changed.")));
         let status = self.status();

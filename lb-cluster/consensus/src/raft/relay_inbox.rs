@@ -27,7 +27,6 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 ///
 /// Variant order is part of the wire format: only append.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum HandoverMessage {
     /// The sender is about to release these VIPs but will keep serving its open connections. It requests that
     /// the next VIP holder relay their packets.
@@ -49,7 +48,6 @@ pub enum HandoverMessage {
 
 /// Additions to and removals from the list of connections that a previous VIP holder still serves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct ConnectionUpdate {
     /// The VIPs, each with the MAC address to which its packets must be relayed.
     pub places: Vec<VipLocation>,
@@ -62,7 +60,6 @@ pub struct ConnectionUpdate {
 
 /// Shared inbox for handover messages from previous VIP holders.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct RelayInbox(Arc<Shared>);
 
 #[derive(Debug, Default)]

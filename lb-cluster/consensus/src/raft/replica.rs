@@ -14,10 +14,8 @@ pub struct Replica {
     applied: Mutex<Applied>,
     applied_index: watch::Sender<u64>,
     /// Whether the previous run found that the data directory is a copy.
-    #[doc(hidden)]
     pub was_duplicate: bool,
     /// [`Fact::Lists`] as it was at start-up.
-    #[doc(hidden)]
     pub stored_lists: Vec<u8>,
 }
 
@@ -37,7 +35,6 @@ impl Replica {
     ///
     /// # Errors
     /// Fails if the stored snapshot cannot be decoded.
-    #[doc(hidden)]
     pub fn load(contents: &Contents) -> io::Result<Self> {
         let applied: Applied = contents.fact(Fact::Snapshot).map(decode).transpose()?.unwrap_or_default();
         let applied_index = watch::Sender::new(applied.index());

@@ -51,7 +51,6 @@ const MAX_SNAPSHOT: usize = 32 << 20;
 const MAX_CONCURRENT_DATAGRAMS: usize = 256;
 
 /// Handles the requests that travel between the nodes outside the Raft log.
-#[doc(hidden)]
 #[async_trait]
 pub trait Services: Send + Sync {
     fn exchange_health(&self, frame: Frame) -> Frame;
@@ -68,7 +67,6 @@ pub trait Services: Send + Sync {
 
 /// Request handler of one Raft node.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct Service {
     pub(super) last_leader_contact: LeaderContact,
     /// The highest commit index received from a leader.

@@ -10,7 +10,6 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 /// A message from another node.
-#[doc(hidden)]
 pub struct SessionCall {
     pub from: String,
     pub message: Blob,
@@ -34,7 +33,6 @@ pub(super) async fn deliver(inbox: &SessionInbox, peer: &Member, message: Blob) 
 
 /// Creates links that work on any runtime.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct SessionDialer(Caller);
 
 impl SessionDialer {
@@ -44,7 +42,6 @@ impl SessionDialer {
 }
 
 /// A connection to another node's session thread.
-#[doc(hidden)]
 pub struct SessionLink(Link);
 
 impl SessionLink {
@@ -56,7 +53,6 @@ impl SessionLink {
 }
 
 impl Node {
-    #[doc(hidden)]
     pub fn connect_sessions(&self, inbox: mpsc::Sender<SessionCall>) -> SessionDialer {
         self.sessions.get_or_init(|| inbox);
         SessionDialer(self.caller.clone())

@@ -27,7 +27,6 @@ const ENTRIES_KEPT_AFTER_SNAPSHOT: u64 = 500;
 pub const MIN_ELECTION: Duration = Duration::from_millis(60);
 
 /// The fields of `lb_cluster::raft::Settings` that Raft uses.
-#[doc(hidden)]
 pub struct NodeSettings {
     pub cluster: String,
     pub me: Member,
@@ -85,7 +84,6 @@ impl NodeSettings {
 }
 
 /// Settings, identity and stored data of a node, independent of its storage backend.
-#[doc(hidden)]
 pub struct NodeSetup {
     pub settings: NodeSettings,
     pub config: Arc<Config>,

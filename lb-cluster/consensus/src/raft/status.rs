@@ -83,7 +83,6 @@ pub struct View {
 
 impl Status {
     /// Returns the other voters that run a proxy, which excludes witnesses.
-    #[doc(hidden)]
     pub fn proxy_peers(&self) -> BTreeMap<NodeId, Member> {
         let voters = self.seats.iter().filter(|seat| seat.voter && !seat.member.witness);
         voters.filter(|seat| seat.node != self.node).map(|seat| (seat.node, seat.member.clone())).collect()

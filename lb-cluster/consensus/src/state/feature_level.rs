@@ -17,17 +17,16 @@
 //! Neither skips the entry, so the state cannot diverge, but neither helps to commit. The remedy is to upgrade it.
 
 /// The log entries that a node understands. A level includes all lower ones, and may be unknown to this version.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FeatureLevel(pub(super) u64);
 
 impl FeatureLevel {
     /// Every version.
-    pub const BASE: Self = Self(0);
+    pub(crate) const BASE: Self = Self(0);
     /// Edits of pattern lists may name an ACL by its `-u` ID.
     pub const V0_4: Self = Self(1);
     /// One log entry may hold a batch of changes.
-    pub const V0_6: Self = Self(2);
+    pub(crate) const V0_6: Self = Self(2);
     /// The level of this version.
     pub const CURRENT: Self = Self::V0_6;
 }

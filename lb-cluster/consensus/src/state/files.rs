@@ -112,7 +112,7 @@ impl Files {
     }
 
     /// Iterates over the fingerprints of all nodes that have published theirs.
-    pub fn nodes(&self) -> impl Iterator<Item = &Sections> {
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &Sections> {
         self.nodes.values()
     }
 

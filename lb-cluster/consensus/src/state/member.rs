@@ -46,11 +46,9 @@ impl fmt::Display for Member {
 }
 
 /// SHA-256 of a public key in DER.
-#[doc(hidden)]
 pub type KeyHash = [u8; 32];
 
 /// A node with the key by which the others authenticate it under `membership invited`.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pinned {
     pub member: Member,

@@ -12,20 +12,16 @@ mod proposal;
 mod records;
 mod requests;
 
-#[doc(hidden)]
 pub use feature_level::FeatureLevel;
 pub use files::{Difference, Files, How, Sections};
 pub use health::{Finding, Found, MAX_VERDICTS, Ruling, TargetId, Verdict, Verdicts};
 pub use journal::{Entry, Journal, is_gone};
-#[doc(hidden)]
 pub use member::{KeyHash, Pinned};
 pub use member::{Member, NodeId};
-#[doc(hidden)]
 pub use proposal::Batch;
 pub use proposal::{ChangeRecord, Proposal, RequestId, describe};
-#[doc(hidden)]
 pub use records::{Fingerprints, Record};
-pub use requests::Requests;
+use requests::Requests;
 
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -46,7 +42,6 @@ pub enum Decision {
     /// New cluster-wide decisions on the health of backend servers.
     Health(Vec<Finding>),
     /// Several runtime API changes.
-    #[doc(hidden)]
     Batch(Box<Batch>),
 }
 
@@ -161,24 +156,22 @@ impl State {
 
     /// Returns the recorded VIP holder. A crashed holder stays recorded until another node acquires
     /// the VIPs.
-    pub fn holder(&self) -> Option<LeaseTerm> {
+    pub(crate) fn holder(&self) -> Option<LeaseTerm> {
         self.holder
     }
 
     /// Returns whether any node has acquired the VIPs since the cluster was created.
-    #[doc(hidden)]
     pub fn has_had_holder(&self) -> bool {
         self.last.is_some()
     }
 
     /// Returns the node that holds the VIPs or held them last.
-    #[doc(hidden)]
     pub fn last_holder(&self) -> Option<NodeId> {
         self.last.map(|lease| lease.node)
     }
 
     /// Returns the number of VIP handovers to a preferred node.
-    pub fn preemptions(&self) -> u32 {
+    pub(crate) fn preemptions(&self) -> u32 {
         self.preemptions
     }
 

@@ -38,7 +38,6 @@ pub struct Proposal {
 }
 
 /// Changes that take effect together or not at all.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
     /// The first change, with the metadata of the whole request.

@@ -25,7 +25,6 @@ const LEVEL_SEPARATOR: &str = " at level ";
 
 /// Cluster-wide record. It replaces the earlier one of the same kind and node name or slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Record<'a> {
     /// The maintenance flag of a node. It also applies to a replacement with the same name.
     Maintenance { name: &'a str, on: bool },
@@ -118,7 +117,6 @@ fn is_fake(stored: &Sections) -> bool {
 
 /// The configuration hashes and the feature level that a real node publishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Fingerprints {
     /// The node's configuration, without fake sections.
     pub config: Sections,
@@ -158,18 +156,15 @@ impl Fingerprints {
 
 impl State {
     /// Iterates over the fingerprints of the real nodes, including former members.
-    #[doc(hidden)]
     pub fn fingerprints(&self) -> impl Iterator<Item = Fingerprints> {
         self.files.nodes().filter_map(Fingerprints::decode)
     }
 
-    #[doc(hidden)]
     pub fn fingerprints_of(&self, node: NodeId) -> Option<Fingerprints> {
         Fingerprints::decode(self.files.of(node)?)
     }
 
     /// Returns whether the stored form of a node's fingerprints equals that of `own`.
-    #[doc(hidden)]
     pub fn has_published(&self, own: &Fingerprints) -> bool {
         matches!(own.encode(), Decision::Sections(stored) if self.files.of(stored.node) == Some(&stored))
     }
@@ -178,7 +173,6 @@ impl State {
         Record::decode(self.files.of(node)?)
     }
 
-    #[doc(hidden)]
     pub fn in_maintenance(&self, name: &str) -> bool {
         matches!(self.record(hashed_id(&maintenance_name(name))), Some(Record::Maintenance { on: true, .. }))
     }
@@ -190,7 +184,6 @@ impl State {
         members
     }
 
-    #[doc(hidden)]
     pub fn keys(&self) -> Vec<Pinned> {
         let mut keys = Vec::new();
         for stored in self.files.nodes() {
@@ -202,7 +195,6 @@ impl State {
     }
 
     /// Iterates over the stored revisions of the push register as JSON, in the order of their slots.
-    #[doc(hidden)]
     pub fn push_revisions(&self) -> impl Iterator<Item = &str> {
         (0..REVISION_SLOTS).filter_map(move |slot| match self.record(NodeId(u64::MAX - slot))? {
             Record::Push { json, .. } => Some(json),

@@ -15,7 +15,7 @@ const MAX_OUTCOMES_PER_INCARNATION: usize = 512;
 
 /// Outcomes of recent requests, kept while the requests may still be retried.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Requests {
+pub(super) struct Requests {
     /// Keyed by node and incarnation ID ([`RequestId::life`]).
     #[serde(rename = "lives")]
     incarnations: BTreeMap<(NodeId, u64), Incarnation>,
@@ -35,19 +35,19 @@ struct Incarnation {
 
 impl Requests {
     /// Returns the log index and outcome of a request that was already applied.
-    pub fn known(&self, id: RequestId) -> Option<&(u64, Outcome)> {
+    pub(super) fn known(&self, id: RequestId) -> Option<&(u64, Outcome)> {
         self.incarnations.get(&(id.node, id.life))?.outcomes.get(&id.number)
     }
 
     /// Returns whether the node that proposed request `id` has stopped retrying it. A log entry that still
     /// carries such a request is a stale duplicate.
-    pub fn is_over(&self, id: RequestId) -> bool {
+    pub(super) fn is_over(&self, id: RequestId) -> bool {
         self.incarnations.get(&(id.node, id.life)).is_some_and(|incarnation| id.number < incarnation.floor)
     }
 
     /// Records a request's outcome, and discards the stored outcomes of requests that can no longer be
     /// retried.
-    pub fn note(&mut self, index: u64, proposal: &Proposal, outcome: &Outcome) {
+    pub(super) fn note(&mut self, index: u64, proposal: &Proposal, outcome: &Outcome) {
         let id = proposal.id;
         let incarnation = self.incarnations.entry((id.node, id.life)).or_default();
         incarnation.last_index = index;

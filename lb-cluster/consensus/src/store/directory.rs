@@ -39,7 +39,7 @@ impl Directory {
     }
 
     /// Returns the directory's path.
-    pub fn path(&self) -> &Path {
+    pub(super) fn path(&self) -> &Path {
         &self.path
     }
 

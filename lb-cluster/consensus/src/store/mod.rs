@@ -14,7 +14,6 @@ mod directory;
 mod writer;
 
 pub use directory::Directory;
-#[doc(hidden)]
 pub use writer::WriteQueue;
 pub use writer::Writer;
 
@@ -92,7 +91,7 @@ pub enum Error {
 
 impl Error {
     /// Returns whether the disk is full or the quota is exceeded, which may be temporary.
-    pub fn is_out_of_space(&self) -> bool {
+    fn is_out_of_space(&self) -> bool {
         let (Self::Io { source, .. } | Self::Database { source: redb::Error::Io(source), .. }) = self else {
             return false;
         };
@@ -120,13 +119,10 @@ pub enum Fact {
     /// node stays out of elections.
     Election = 6,
     /// The pinned keys and open invitations, with `membership invited`.
-    #[doc(hidden)]
     Trust = 7,
     /// One byte, which is 1 while this directory is known to be a copy of a running node's.
-    #[doc(hidden)]
     Duplicate = 8,
     /// For each ACL and map file, the point in the log from which runtime edits apply to its loaded content.
-    #[doc(hidden)]
     Lists = 9,
 }
 
@@ -294,7 +290,7 @@ impl Store {
     /// # Errors
     /// Fails if the disk fails or is full. The writes may or may not survive a restart, and the
     /// store accepts no more until it is reopened.
-    pub fn commit(&self, writes: &[Write]) -> Result<(), Error> {
+    fn commit(&self, writes: &[Write]) -> Result<(), Error> {
         for write in writes {
             match write {
                 Write::Append(_, entry) => {

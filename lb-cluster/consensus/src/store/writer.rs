@@ -27,7 +27,7 @@ const OUT_OF_SPACE: &str =
 const SPACE_AVAILABLE: &str = "the data-dir has free disk space again.";
 
 /// Callback invoked when a job is on disk or has failed.
-pub type Done = Box<dyn FnOnce(Result<(), io::Error>) + Send>;
+pub(crate) type Done = Box<dyn FnOnce(Result<(), io::Error>) + Send>;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Activity {
@@ -70,7 +70,6 @@ impl Writer {
     }
 
     /// Creates a writer without a thread. The caller processes the returned queue.
-    #[doc(hidden)]
     pub fn new() -> (Self, WriteQueue) {
         let (jobs, queue) = mpsc::channel(QUEUE_CAPACITY);
         let activity = SharedActivity::default();
@@ -81,7 +80,7 @@ impl Writer {
     }
 
     /// Queues `writes` without waiting for them to reach the disk.
-    pub async fn write(&self, writes: Vec<Write>, done: Done) {
+    pub(crate) async fn write(&self, writes: Vec<Write>, done: Done) {
         if let Err(mpsc::error::SendError(job)) = self.jobs.send(Job { writes, done }).await {
             (job.done)(Err(io::Error::other("the Raft log writer has stopped")));
         }
@@ -91,7 +90,7 @@ impl Writer {
     ///
     /// # Errors
     /// Fails if the writes could not be persisted.
-    pub async fn flush(&self, writes: Vec<Write>) -> io::Result<()> {
+    pub(crate) async fn flush(&self, writes: Vec<Write>) -> io::Result<()> {
         let (result_tx, result_rx) = tokio::sync::oneshot::channel();
         let done = move |result| {
             // The send fails if the caller has stopped waiting.
@@ -102,13 +101,13 @@ impl Writer {
     }
 
     /// Stops waiting for disk space, so that the node can shut down while the disk is full.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         self.shutting_down.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether there is disk space for non-essential writes. If not, makes the writer thread check
     /// the free space again.
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         let is_low = self.low_on_space.load(Ordering::Relaxed);
         if is_low {
             // Queue an empty job, because the writer thread rechecks the disk space after each job. If the
@@ -125,7 +124,7 @@ impl Writer {
     }
 
     /// Returns how long the current write has been in progress, or zero if idle.
-    pub fn stalled(&self) -> Duration {
+    pub(crate) fn stalled(&self) -> Duration {
         self.activity.lock().busy_since.map_or(Duration::ZERO, since)
     }
 
@@ -205,7 +204,6 @@ fn reopen(store: Store, disk_full: Error, shutting_down: &AtomicBool) -> Result<
 }
 
 /// Receiving end of the write queue.
-#[doc(hidden)]
 pub struct WriteQueue {
     queue: mpsc::Receiver<Job>,
     activity: SharedActivity,
@@ -251,7 +249,6 @@ impl WriteQueue {
 }
 
 /// Writes that are committed in one transaction.
-#[doc(hidden)]
 pub struct Batch {
     pub writes: Vec<Write>,
     callbacks: Vec<Done>,

@@ -94,7 +94,6 @@ const SELF_SIGNED_DAYS: i32 = 365;
 const RENEWAL_DAYS: i64 = 90;
 
 /// The keys of a node with `membership invited`.
-#[doc(hidden)]
 pub struct Pins {
     key: PKey<Private>,
     pub me: Pinned,
@@ -183,7 +182,6 @@ impl Identity {
     }
 
     /// Creates the identity of a node with `membership invited`.
-    #[doc(hidden)]
     pub fn pinned(enrollment: &Enrollment) -> Result<Self, Error> {
         let key = PKey::private_key_from_pem(enrollment.key.as_bytes())?;
         let pins = Pins {
@@ -196,7 +194,6 @@ impl Identity {
         Ok(Self { pins: Some(Arc::new(pins)), ..Self::from_context(context, true) })
     }
 
-    #[doc(hidden)]
     pub fn pins(&self) -> Option<&Arc<Pins>> {
         self.pins.as_ref()
     }
@@ -241,7 +238,6 @@ impl Identity {
     }
 
     /// Returns once [`Self::renew`] has loaded credentials that no peer has accepted yet.
-    #[doc(hidden)]
     pub async fn unverified_renewal(&self) {
         while self.renewal.unverified.lock().is_none() {
             self.renewal.started.notified().await;
@@ -249,7 +245,6 @@ impl Identity {
     }
 
     /// Switches between the credentials of an unverified renewal and the previous ones.
-    #[doc(hidden)]
     pub fn select(&self, is_renewed: bool) {
         if let Some(renewal) = &*self.renewal.unverified.lock() {
             let selected = if is_renewed { &renewal.renewed } else { &renewal.previous };
@@ -258,14 +253,12 @@ impl Identity {
     }
 
     /// Identifies the credentials that were loaded last.
-    #[doc(hidden)]
     pub fn digest(&self) -> [u8; 32] {
         *self.renewal.digest.lock()
     }
 
     /// Records that a peer has accepted the credentials with `digest`. Discards the fallback if they are still the
     /// latest.
-    #[doc(hidden)]
     pub fn confirm(&self, digest: [u8; 32]) {
         let mut unverified = self.renewal.unverified.lock();
         if self.digest() == digest {

@@ -33,10 +33,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(400);
 /// Timeout for the whole join. It suffices for a response of `MAX_WELCOME` bytes at about 2 Mbit/s.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum size of the files that a new node receives, in bytes.
-#[doc(hidden)]
 pub const MAX_FILES_SIZE: usize = 64 << 20;
 /// Maximum size of those files together with their names and the list of members.
-#[doc(hidden)]
 pub const MAX_WELCOME: usize = MAX_FILES_SIZE + (8 << 20);
 
 /// The single-use credential that `lb cluster invite` prints.
@@ -69,7 +67,7 @@ pub struct Enrollment {
     /// `None` for the node that has created the cluster.
     pub inviter: Option<Member>,
     /// The members and their keys at the time of joining. The Raft store has the current list.
-    pub directory: Directory,
+    pub(super) directory: Directory,
 }
 
 impl Enrollment {
@@ -93,7 +91,6 @@ impl Enrollment {
     }
 
     /// Returns whether both enrollments have the same private key.
-    #[doc(hidden)]
     pub fn has_key_of(&self, other: &Self) -> bool {
         self.key == other.key
     }
@@ -120,7 +117,7 @@ pub struct Welcome {
 ///
 /// # Errors
 /// Fails if the inviting node is unreachable, has another key or refuses.
-pub fn redeem(token: &Token, address: SocketAddr) -> Result<(Enrollment, Stored), Error> {
+fn redeem(token: &Token, address: SocketAddr) -> Result<(Enrollment, Stored), Error> {
     let draft = Enrollment::new(Member { name: token.name.clone(), address, witness: false })?;
     redeem_as(token, draft)
 }
@@ -130,7 +127,6 @@ pub fn redeem(token: &Token, address: SocketAddr) -> Result<(Enrollment, Stored)
 ///
 /// # Errors
 /// See [`redeem`].
-#[doc(hidden)]
 pub fn redeem_as(token: &Token, draft: Enrollment) -> Result<(Enrollment, Stored), Error> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let welcome = runtime

@@ -37,7 +37,7 @@ pub(super) fn buffered(stream: SslStream<TcpStream>) -> Stream {
 #[derive(Clone)]
 pub struct Caller {
     /// Credentials of this node.
-    pub identity: Identity,
+    pub(crate) identity: Identity,
     /// This node's name, and the source address of its connections.
     pub me: Member,
     /// Settings fingerprint, which must be equal on all nodes of the cluster, except for election timeouts.
@@ -137,7 +137,7 @@ pub struct Link {
 
 impl Link {
     /// Creates a client for `peer` that connects on first use.
-    pub fn new(caller: Caller, peer: Member) -> Self {
+    pub(crate) fn new(caller: Caller, peer: Member) -> Self {
         Self { caller, peer, connection: Connection::default(), sent: false, verifies_peer_name: true }
     }
 
@@ -170,7 +170,7 @@ impl Link {
     }
 
     /// Returns whether the last request may have reached the peer.
-    pub fn was_sent(&self) -> bool {
+    pub(crate) fn was_sent(&self) -> bool {
         self.sent
     }
 
@@ -192,7 +192,7 @@ impl Link {
     /// # Errors
     /// Fails if the peer rejects the request, or if no response arrives, in which case the
     /// connection is closed.
-    pub async fn call(&mut self, request: &[u8], limit: Duration) -> Result<Vec<u8>, Error> {
+    pub(crate) async fn call(&mut self, request: &[u8], limit: Duration) -> Result<Vec<u8>, Error> {
         self.connection.close_if_stalled(Duration::ZERO);
         let result = self.call_pipelined(request, limit).await;
         self.connection.close_if_stalled(Duration::ZERO);

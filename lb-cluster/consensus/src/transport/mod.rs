@@ -8,33 +8,29 @@
 //! failure is counted. The handshake also reveals a peer whose `version` of lb is too old.
 
 mod counters;
-#[doc(hidden)]
 pub mod datagram;
 mod frame;
 mod identity;
-#[doc(hidden)]
 pub mod join;
 pub mod keygen;
 mod link;
 mod roster;
 mod server;
 mod terms;
-#[doc(hidden)]
 pub mod trust;
 mod version;
 
 pub use counters::{Counted, Counters};
-#[doc(hidden)]
 pub use datagram::Farewell;
 pub use frame::MAX_BODY;
-#[doc(hidden)]
 pub use identity::Pins;
 pub use identity::{Credentials, Identity};
 pub(crate) use link::Connection;
 pub use link::{Caller, Link};
 pub use roster::Roster;
-pub use server::{Handler, ServiceRegistry, serve, serve_all};
-#[doc(hidden)]
+use server::serve;
+pub(crate) use server::serve_all;
+pub use server::{Handler, ServiceRegistry};
 pub use terms::Terms;
 pub(crate) use version::{PROBE, Version};
 

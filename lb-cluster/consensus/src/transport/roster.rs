@@ -21,7 +21,7 @@ struct Entries {
 
 impl Roster {
     /// Creates a roster of `members`.
-    pub fn new(members: Vec<Member>) -> Self {
+    pub(crate) fn new(members: Vec<Member>) -> Self {
         Self(Arc::new(RwLock::new(Entries { members, reported: Vec::new(), pins: None })))
     }
 
@@ -31,13 +31,13 @@ impl Roster {
     }
 
     /// Replaces the members. A removed node's connections are closed at their next request.
-    pub fn replace(&self, members: Vec<Member>) {
+    pub(crate) fn replace(&self, members: Vec<Member>) {
         self.0.write().members = members;
     }
 
     /// Sets the nodes that other members report as part of the cluster. They may connect even if this node's
     /// own member list lacks them.
-    pub fn set_reported(&self, reported: Vec<Member>) {
+    pub(crate) fn set_reported(&self, reported: Vec<Member>) {
         self.0.write().reported = reported;
     }
 
@@ -47,7 +47,6 @@ impl Roster {
     }
 
     /// Returns the allowed node with this name and source address.
-    #[doc(hidden)]
     pub fn member(&self, name: &str, source: IpAddr) -> Option<Member> {
         self.find(|member| member.name == name && member.address.ip() == source)
     }

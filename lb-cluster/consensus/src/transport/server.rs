@@ -38,7 +38,6 @@ pub trait Handler: Send + Sync + 'static {
     fn handle(&self, peer: &Member, request: &[u8]) -> impl Future<Output = Result<Vec<u8>, String>> + Send;
 
     /// Handles the token of a node that is not a member yet.
-    #[doc(hidden)]
     fn welcome(
         &self,
         _application: join::Application,
@@ -93,7 +92,7 @@ impl<H: Handler> ServiceRegistry<H> {
 
     /// Registers `handler` on the [`serve_all`] listener until the future is dropped. A peer's requests go to
     /// `handler` if the peer has the same cluster settings as `me`.
-    pub async fn answer(self, me: Caller, roster: Roster, counters: Arc<Counters>, handler: H) {
+    pub(crate) async fn answer(self, me: Caller, roster: Roster, counters: Arc<Counters>, handler: H) {
         let _registration = self.register(me, roster, counters, handler);
         std::future::pending::<()>().await;
     }
@@ -144,7 +143,7 @@ impl GuestRateLimit {
 }
 
 /// Accepts peers and serves their requests until the future is dropped.
-pub async fn serve(
+pub(super) async fn serve(
     listener: TcpListener,
     me: Caller,
     roster: Roster,
@@ -156,7 +155,7 @@ pub async fn serve(
 
 /// Accepts peers for `handler` and for the services registered in `registry`, until the future is
 /// dropped.
-pub async fn serve_all<H: Handler>(
+pub(crate) async fn serve_all<H: Handler>(
     listener: TcpListener,
     registry: ServiceRegistry<H>,
     me: Caller,

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 /// Decoded form of [`Caller::terms`](super::Caller::terms). Field order is part of the wire format.
 #[derive(Debug, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Terms<'a> {
     /// Name of the cluster, and the addresses of the VIP group.
     pub(crate) raft_identity: &'a str,
@@ -24,7 +23,7 @@ impl<'a> Terms<'a> {
     }
 
     /// Returns the maximum election timeout in the encoded terms.
-    pub(crate) fn election_of(bytes: &'a [u8]) -> Option<Duration> {
+    pub(super) fn election_of(bytes: &'a [u8]) -> Option<Duration> {
         let (_, maximum) = Self::decode(bytes)?.election;
         Some(maximum)
     }

@@ -75,7 +75,7 @@ impl Trust {
     }
 
     /// Returns whether an unused invitation can be redeemed from `source`.
-    pub(crate) fn expects(&self, source: IpAddr, now: u64) -> bool {
+    pub(super) fn expects(&self, source: IpAddr, now: u64) -> bool {
         self.invitations.iter().any(|invitation| invitation.is_open_to(source, now))
     }
 
@@ -125,7 +125,7 @@ impl Trust {
             .filter_map(|invitation| invitation.used_by.as_ref())
     }
 
-    pub(crate) fn authenticates(&self, name: &str, key: &KeyHash, now: u64) -> bool {
+    pub(super) fn authenticates(&self, name: &str, key: &KeyHash, now: u64) -> bool {
         self.directory
             .keys
             .iter()

@@ -14,7 +14,7 @@ const FILE_OVERHEAD: usize = 4;
 const BUNDLE_OVERHEAD: usize = 32;
 
 /// Returns whether `bundle` is certain to fit into a push, without encoding it.
-pub(crate) fn fits(bundle: &Bundle) -> bool {
+pub(super) fn fits(bundle: &Bundle) -> bool {
     let mut size = bundle.config.len() + BUNDLE_OVERHEAD;
     for (name, content) in &bundle.files {
         let base64_length = content.as_ref().map_or(0, |bytes| bytes.len().div_ceil(3) * 4);
@@ -26,7 +26,7 @@ pub(crate) fn fits(bundle: &Bundle) -> bool {
 impl Files {
     /// Drops the files that every reachable node has from `bundle`, if it is too large. With `adds_missing`, first adds
     /// this node's files that another node lacks. A node that is down detects that it is outdated when it returns.
-    pub(crate) async fn abridge(&self, bundle: &mut Bundle, adds_missing: bool) -> Result<(), DeployError> {
+    pub(super) async fn abridge(&self, bundle: &mut Bundle, adds_missing: bool) -> Result<(), DeployError> {
         let own_digests = self.fetch(Selection::Digests).await?.bundle.files;
         let common = self.common_digests(own_digests.clone()).await;
 

@@ -30,7 +30,7 @@ pub(crate) struct Composed {
     /// Notes on how the files differ from the pushed copies. They quote lines, so they are neither logged nor stored.
     pub(crate) notes: String,
     /// The part of the notes that names what `force` would discard.
-    pub(crate) lost_with_force: String,
+    pub(super) lost_with_force: String,
 }
 
 impl From<version::Conflict> for DeployError {
@@ -237,7 +237,7 @@ impl Files {
     }
 
     /// Returns the files of the accepted version, if this node has not installed it.
-    pub(crate) async fn fetch_missed_version(&self) -> Option<deploy::Files> {
+    pub(super) async fn fetch_missed_version(&self) -> Option<deploy::Files> {
         let kept = self.register().kept.filter(|kept| self.version() < kept.number)?;
         let text = follow::fetch(&*self.node()?, self, None, &kept.digest, kept.length).await.ok()?;
         Some(Bundle::decode(&text).ok()?.files)

@@ -40,7 +40,7 @@ const VERSION_MISMATCH_PROBLEM: &str = "other-version";
 
 /// The reason why a node cannot confirm that it has applied the whole Raft log.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CatchUpError {
+pub(super) enum CatchUpError {
     /// The leader did not confirm a read index, for this reason.
     #[error("{0}")]
     NoReadIndex(String),
@@ -50,7 +50,7 @@ pub(crate) enum CatchUpError {
 
 /// The reason why a configuration could not be downloaded.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum FetchError {
+pub(super) enum FetchError {
     #[error("the file is too large ({0} bytes)")]
     TooLarge(usize),
     #[error("the source node is not a known member yet")]
@@ -377,7 +377,7 @@ impl Follower<'_> {
 
 /// Waits until this node has applied everything committed before the call. Fails on timeout or without a
 /// quorum.
-pub(crate) async fn catch_up(node: &Node, replica: &Replica) -> Result<(), CatchUpError> {
+pub(super) async fn catch_up(node: &Node, replica: &Replica) -> Result<(), CatchUpError> {
     let deadline = now() + REQUEST_TIMEOUT;
     let read_index = node.read_index(deadline).await.map_err(CatchUpError::NoReadIndex)?;
     while replica.look(|_, applied| applied) < read_index {
@@ -449,7 +449,7 @@ async fn fetch_version(node: &Node, files: &Files, version: &Version) -> Option<
 
 /// Returns a configuration from the local cache or file, or downloads it from a peer. The error is
 /// that of the last peer tried.
-pub(crate) async fn fetch(
+pub(super) async fn fetch(
     node: &Node,
     files: &Files,
     from: Option<&str>,

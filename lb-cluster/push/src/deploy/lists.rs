@@ -35,7 +35,6 @@ use tokio::sync::{mpsc, oneshot};
 const PEER_LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Notice that a version is about to write this node's files, or that its load is over.
-#[doc(hidden)]
 pub struct LoadNotice {
     /// `None` once the load is over.
     pub load: Option<VersionLoad>,
@@ -58,11 +57,11 @@ pub struct VersionLoad {
     #[serde(rename = "peer_ages")]
     pub peer_histories: Vec<String>,
     /// The commands that a rollback puts back or ends, by list.
-    pub(crate) commands: BTreeMap<String, CommandUndo>,
+    pub(super) commands: BTreeMap<String, CommandUndo>,
     /// The hashes of the TLS files that were loaded before the version.
-    pub(crate) tls_hashes: Option<HashMap<String, u64>>,
+    pub(super) tls_hashes: Option<HashMap<String, u64>>,
     /// The runtime names of the TLS files whose commands end even if the version has the content that was loaded.
-    pub(crate) reset_tls_files: BTreeSet<String>,
+    pub(super) reset_tls_files: BTreeSet<String>,
 }
 
 /// The keys that a load has changed, each with the source of its new values:
@@ -164,7 +163,6 @@ pub fn keys_of(edit: &PatternEdit) -> Vec<&String> {
 
 impl Files {
     /// Subscribes to the notices before and after each load of a version.
-    #[doc(hidden)]
     pub fn load_notices(&self) -> mpsc::Receiver<LoadNotice> {
         let (sender, receiver) = mpsc::channel(1);
         self.staging().load_notices = Some(sender);
@@ -173,7 +171,7 @@ impl Files {
 
     /// Sends a [`LoadNotice`], and waits until it is on the disk. `None` announces the end of the load. There is no
     /// timeout, because a stalled disk would block the load itself too.
-    pub(crate) async fn announce_load(&self, load: Option<VersionLoad>) -> io::Result<()> {
+    pub(super) async fn announce_load(&self, load: Option<VersionLoad>) -> io::Result<()> {
         let notices = self.staging().load_notices.clone();
         let Some(notices) = notices else { return Ok(()) };
         // The proxy is attached a moment after its first load.
@@ -192,7 +190,6 @@ impl Files {
 
     /// Archives, in the background, the lists whose commands were discarded while `plan` was loaded. This must not
     /// block: the privileged process writes the copies, and it is busy until the load has finished.
-    #[doc(hidden)]
     pub fn save_discarded_lists(&self, plan: &Plan) {
         let lists = plan.take_discarded_lists();
         if lists.is_empty() || !self.follows_pushes() {
@@ -236,13 +233,11 @@ impl Files {
     }
 
     /// Removes and returns the load that is under way.
-    #[doc(hidden)]
     pub fn take_version_load(&self) -> Option<VersionLoad> {
         self.staging().results.load.take()
     }
 
     /// Sets this node's *list history*: its record of which commands in the Raft log are still in force.
-    #[doc(hidden)]
     pub fn publish_list_history(&self, record: String) {
         self.staging().list_history = record;
     }
@@ -254,7 +249,7 @@ impl Files {
     }
 
     /// Returns the list histories of the peers that have loaded `version`. Waits for a peer that is about to load it.
-    pub(crate) async fn peer_list_histories(&self, version: u64) -> Vec<String> {
+    pub(super) async fn peer_list_histories(&self, version: u64) -> Vec<String> {
         let accepted = self.register().accepted_number();
         let started = now();
         loop {

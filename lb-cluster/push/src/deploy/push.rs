@@ -13,7 +13,8 @@ mod supervisor;
 mod traffic;
 mod validation;
 
-pub(crate) use endpoint::{Download, chunk_response, download_from_voters, send_request, voter_endpoints};
+pub(crate) use endpoint::{Download, chunk_response, download_from_voters};
+use endpoint::{send_request, voter_endpoints};
 pub(crate) use supervisor::supervise_trials;
 pub(crate) use traffic::gather_baseline;
 
@@ -52,16 +53,16 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// loading the configuration and for a leader change.
 pub const TRIAL_EXTRA_TIME: Duration = Duration::from_secs(420);
 /// Polling interval while waiting for a pushed configuration to be validated, committed or rolled back.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum wait for reachable nodes to roll back.
-pub(crate) const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time that an unreachable node has to reconnect and confirm its rollback of a pushed configuration.
 const UNREACHABLE_ROLLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A request to push a configuration.
-pub struct PushRequest {
-    pub change: Deployment,
-    pub reply: oneshot::Sender<Result<Accepted, DeployError>>,
+pub(crate) struct PushRequest {
+    pub(super) change: Deployment,
+    pub(super) reply: oneshot::Sender<Result<Accepted, DeployError>>,
 }
 
 /// Executes push requests until the future is dropped.
@@ -189,7 +190,7 @@ async fn validate_and_start(
 }
 
 /// Waits until this node has applied all committed entries.
-pub(crate) async fn catch_up(node: &Node, files: &Files) -> Result<(), DeployError> {
+pub(super) async fn catch_up(node: &Node, files: &Files) -> Result<(), DeployError> {
     let replica = files.replica().ok_or_else(|| Unavailable(NOT_JOINED_MESSAGE.to_owned()))?;
     super::follow::catch_up(node, replica).await.map_err(not_committed)
 }

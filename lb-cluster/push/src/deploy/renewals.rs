@@ -11,7 +11,7 @@ use lb_proxy::change::deploy::{Selection, is_pem};
 
 impl Files {
     /// Replaces certificates and CRLs in `version` with the renewed ones that any node has on its disk.
-    pub(crate) async fn add_renewals(
+    pub(super) async fn add_renewals(
         &self,
         version: &mut VersionFiles,
         running: &VersionFiles,
@@ -31,7 +31,7 @@ impl Files {
     }
 
     /// Returns the renewed certificates and CRLs that the reachable peers have on their disks, by file name.
-    pub(crate) async fn renewals_on_peers(&self) -> Vec<(String, Vec<u8>)> {
+    pub(super) async fn renewals_on_peers(&self) -> Vec<(String, Vec<u8>)> {
         let downloads = download_from_voters(self, ConfigRequest::LocalEdits).await;
         let reports = downloads.iter().filter_map(|(_, download)| download.decode::<LocalEdits>());
         reports.flat_map(|report| report.renewals).collect()

@@ -24,12 +24,12 @@ pub type Text = Arc<Vec<u8>>;
 
 /// Configuration submitted to this node for validation.
 #[derive(Clone, Debug)]
-pub struct Candidate {
-    pub push: PushId,
+pub(crate) struct Candidate {
+    pub(crate) push: PushId,
     /// Name of the node from which to fetch the configuration file's content.
-    pub from: String,
-    pub digest: Digest,
-    pub length: usize,
+    pub(crate) from: String,
+    pub(crate) digest: Digest,
+    pub(crate) length: usize,
 }
 
 /// The push that currently occupies the staging area.
@@ -51,23 +51,23 @@ pub(crate) struct RestoreNotes {
 
 /// Cached configurations, the push being validated, and the results of recent installs.
 #[derive(Debug, Default)]
-pub struct StagingArea {
+pub(crate) struct StagingArea {
     reservation: Option<Reservation>,
     cached_configs: Vec<(Digest, Text)>,
     /// Version of the configuration that this node is running.
-    pub version: u64,
+    pub(crate) version: u64,
     /// Highest version that had been accepted or rolled back when `version` was last read from the disk. This node has
     /// no trial installation of such a version in progress, so it can confirm a rollback.
     pub(crate) last_finished_trial: u64,
     /// The encoded record of which ACL and map edits in the Raft log are in force, for peers that have missed a
     /// version.
-    pub(crate) list_history: String,
+    pub(super) list_history: String,
     /// The channel to the task that writes `list_history` to the disk. `None` without a cluster.
-    pub(crate) load_notices: Option<mpsc::Sender<LoadNotice>>,
+    pub(super) load_notices: Option<mpsc::Sender<LoadNotice>>,
     pub(crate) restored: RestoreNotes,
     /// The TLS files whose runtime edits have ended since the last version began to load.
-    pub(crate) ended_tls_edits: BTreeSet<String>,
-    pub results: InstallResults,
+    pub(super) ended_tls_edits: BTreeSet<String>,
+    pub(crate) results: InstallResults,
 }
 
 /// This node's results for recent versions. A new worker inherits them as JSON, so rename no field.
@@ -75,48 +75,48 @@ pub struct StagingArea {
 #[serde(default)]
 pub struct InstallResults {
     /// Version that is being loaded.
-    pub loading: Option<u64>,
+    pub(crate) loading: Option<u64>,
     /// The names of the ACL and map files in the version that is being loaded.
-    pub lists: Vec<String>,
+    pub(crate) lists: Vec<String>,
     /// Whether the version that is being loaded is already accepted, because this node has missed its trial.
-    pub is_catching_up: bool,
+    pub(crate) is_catching_up: bool,
     /// How the pending load must treat runtime edits of ACLs and maps. The proxy takes this value when it loads.
-    pub load: Option<VersionLoad>,
+    pub(crate) load: Option<VersionLoad>,
     /// Version for which this node has restarted, until it has rejoined the cluster.
-    pub restarted_for: Option<u64>,
+    pub(crate) restarted_for: Option<u64>,
     /// The current back-off between attempts to install the accepted version. It is kept here because an attempt can
     /// replace the worker.
-    pub retry_delay: Duration,
+    pub(super) retry_delay: Duration,
     /// Version number of a pushed configuration that this node failed to load, with the error message.
-    pub failed: Option<(u64, String)>,
+    pub(crate) failed: Option<(u64, String)>,
     /// The first error within the message in `failed`, as a short summary.
-    pub cause: Option<String>,
+    pub(super) cause: Option<String>,
     /// Version whose trial failed on this node while there was no quorum to roll it back, with the reason.
-    pub abandoned: Option<(u64, String)>,
+    pub(crate) abandoned: Option<(u64, String)>,
     /// Availability of the backend servers just before the running configuration was installed.
-    pub before: Option<Availability>,
+    pub(crate) before: Option<Availability>,
     /// The number of the last installed version, and the sample of the traffic before its installation.
-    pub traffic: Option<(u64, Baseline)>,
+    pub(crate) traffic: Option<(u64, Baseline)>,
     /// The listeners that had clients before the last installation.
     pub listeners: Vec<UsedListener>,
     /// The configuration hashes and the traffic of the frontends and backends before the last installation.
-    pub sections: Option<(Hashes, History)>,
+    pub(crate) sections: Option<(Hashes, History)>,
     /// The clients before the last installation.
     pub clients: ClientBaseline,
     /// The sections that the last installed version can affect. Set once that version runs.
-    pub reach: Option<ChangeScope>,
+    pub(crate) reach: Option<ChangeScope>,
     /// The number of the last installed version, and its messages about local edits that were kept or discarded.
-    pub notes: (u64, Vec<String>),
+    pub(crate) notes: (u64, Vec<String>),
     /// The backend servers that existed before the last installation.
-    pub servers: Option<lb_proxy::serve::outcomes::KnownServers>,
+    pub(crate) servers: Option<lb_proxy::serve::outcomes::KnownServers>,
     /// Version whose trial has failed because of this node's traffic or by an operator's command, with the reason.
-    pub rejected: Option<(u64, String)>,
+    pub(crate) rejected: Option<(u64, String)>,
 }
 
 impl StagingArea {
     /// Registers the pushed configuration `candidate` for validation. If it is already registered, returns
     /// the progress of its validation.
-    pub fn submit(&mut self, candidate: Candidate, now: Instant) -> ConfigResponse {
+    pub(crate) fn submit(&mut self, candidate: Candidate, now: Instant) -> ConfigResponse {
         match &mut self.reservation {
             Some(reservation) if reservation.candidate.push == candidate.push => {
                 reservation.last_polled = now;
@@ -140,7 +140,7 @@ impl StagingArea {
     }
 
     /// Returns the pushed configuration that awaits validation. Each one is returned only once.
-    pub fn next(&mut self) -> Option<Candidate> {
+    pub(super) fn next(&mut self) -> Option<Candidate> {
         let reservation =
             self.reservation.as_mut().filter(|reservation| !reservation.is_validation_started)?;
         reservation.is_validation_started = true;
@@ -148,7 +148,7 @@ impl StagingArea {
     }
 
     /// Stores the validation result for the initiating node to poll.
-    pub fn set_result(&mut self, push: PushId, checked: CheckResult) {
+    pub(super) fn set_result(&mut self, push: PushId, checked: CheckResult) {
         if let Some(reservation) =
             self.reservation.as_mut().filter(|reservation| reservation.candidate.push == push)
         {
@@ -158,16 +158,16 @@ impl StagingArea {
 
     /// Discards the pushed configuration `push` if it occupies the staging area, so that another push can
     /// be validated. Returns whether it did.
-    pub fn withdraw(&mut self, push: PushId) -> bool {
+    pub(crate) fn withdraw(&mut self, push: PushId) -> bool {
         self.reservation.take_if(|reservation| reservation.candidate.push == push).is_some()
     }
 
-    pub fn text(&self, digest: &Digest) -> Option<Text> {
+    pub(crate) fn text(&self, digest: &Digest) -> Option<Text> {
         self.cached_configs.iter().find(|(cached, _)| cached == digest).map(|(_, text)| Arc::clone(text))
     }
 
     /// Caches a configuration, evicting the oldest one if the cache is full.
-    pub fn cache(&mut self, digest: Digest, text: Text) {
+    pub(crate) fn cache(&mut self, digest: Digest, text: Text) {
         self.cached_configs.retain(|(cached, _)| *cached != digest);
         if self.cached_configs.len() == MAX_CACHED_CONFIGS {
             self.cached_configs.remove(0);

@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstallRecord {
     /// Version number.
-    pub number: u64,
+    pub(crate) number: u64,
     /// Digest of the installed content.
-    pub digest: Digest,
+    pub(crate) digest: Digest,
     /// Digest of the previous configuration, which is kept as a backup.
-    pub before: Digest,
+    pub(crate) before: Digest,
     /// Whether this configuration version has been both written to disk and loaded.
-    pub done: bool,
+    pub(crate) done: bool,
     /// Record of the configuration version that was installed before this one.
     pub previous: Option<Box<InstallRecord>>,
 }
@@ -27,17 +27,17 @@ pub struct InstallRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileStatus {
     /// Path of the file.
-    pub path: String,
+    pub(crate) path: String,
     /// Digest of the file's current content.
-    pub digest: Digest,
+    pub(crate) digest: Digest,
     /// Record of the last pushed configuration version that this node installed, or `None` if it has
     /// installed none.
-    pub mark: Option<InstallRecord>,
+    pub(crate) mark: Option<InstallRecord>,
 }
 
 /// Action that a node must take next to bring its configuration file in line with the cluster's.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// Nothing to do.
     Idle,
     /// Install this version.
@@ -74,14 +74,14 @@ impl FileStatus {
     }
 
     /// Returns whether installing the configuration with `digest` would discard a manual edit of the file.
-    pub fn loses(&self, digest: &Digest) -> bool {
+    pub(super) fn loses(&self, digest: &Digest) -> bool {
         self.is_edited() && self.digest != *digest
     }
 }
 
 /// Decides what the node named `me` must do to its configuration file, such as install a new version.
 /// `failed` is the number of a version that the node could not load, if any.
-pub fn next(register: &Register, me: &str, file_status: &FileStatus, failed: Option<u64>) -> Step {
+pub(crate) fn next(register: &Register, me: &str, file_status: &FileStatus, failed: Option<u64>) -> Step {
     let trial = register.trial.as_ref().filter(|trial| trial.nodes.iter().any(|node| node == me));
     let on_trial = trial.map(|trial| &trial.version);
     let (installed, is_edited) = file_status.version();
@@ -106,7 +106,7 @@ pub fn next(register: &Register, me: &str, file_status: &FileStatus, failed: Opt
 ///
 /// A witness takes part in every trial. It installs a version even over a manual edit, because a push replaces only
 /// the lines of its `cluster` section that all nodes share.
-pub(crate) fn next_for_witness(
+pub(super) fn next_for_witness(
     register: &Register,
     me: &str,
     file_status: &FileStatus,

@@ -62,7 +62,7 @@ impl Files {
         Ok(Version { digest: Digest::of(&text), length: text.len(), ..Version::default() })
     }
 
-    pub(crate) fn node(&self) -> Option<Arc<Node>> {
+    pub(super) fn node(&self) -> Option<Arc<Node>> {
         self.0.node.get().and_then(Weak::upgrade)
     }
 

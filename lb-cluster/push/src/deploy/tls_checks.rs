@@ -10,7 +10,7 @@ use lb_proxy::change::deploy::{self, DeployError};
 
 impl Files {
     /// Fails if one of `files` is a certificate that clients would reject, or has CRLs with a [`Flaw`].
-    pub(crate) async fn require_valid_tls_files(
+    pub(super) async fn require_valid_tls_files(
         &self,
         running: &VersionFiles,
         files: &deploy::Files,

@@ -124,7 +124,6 @@ impl TlsEdits {
 impl Files {
     /// Warns if loading `plan` discards `edit`, a replicated edit of a TLS file that the running plan still uses. A new
     /// worker has no running plan, and relies on whether a version `has_ended` the edit.
-    #[doc(hidden)]
     pub fn warn_if_discarded(&self, plan: &Plan, edit: &FileCopy, has_ended: bool) {
         let is_running = || self.running_plan().is_some_and(|running| !lacks_edit(&running, edit));
         if lacks_edit(plan, edit) && (has_ended || is_running()) {
@@ -140,7 +139,7 @@ impl Files {
 }
 
 /// Returns the content of `file` that `plan` uses, with any runtime edit. A companion yields its certificate.
-pub(crate) fn pem_in_force(plan: &Plan, file: &TlsFile) -> Option<Vec<u8>> {
+pub(super) fn pem_in_force(plan: &Plan, file: &TlsFile) -> Option<Vec<u8>> {
     let name = &file.runtime_name;
     match file.role {
         TlsRole::Companion | TlsRole::Certificate => pem_of(plan, Kind::Certificate, name),

@@ -37,7 +37,7 @@ impl Files {
 }
 
 /// Returns this witness's files with the lines of `version`, or `None` if no reachable node runs that version.
-pub(crate) async fn obtain(
+pub(super) async fn obtain(
     node: &Node,
     files: &Files,
     version: &Version,

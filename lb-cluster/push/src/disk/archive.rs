@@ -36,7 +36,7 @@ const SPARE_ENTRIES: usize = 4;
 pub struct Archive(PathBuf);
 
 impl Archive {
-    pub(crate) fn new(data_dir: &Path) -> Self {
+    pub(super) fn new(data_dir: &Path) -> Self {
         Self(data_dir.join("config.history"))
     }
 
@@ -58,33 +58,31 @@ impl Archive {
     }
 
     /// Returns the encoded bundle of the pushed lists as lb first loaded them.
-    #[doc(hidden)]
     pub fn initial_lists(&self) -> Vec<u8> {
         read(&self.0.join(INITIAL_LISTS_FILE)).unwrap_or_default()
     }
 
-    pub(crate) fn add(&self, encoded: &[u8]) -> Result<(), String> {
+    pub(super) fn add(&self, encoded: &[u8]) -> Result<(), String> {
         let name = Digest::of(encoded).hex().unwrap_or_default().to_owned();
         // The limit is doubled because each installation also archives the configuration that it replaces.
         self.write(INSTALLED_DIR, &name, encoded, 2 * MAX_ACCEPTED + SPARE_ENTRIES).map(drop)
     }
 
     /// Adds a version that only stores files.
-    pub(crate) fn add_stored(&self, encoded: &[u8]) -> Result<(), String> {
+    pub(super) fn add_stored(&self, encoded: &[u8]) -> Result<(), String> {
         let name = Digest::of(encoded).hex().unwrap_or_default().to_owned();
         self.write(STORED_DIR, &name, encoded, MAX_STORED + SPARE_ENTRIES).map(drop)
     }
 
-    pub(crate) fn add_undo_record(&self, number: u64, record: &[u8]) -> Result<(), String> {
+    pub(super) fn add_undo_record(&self, number: u64, record: &[u8]) -> Result<(), String> {
         self.write(UNDO_RECORDS_DIR, &number.to_string(), record, MAX_ACCEPTED + MAX_ROLLED_BACK).map(drop)
     }
 
-    pub(crate) fn undo_record(&self, number: u64) -> Option<Vec<u8>> {
+    pub(super) fn undo_record(&self, number: u64) -> Option<Vec<u8>> {
         fs::read(self.0.join(UNDO_RECORDS_DIR).join(number.to_string())).ok()
     }
 
     /// Keeps a copy of the file `name`, and returns its path.
-    #[doc(hidden)]
     pub fn add_replaced(&self, name: &str, content: &[u8]) -> Result<PathBuf, String> {
         let digest = Digest::of(content);
         let suffix = digest.hex().and_then(|hex| hex.get(..8)).unwrap_or_default();
@@ -100,11 +98,11 @@ impl Archive {
         Ok(directory.join(name))
     }
 
-    pub(crate) fn add_originals(&self, originals: &Files, pushed: &Files) -> Result<(), String> {
+    pub(super) fn add_originals(&self, originals: &Files, pushed: &Files) -> Result<(), String> {
         self.extend_bundle(ORIGINALS_FILE, originals, pushed)
     }
 
-    pub(crate) fn add_initial_lists(&self, lists: &Files, pushed: &Files) -> Result<(), String> {
+    pub(super) fn add_initial_lists(&self, lists: &Files, pushed: &Files) -> Result<(), String> {
         self.extend_bundle(INITIAL_LISTS_FILE, lists, pushed)
     }
 
@@ -121,7 +119,7 @@ impl Archive {
     }
 
     /// Moves a version to the rolled-back ones.
-    pub(crate) fn mark_rolled_back(&self, digest: &Digest) {
+    pub(super) fn mark_rolled_back(&self, digest: &Digest) {
         // Errors are ignored, because they must not stop a rollback.
         let Ok(directory) = self.directory(ROLLED_BACK_DIR) else { return };
         let Some(name) = digest.hex() else { return };

@@ -14,7 +14,6 @@ mod installation;
 mod loaded;
 mod restore;
 
-#[doc(hidden)]
 pub use {crate::merge::plan::InstallOptions, loaded::LoadedFile};
 
 pub(crate) use edits::LocalEdits;
@@ -58,7 +57,6 @@ pub struct ConfigFile {
 
 /// The result of writing a version or its predecessor.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Written {
     /// For a store, the files to load again. `None` if the configuration was written, which needs a full reload.
     pub stored: Option<Vec<String>>,
@@ -83,7 +81,6 @@ impl ConfigFile {
     }
 
     /// Records the contents of the files that were just loaded. `lists` are the maps and ACL lists among them.
-    #[doc(hidden)]
     pub fn loaded_files(&mut self, names: Vec<String>, lists: BTreeSet<String>, tls_files: TlsFiles) {
         self.loaded = Loaded { lists, tls_files, ..Loaded::default() };
         self.loaded.update(&self.tree, names);
@@ -91,7 +88,6 @@ impl ConfigFile {
     }
 
     /// Records that only the files `names` were loaded again.
-    #[doc(hidden)]
     pub fn refreshed(&mut self, names: Vec<String>) {
         self.loaded.update(&self.tree, names);
         if let Some(running) = self.running_bundle() {
@@ -101,7 +97,6 @@ impl ConfigFile {
     }
 
     /// Returns the running configuration and its files, except those in `stored`.
-    #[doc(hidden)]
     pub fn loaded_except(&self, stored: &[String]) -> BTreeMap<PathBuf, LoadedFile> {
         let mut files = self.loaded.by_path(&self.tree);
         for name in stored {
@@ -117,24 +112,20 @@ impl ConfigFile {
     }
 
     /// Returns the encoded edits of lists that have not been loaded.
-    #[doc(hidden)]
     pub fn unloaded_edits(&self) -> Vec<u8> {
         postcard::to_allocvec(&self.loaded.unloaded_edits(&self.tree)).unwrap_or_default()
     }
 
     /// Returns the encoded TLS files whose content on the disk has not been loaded, with its fingerprint.
-    #[doc(hidden)]
     pub fn unloaded_tls_files(&self) -> Vec<u8> {
         postcard::to_allocvec(&self.loaded.unloaded_tls_files(&self.tree)).unwrap_or_default()
     }
 
     /// Returns the encoded purposes of the loaded TLS files.
-    #[doc(hidden)]
     pub fn tls_files(&self) -> Vec<u8> {
         postcard::to_allocvec(&self.loaded.tls_files).unwrap_or_default()
     }
 
-    #[doc(hidden)]
     pub fn running(&self) -> Option<Vec<u8>> {
         self.running.clone()
     }
@@ -144,7 +135,6 @@ impl ConfigFile {
     }
 
     /// Returns the running configuration with its files, including the loaded files that were never pushed.
-    #[doc(hidden)]
     pub fn running_with_files(&self) -> Option<Bundle> {
         let Bundle { config, files } = self.running_bundle()?.without_origins();
         // Only additional configuration files (`-f`) are listed under an absolute path.
@@ -153,23 +143,19 @@ impl ConfigFile {
         Some(Bundle { config, files: files.into_iter().chain(loaded).collect() })
     }
 
-    #[doc(hidden)]
     pub fn archive(&self) -> Archive {
         Archive::new(&self.data_dir)
     }
 
-    #[doc(hidden)]
     pub fn load_state(&self) -> Vec<u8> {
         read(&self.data_dir.join(STATE_FILE)).unwrap_or_default()
     }
 
-    #[doc(hidden)]
     pub fn save_state(&self, state: &[u8]) -> Result<(), String> {
         self.write_atomic(STATE_FILE, state)
     }
 
     /// Records `text` as the running configuration.
-    #[doc(hidden)]
     pub fn set_running(&mut self, text: Vec<u8>) {
         let files = self.pushed_files().unwrap_or_default();
         self.running = Some(Bundle { config: text, files }.encode());
@@ -215,14 +201,12 @@ impl ConfigFile {
     }
 
     /// Returns the files that both `text` and someone on this node have changed, and that cannot be merged.
-    #[doc(hidden)]
     pub fn conflicts(&self, text: &[u8]) -> Result<Vec<String>, String> {
         let running = Bundle::decode(self.running.as_deref().unwrap_or_default())?;
         Ok(self.plan(&running, &Bundle::decode(text)?, &InstallOptions::default())?.conflicts)
     }
 
     /// Returns the last installation's messages about local edits that it kept or discarded.
-    #[doc(hidden)]
     pub fn notes(&self) -> Vec<String> {
         let Ok(Some(install_record)) = self.install_record() else { return Vec::new() };
         self.undo_record(&install_record).unwrap_or_default().extension.notes

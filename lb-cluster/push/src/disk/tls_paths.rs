@@ -50,7 +50,6 @@ impl CertificateIndex {
 }
 
 /// Returns the TLS files that `plan` has read, with their paths.
-#[doc(hidden)]
 pub fn tls_paths(plan: &Plan) -> Vec<(PathBuf, TlsFile)> {
     let mut paths = Vec::new();
     let mut add = |path: &Path, role: TlsRole, runtime_name: &str| {

@@ -20,7 +20,7 @@ use std::rc::Rc;
 /// An I/O error during the replacement of files.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", path_error(.path, .cause))]
-pub(crate) struct FileError {
+pub(super) struct FileError {
     path: PathBuf,
     cause: io::Error,
 }
@@ -126,7 +126,7 @@ impl Tree {
     }
 
     /// Writes `files` and, if given, the configuration, and lists `pushed` in the manifest.
-    pub(crate) fn update<'a>(
+    pub(super) fn update<'a>(
         &self,
         config: Option<&[u8]>,
         pushed: impl Iterator<Item = &'a String>,
@@ -198,7 +198,7 @@ impl Tree {
         sync_parent(AT_FDCWD, &journal).map_err(|error| FileError::new(&journal, error))
     }
 
-    pub(crate) fn set_modified(&self, name: &str, time: std::time::SystemTime) -> io::Result<()> {
+    pub(super) fn set_modified(&self, name: &str, time: std::time::SystemTime) -> io::Result<()> {
         let (directory, name) = self.staging().resolve(&path_of(&self.resolved_directory(), name), false)?;
         File::from(open(&directory, &name, OFlag::O_RDONLY | OFlag::O_NONBLOCK)?).set_modified(time)
     }
@@ -376,12 +376,12 @@ fn write_owner_only(path: &Path, content: &[u8]) -> Result<(), FileError> {
         .map_err(|error| FileError::new(path, error))
 }
 
-pub(crate) fn path_error(path: &Path, error: &io::Error) -> String {
+pub(super) fn path_error(path: &Path, error: &io::Error) -> String {
     format!("{}: {error}", path.display())
 }
 
 /// Reads a file of at most `MAX_TEXT` bytes.
-pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
+pub(super) fn read(path: &Path) -> io::Result<Vec<u8>> {
     read_up_to(path, MAX_TEXT)
 }
 

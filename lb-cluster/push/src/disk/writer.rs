@@ -42,92 +42,63 @@ pub enum Order {
     /// Restores and loads the previous configuration.
     Restore,
     /// Returns the configuration and the selected files, as `Report::Stored`.
-    #[doc(hidden)]
     Fetch(Selection),
     /// Returns the configuration that is running, which differs from the file after an edit.
-    #[doc(hidden)]
     Running,
     /// Returns the content of the earlier version with this digest.
-    #[doc(hidden)]
     Archived(crate::Digest),
     /// Returns the pushed files as they were before their first push.
-    #[doc(hidden)]
     Originals,
     /// Returns the push state that a node without a cluster keeps on disk in place of the Raft log.
-    #[doc(hidden)]
     LoadState,
     /// Stores the state that `LoadState` returns.
-    #[doc(hidden)]
     SaveState(Vec<u8>),
     /// Starts a dry run of requests (`lb explain` or `lb diff`), given its task as JSON and any proposed configuration.
-    #[doc(hidden)]
     Rehearse(String, Option<Vec<u8>>),
     /// Answered with `Text` once the rehearsal has ended.
-    #[doc(hidden)]
     RehearsalResult,
     /// Returns the record with which a node detects that its files are older than a peer's.
-    #[doc(hidden)]
     LoadLedger,
     /// Stores the record that `LoadLedger` returns.
-    #[doc(hidden)]
     SaveLedger(Vec<u8>),
     /// Returns the lines of the running `cluster` section that a push passes on to a witness.
-    #[doc(hidden)]
     SharedLines,
     /// If this configuration changes the VIP groups, returns the lines of it that a witness needs.
-    #[doc(hidden)]
     Regrouping(Vec<u8>),
     /// Returns a witness's configuration with these shared lines in place of its own.
-    #[doc(hidden)]
     MergeLines(Vec<u8>),
     /// Like `Install`, with options for how to install the version. Answered with `Installed`.
-    #[doc(hidden)]
     InstallWith(u64, Vec<u8>, super::config_file::InstallOptions),
     /// Returns the edits of lists that the running configuration has not loaded.
-    #[doc(hidden)]
     UnloadedEdits,
     /// Answered with `Done` and the first file in which this configuration conflicts with a local edit, if any.
-    #[doc(hidden)]
     Conflicts(Vec<u8>),
     /// Answered with `Flag`: whether this version has put a change to one of the node's files into force.
-    #[doc(hidden)]
     HasChanges(u64),
     /// Returns the local edits of the lists and certificates since they were pushed.
-    #[doc(hidden)]
     LocalEdits,
     /// Returns the named file without its local edits, as the base of a merge. Fails if it was never pushed or loaded.
-    #[doc(hidden)]
     Base(String),
     /// Returns the names and modification times of the pattern files.
-    #[doc(hidden)]
     ListStamps,
     /// Validates the files on the disk. Answered with `Text`, which holds a `FilesVerdict` as JSON.
-    #[doc(hidden)]
     CheckInstalled,
     /// Returns the runtime API commands that these versions have overridden, and that a rollback must apply again. An
     /// empty vector selects the installed version.
-    #[doc(hidden)]
     DisplacedCommands(Vec<u64>),
     /// Repeats the response to the last `InstallWith`.
-    #[doc(hidden)]
     Notes,
     /// Like `Restore`, but answered with `Installed`.
-    #[doc(hidden)]
     RestoreWithNotes,
     /// Returns a map or ACL list as it was loaded.
-    #[doc(hidden)]
     LoadedList(String),
     /// Returns the pushed lists as lb first loaded them.
-    #[doc(hidden)]
     InitialLists,
     /// Keeps a copy of a list whose runtime edits have ended. Answered with `Done` and the copy's path.
-    #[doc(hidden)]
     SaveList { name: String, content: Vec<u8> },
     /// Returns the purposes for which the running configuration reads its TLS files.
-    #[doc(hidden)]
     TlsFiles,
     /// Returns the TLS files whose content on the disk the running configuration has not loaded.
-    #[doc(hidden)]
     UnloadedTlsFiles,
 }
 
@@ -143,23 +114,18 @@ pub enum Report {
     /// Failure, with the reason.
     Failed(String),
     /// The response to `Fetch`.
-    #[doc(hidden)]
     Stored(Stored),
     /// Success, with messages for the operator about how local edits were handled.
-    #[doc(hidden)]
     Installed(Vec<String>),
     /// Like `Failed`, with the cause apart from the other messages.
-    #[doc(hidden)]
     FailedWith(Failure),
     /// The response to a yes-or-no request, such as `HasChanges`.
-    #[doc(hidden)]
     Flag(bool),
 }
 
 /// A failed request.
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
 #[error("{text}")]
-#[doc(hidden)]
 pub struct Failure {
     /// The first error, without a log prefix.
     pub cause: String,

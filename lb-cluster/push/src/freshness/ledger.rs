@@ -31,13 +31,13 @@ const MAX_FORMER_HASHES: usize = 8;
 const ABSENT: u64 = 0;
 
 /// The hash of each section and pattern file, by name.
-pub(crate) type Hashes = BTreeMap<String, u64>;
+pub(super) type Hashes = BTreeMap<String, u64>;
 /// The state that a node reports for each of its configuration sections.
-pub(crate) type SectionStates = BTreeMap<String, SectionState>;
+pub(super) type SectionStates = BTreeMap<String, SectionState>;
 
 /// Why a node has loaded its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub(super) enum Cause {
     Start,
     Reload,
     /// The node has installed a version that the cluster accepted earlier, and that a peer may have edited since.
@@ -46,7 +46,7 @@ pub(crate) enum Cause {
 
 /// The content and generation of one section. Nodes exchange it with postcard, so it cannot gain fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct SectionState {
+pub(super) struct SectionState {
     hash: u64,
     generation: u64,
     /// The hashes of the most recent earlier contents.
@@ -83,29 +83,29 @@ struct Lag {
 /// This node's record of its sections. It is stored as JSON, so rename no field.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Ledger {
+pub(super) struct Ledger {
     sections: BTreeMap<String, Section>,
     /// Whether any peer has ever responded to this node's ledger.
     has_met_peer: bool,
     /// Increases whenever the result of [`Self::section_states`] changes in a way that matters to a peer.
     #[serde(skip)]
-    pub(crate) revision: u64,
+    pub(super) revision: u64,
 }
 
 /// Summary of the sections that lag.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct LagSummary {
-    pub(crate) sections: Vec<String>,
-    pub(crate) ahead: BTreeSet<NodeId>,
-    pub(crate) is_missed: bool,
+pub(super) struct LagSummary {
+    pub(super) sections: Vec<String>,
+    pub(super) ahead: BTreeSet<NodeId>,
+    pub(super) is_missed: bool,
     /// Whether a reload without a change would accept all the differences.
-    pub(crate) is_acceptable: bool,
+    pub(super) is_acceptable: bool,
 }
 
 impl LagSummary {
     /// Returns whether this node ranks below current ones. `last_holder` returns the node that holds the VIPs or held
     /// them last.
-    pub(crate) fn is_outdated(&self, last_holder: impl FnOnce() -> Option<NodeId>) -> bool {
+    pub(super) fn is_outdated(&self, last_holder: impl FnOnce() -> Option<NodeId>) -> bool {
         if self.is_missed {
             return true;
         }
@@ -115,7 +115,7 @@ impl LagSummary {
 
 impl Ledger {
     /// Records the sections that this node has loaded. Returns whether any has changed.
-    pub(crate) fn load(&mut self, hashes: &Hashes, cause: Cause) -> bool {
+    pub(super) fn load(&mut self, hashes: &Hashes, cause: Cause) -> bool {
         let is_first = self.sections.is_empty();
         for name in hashes.keys() {
             self.sections.entry(name.clone()).or_default();
@@ -153,13 +153,13 @@ impl Ledger {
         }
     }
 
-    pub(crate) fn section_states(&self) -> SectionStates {
+    pub(super) fn section_states(&self) -> SectionStates {
         self.sections.iter().map(|(name, section)| (name.clone(), section.state.clone())).collect()
     }
 
     /// Compares with the sections of `peer`. `is_timely` means that the peer's files have just changed, and that this
     /// node was reachable then.
-    pub(crate) fn compare(&mut self, peer: NodeId, section_states: &SectionStates, is_timely: bool) {
+    pub(super) fn compare(&mut self, peer: NodeId, section_states: &SectionStates, is_timely: bool) {
         let mut absent = self.sections.values().filter(|section| section.state.hash == ABSENT).count();
         for (name, peer_state) in section_states {
             if !self.sections.contains_key(name) && absent < MAX_ABSENT_SECTIONS {
@@ -181,7 +181,7 @@ impl Ledger {
 
     /// Ends a round in which this node has tried to reach all its `peers`, and forgets the other nodes. Returns whether
     /// anything has changed.
-    pub(crate) fn end_round(&mut self, peers: &BTreeSet<NodeId>, has_response: bool) -> bool {
+    pub(super) fn end_round(&mut self, peers: &BTreeSet<NodeId>, has_response: bool) -> bool {
         let mut has_changed = false;
         if has_response && !self.has_met_peer {
             self.has_met_peer = true;
@@ -206,7 +206,7 @@ impl Ledger {
     }
 
     /// Accepts the differences that have lasted long enough to be intended. Returns whether anything has changed.
-    pub(crate) fn expire(&mut self, now: Instant) -> bool {
+    pub(super) fn expire(&mut self, now: Instant) -> bool {
         let mut has_changed = false;
         for section in self.sections.values_mut() {
             let is_acceptable = section.is_acceptable();
@@ -231,7 +231,7 @@ impl Ledger {
         has_changed
     }
 
-    pub(crate) fn lag_summary(&self) -> LagSummary {
+    pub(super) fn lag_summary(&self) -> LagSummary {
         let mut lag_summary = LagSummary { is_acceptable: true, ..LagSummary::default() };
         for (name, section) in &self.sections {
             let Some(lag) = &section.lag else { continue };

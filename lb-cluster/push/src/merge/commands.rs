@@ -26,11 +26,11 @@ pub(crate) type CommandsByList = BTreeMap<String, Commands>;
 
 /// The commands whose keys a new content changes.
 #[derive(Debug, Default)]
-pub(crate) struct Overlap {
+pub(super) struct Overlap {
     /// The commands with which the new content agrees.
-    pub(crate) confirmed: Commands,
+    pub(super) confirmed: Commands,
     /// The commands whose keys get other values.
-    pub(crate) contradicted: Commands,
+    pub(super) contradicted: Commands,
 }
 
 /// The effect of a rollback on the commands of one list.
@@ -105,7 +105,7 @@ impl Commands {
     }
 
     /// Finds the commands whose keys have other values in `new` than in `loaded`.
-    pub(crate) fn overlap(&self, loaded: &[u8], new: &[u8], kind: ListKind) -> Overlap {
+    pub(super) fn overlap(&self, loaded: &[u8], new: &[u8], kind: ListKind) -> Overlap {
         let [loaded, new] = [loaded, new].map(decode_bytes);
         let old_values = values_by_key(&loaded, kind);
         let new_values = values_by_key(&new, kind);
@@ -131,7 +131,7 @@ impl Commands {
     }
 
     /// Returns the content `loaded`, in which each key that has a command gets its lines from the content `edited`.
-    pub(crate) fn with_lines_from(&self, loaded: &[u8], edited: &[u8], kind: ListKind) -> Vec<u8> {
+    pub(super) fn with_lines_from(&self, loaded: &[u8], edited: &[u8], kind: ListKind) -> Vec<u8> {
         let mut edit = Difference::between(loaded, edited);
         edit.retain(|line| self.has_key_of(line, kind));
         restore_order(edit.apply(loaded), loaded, edited)

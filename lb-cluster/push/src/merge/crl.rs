@@ -125,7 +125,7 @@ pub(super) fn has_newer(file: &[u8], other: &[u8]) -> bool {
 }
 
 /// Returns the issuer of a CRL in `file` that one in `other` supersedes.
-pub(crate) fn superseded_issuer(file: &[u8], other: &[u8]) -> Option<String> {
+pub(super) fn superseded_issuer(file: &[u8], other: &[u8]) -> Option<String> {
     let others = latest(other);
     latest(file).iter().find(|crl| others.iter().any(|other| other.supersedes(crl))).map(Crl::issuer)
 }

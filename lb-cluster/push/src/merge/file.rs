@@ -8,7 +8,7 @@ use super::{Content, TlsRole, crl, renewal};
 
 /// How a version treats the changes that were made to a file on the node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Mode {
+pub(super) enum Mode {
     #[default]
     Merge,
     /// For the files that a store does not load: like `Merge`, but an edit in place is left alone.
@@ -21,24 +21,24 @@ pub(crate) enum Mode {
 /// The inputs of one file's merge.
 #[derive(Default)]
 pub(crate) struct FileMerge {
-    pub(crate) mode: Mode,
+    pub(super) mode: Mode,
     /// `None` unless the file is a list.
-    pub(crate) kind: Option<ListKind>,
+    pub(super) kind: Option<ListKind>,
     /// `None` unless the running configuration reads the file for TLS.
-    pub(crate) role: Option<TlsRole>,
+    pub(super) role: Option<TlsRole>,
     /// Whether the configuration loads without the file, so that deleting it is an edit like any other.
-    pub(crate) is_optional: bool,
+    pub(super) is_optional: bool,
     /// The content from which the pushed and the local file have both started, if that is known.
-    pub(crate) base: Option<Content>,
-    pub(crate) local: Content,
+    pub(super) base: Option<Content>,
+    pub(super) local: Content,
     pub(crate) pushed: Content,
     /// Lines whose keys lose their local edits, even though the push leaves those keys as they are in the base.
-    pub(crate) withdrawn: Difference,
+    pub(super) withdrawn: Difference,
 }
 
 impl FileMerge {
     /// Returns the new content, or `None` if both sides have changed a file that cannot be merged.
-    pub(crate) fn merge(&self) -> Option<Content> {
+    pub(super) fn merge(&self) -> Option<Content> {
         let Self { base, local, pushed, .. } = self;
         // There is no local change to preserve if the file is missing or already has the pushed content.
         let is_missing = local.is_none() && !self.is_optional;
@@ -84,7 +84,7 @@ pub(super) fn loses_renewal(local: &Content, new: &Content, role: Option<TlsRole
 }
 
 /// Returns whether replacing `local` with `new` loses a change that was made on top of `base`.
-pub(crate) fn discards(
+pub(super) fn discards(
     base: Option<&Content>,
     local: &Content,
     new: &Content,

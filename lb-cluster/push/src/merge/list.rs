@@ -15,7 +15,7 @@ pub(crate) enum ListKind {
 
 impl ListKind {
     /// Returns the start of a trimmed `line` that identifies its entry.
-    pub(crate) fn key(self, line: &[u8]) -> &[u8] {
+    pub(super) fn key(self, line: &[u8]) -> &[u8] {
         if self == Self::Map && !line.starts_with(b"#") { first_word(line) } else { line }
     }
 }
@@ -40,8 +40,8 @@ impl Lists {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredDifference")]
 pub struct Difference {
-    pub(crate) added: Vec<Vec<u8>>,
-    pub(crate) removed: Vec<Vec<u8>>,
+    pub(super) added: Vec<Vec<u8>>,
+    pub(super) removed: Vec<Vec<u8>>,
 }
 
 /// A [`Difference`] from a disk or a peer. Releases up to 0.6 have split files at LF without decoding them.
@@ -91,7 +91,7 @@ pub(super) fn decode_bytes(file: &[u8]) -> Vec<u8> {
 }
 
 /// Iterates over the non-empty lines of a decoded list, trimmed.
-pub(crate) fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty())
 }
 
@@ -130,7 +130,7 @@ impl Difference {
         self.removed.extend(other.removed);
     }
 
-    pub(crate) fn retain(&mut self, is_kept: impl Fn(&[u8]) -> bool) {
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&[u8]) -> bool) {
         self.added.retain(|line| is_kept(line));
         self.removed.retain(|line| is_kept(line));
     }
@@ -199,7 +199,7 @@ impl Difference {
 }
 
 /// Returns whether the keys that both lists have are in another order.
-pub(crate) fn is_reordered(one: &[u8], other: &[u8]) -> bool {
+pub(super) fn is_reordered(one: &[u8], other: &[u8]) -> bool {
     let [one, other] = [one, other].map(decode_bytes);
     common_keys(&one, &other) != common_keys(&other, &one)
 }
@@ -220,7 +220,7 @@ fn common_keys<'a>(text: &'a [u8], other: &[u8]) -> Vec<&'a [u8]> {
 /// Repositions the lines that `merged` has in addition to `base`. `reference` is the content from which those lines
 /// came, and each line moves in front of the key that follows it there. The order matters in a map of regular
 /// expressions or prefixes, where the first match wins.
-pub(crate) fn restore_order(merged: Vec<u8>, base: &[u8], reference: &[u8]) -> Vec<u8> {
+pub(super) fn restore_order(merged: Vec<u8>, base: &[u8], reference: &[u8]) -> Vec<u8> {
     let [text, base, reference] = [merged.as_slice(), base, reference].map(decode_bytes);
     let base_keys: HashSet<&[u8]> = lines(&base).map(first_word).collect();
     let present: HashSet<&[u8]> = lines(&text).collect();

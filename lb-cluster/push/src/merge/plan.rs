@@ -50,7 +50,7 @@ pub struct InstallOptions {
     pub(crate) merges_stored: bool,
     /// Whether the version only stores files, and the configuration stays as it is. False even for a store if this node
     /// has missed the last push, whose configuration it must then install too.
-    pub keeps_config: bool,
+    pub(crate) keeps_config: bool,
     /// For a rollback, the versions that it undoes, newest first. Otherwise empty.
     pub(crate) reverts: Vec<u64>,
     /// Whether this node has missed the trial of the version, or of an earlier one.

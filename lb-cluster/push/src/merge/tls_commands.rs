@@ -14,7 +14,6 @@ pub(crate) const NO_BASE: u64 = 1;
 
 /// What versions have done to a TLS command. A new worker inherits this type as JSON, so rename no variant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum TlsCommandState {
     #[default]
     Issued,

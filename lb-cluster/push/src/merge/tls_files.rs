@@ -25,7 +25,6 @@ impl TlsRole {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct TlsFile {
     pub(crate) role: TlsRole,
     /// The name by which the runtime API knows the file, or the certificate of a companion.
@@ -34,7 +33,6 @@ pub struct TlsFile {
 
 /// The TLS files that a configuration reads, by their names in a bundle.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct TlsFiles(BTreeMap<String, TlsFile>);
 
 impl TlsFiles {

@@ -183,7 +183,7 @@ impl VersionFiles {
     }
 
     /// Returns the lines that others have added to the list `name`, and removed from it.
-    pub(crate) fn foreign_lines(&self, name: &str) -> Option<&Difference> {
+    pub(super) fn foreign_lines(&self, name: &str) -> Option<&Difference> {
         self.foreign_change(name)?.lines()
     }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// The number of servers that are up, by backend name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Availability(BTreeMap<String, ServerCount>);
+pub(crate) struct Availability(BTreeMap<String, ServerCount>);
 
 /// A new worker inherits this type as the JSON array `[up, total]`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -44,7 +44,7 @@ fn is_rising(server: &Server) -> bool {
 
 impl Availability {
     /// Counts the servers that are currently up, or on their way up, in each backend.
-    pub fn read(plan: &Plan) -> Self {
+    pub(crate) fn read(plan: &Plan) -> Self {
         let mut counts = BTreeMap::new();
         for backend in plan.backends.snapshot().iter() {
             let servers = backend.servers.load();
@@ -60,13 +60,13 @@ impl Availability {
         Self(counts)
     }
 
-    pub fn retain(&mut self, keep: impl Fn(&str) -> bool) {
+    pub(crate) fn retain(&mut self, keep: impl Fn(&str) -> bool) {
         self.0.retain(|backend, _| keep(backend));
     }
 
     /// Returns a message about the first backend whose availability has regressed. That means its percentage of servers
     /// up is below `min_up` and also lower than in `before`. Without `before`, every backend is compared with 100%.
-    pub fn find_regression(&self, before: Option<&Self>, min_up: u8) -> Option<String> {
+    pub(crate) fn find_regression(&self, before: Option<&Self>, min_up: u8) -> Option<String> {
         let minimum = ServerCount { up: usize::from(min_up), total: 100 };
         for (backend, count) in &self.0 {
             let ServerCount { up, total } = *count;

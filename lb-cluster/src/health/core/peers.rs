@@ -59,7 +59,7 @@ impl Peer {
 impl Core {
     /// Updates this node's view of the cluster. `others` lists the peers that run health checks, and `leads`
     /// is true if this node is the Raft leader.
-    pub fn update_membership(
+    pub(crate) fn update_membership(
         &mut self,
         me: NodeId,
         others: impl IntoIterator<Item = NodeId>,
@@ -82,7 +82,7 @@ impl Core {
     }
 
     /// Returns whether the last server list of any peer contains `id`.
-    pub fn is_listed_by_a_peer(&self, id: TargetId) -> bool {
+    pub(crate) fn is_listed_by_a_peer(&self, id: TargetId) -> bool {
         self.peers.values().any(|peer| peer.targets.contains(&id))
     }
 
@@ -92,7 +92,7 @@ impl Core {
     }
 
     /// Returns whether the current server list of a reachable peer lacks `id`.
-    pub fn is_missing_on_a_peer(&self, id: TargetId, now: Duration) -> bool {
+    pub(crate) fn is_missing_on_a_peer(&self, id: TargetId, now: Duration) -> bool {
         let lacks = |peer: &Peer| peer.targets_digest == peer.digest && !peer.targets.contains(&id);
         self.peers.values().any(|peer| peer.is_present(now) && lacks(peer))
     }
@@ -113,7 +113,7 @@ impl Core {
 
     /// Discards the health check results of `node`, a peer that is no longer reachable. Immediately
     /// rechecks the servers that it reported as failing and those that the cluster does not consider up.
-    pub(super) fn forget(&mut self, node: NodeId) {
+    fn forget(&mut self, node: NodeId) {
         for (id, target) in &mut self.targets {
             let was_failing = target.forget(node);
             if was_failing || target.ruling() != Ruling::Up {
@@ -139,7 +139,7 @@ impl Core {
     }
 
     /// Records Raft contact with `node`, which shows that it is alive.
-    pub fn record_raft_contact(&mut self, node: NodeId, now: Duration) {
+    pub(crate) fn record_raft_contact(&mut self, node: NodeId, now: Duration) {
         self.update_contact(now);
         self.contact.last_raft_contact = now;
         if let Some(peer) = self.peers.get_mut(&node) {
@@ -149,20 +149,20 @@ impl Core {
 
     /// Returns the idle time after which to send `node` a health check keepalive. The time is longer if
     /// there was recent Raft traffic with `node`, because that already shows that it is alive.
-    pub fn keepalive_interval(&self, node: NodeId, now: Duration) -> Duration {
+    pub(crate) fn keepalive_interval(&self, node: NodeId, now: Duration) -> Duration {
         let has_raft_contact =
             self.peers.get(&node).is_some_and(|peer| now < peer.last_raft_contact + PEER_TIMEOUT / 2);
         if has_raft_contact { PEER_TIMEOUT } else { PEER_TIMEOUT * 9 / 20 }
     }
 
     /// Returns the time of the last frame from `node`.
-    pub fn last_received(&self, node: NodeId) -> Option<Duration> {
+    pub(crate) fn last_received(&self, node: NodeId) -> Option<Duration> {
         self.peers.get(&node)?.last_received
     }
 
     /// Returns whether the peer `to` has queued health check messages, or has not yet been sent this node's
     /// current status.
-    pub fn has_updates(&self, to: NodeId) -> bool {
+    pub(crate) fn has_updates(&self, to: NodeId) -> bool {
         let own = Some((self.trust.is_trusted(), self.digest));
         self.peers.get(&to).is_some_and(|peer| !peer.outbox.is_empty() || peer.last_sent != own)
     }
@@ -181,7 +181,7 @@ impl Core {
     }
 
     /// Queues the health check messages of an undelivered frame again, to be resent to the peer `to`.
-    pub fn requeue(&mut self, to: NodeId, frame: Frame) {
+    pub(crate) fn requeue(&mut self, to: NodeId, frame: Frame) {
         if let Some(peer) = self.peers.get_mut(&to) {
             let room = MAX_NOTES.saturating_sub(peer.outbox.len());
             for note in frame.notes.into_iter().rev().take(room) {
@@ -195,7 +195,7 @@ impl Core {
     /// Builds a frame for the peer `to` with this node's status, leaving out the queued health check
     /// messages. Use this for responses: a lost response is never resent, so messages in it would be lost for
     /// good.
-    pub fn status_frame(&mut self, to: NodeId) -> Frame {
+    pub(crate) fn status_frame(&mut self, to: NodeId) -> Frame {
         let mut frame =
             Frame { from: self.me, fit: self.trust.is_trusted(), digest: self.digest, ..Frame::default() };
         if let Some(peer) = self.peers.get_mut(&to) {
@@ -209,7 +209,7 @@ impl Core {
     }
 
     /// Processes a request or response from a peer.
-    pub fn receive(&mut self, frame: Frame, now: Duration) {
+    pub(crate) fn receive(&mut self, frame: Frame, now: Duration) {
         self.update_contact(now);
         let from = frame.from;
         let Some(peer) = self.peers.get_mut(&from) else { return };
@@ -233,7 +233,7 @@ impl Core {
         }
     }
 
-    pub(super) fn handle_note(&mut self, from: NodeId, note: Note, now: Duration) {
+    fn handle_note(&mut self, from: NodeId, note: Note, now: Duration) {
         let id = note.target();
         let Some(target) = self.targets.get_mut(&id) else { return };
         let mut out = Outputs::default();

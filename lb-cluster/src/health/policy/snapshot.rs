@@ -10,57 +10,57 @@ use std::sync::Weak;
 
 /// Shared health status of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServerHealth {
+pub(crate) struct ServerHealth {
     /// Cluster-wide ID of the server's check.
-    pub target: TargetId,
+    pub(crate) target: TargetId,
     /// Name in the form `BACKEND/SERVER`.
-    pub name: String,
+    pub(crate) name: String,
     /// Health state of the server (such as up, down or disputed) that the cluster has committed through
     /// Raft.
-    pub ruling: Ruling,
+    pub(crate) ruling: Ruling,
     /// Time at which the cluster agreed on the server's state, in milliseconds since the Unix epoch, or
     /// `None` if the server is up.
-    pub at: Option<u64>,
+    pub(crate) at: Option<u64>,
     /// Node that checks the server, or `None` if each node does, as without a quorum or for a local server.
-    pub prober: Option<NodeId>,
+    pub(crate) prober: Option<NodeId>,
     /// Latest known check result of each node.
-    pub views: Vec<(NodeId, View)>,
+    pub(crate) views: Vec<(NodeId, View)>,
     /// State that this node uses for load balancing.
-    pub state: Standing,
+    pub(crate) state: Standing,
 }
 
 /// Status of the `shared-health` feature on this node, as shown by status commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HealthSnapshot {
+pub(crate) struct HealthSnapshot {
     /// Whether `shared-health` is enabled.
-    pub enabled: bool,
+    pub(crate) enabled: bool,
     /// Whether this node currently uses the server health states agreed by the cluster, which requires a
     /// quorum.
-    pub shared: bool,
+    pub(crate) shared: bool,
     /// Whether this node trusts its own health checks. A node distrusts them when most of its servers fail at
     /// once, because its own network is then the likely cause.
-    pub fit: bool,
+    pub(crate) fit: bool,
     /// Status of each server registered on this node.
-    pub servers: Vec<ServerHealth>,
+    pub(crate) servers: Vec<ServerHealth>,
     /// Health states that the cluster has committed for servers that are not registered on this node.
-    pub foreign: Vec<Verdict>,
+    pub(crate) foreign: Vec<Verdict>,
 }
 
 /// Metrics about the server health states that the cluster's nodes share.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HealthSummary {
+pub(crate) struct HealthSummary {
     /// Whether this node currently uses the server health states agreed by the cluster.
-    pub is_sharing: bool,
+    pub(crate) is_sharing: bool,
     /// Whether this node trusts its own health checks. A node distrusts them when most of its servers fail at
     /// once, because its own network is then the likely cause.
-    pub fit: bool,
+    pub(crate) fit: bool,
     /// Number of this node's servers in each cluster-wide health state.
-    pub rulings: BTreeMap<Ruling, u64>,
+    pub(crate) rulings: BTreeMap<Ruling, u64>,
 }
 
 impl Health {
     /// Returns a snapshot of every server's cluster-wide health state, for status commands.
-    pub fn server_states(&self) -> HealthSnapshot {
+    pub(crate) fn server_states(&self) -> HealthSnapshot {
         let now = self.now();
         let locked = self.lock();
         let core = &locked.core;
@@ -95,7 +95,7 @@ impl Health {
 
     /// Returns a summary for metrics: the number of servers in each cluster-wide health state, whether
     /// those states are in use, and whether this node trusts its own checks.
-    pub fn summary(&self) -> HealthSummary {
+    pub(crate) fn summary(&self) -> HealthSummary {
         let locked = self.lock();
         let core = &locked.core;
         let mut rulings = BTreeMap::new();

@@ -22,7 +22,7 @@ impl Target {
     /// Returns `None` if nothing needs to change or more check results are needed.
     ///
     /// `votes` lists the nodes whose checks led to the current state, each with whether its check passed.
-    pub fn decide(
+    pub(crate) fn decide(
         &mut self,
         group: &ProbeGroup,
         votes: &[(NodeId, bool)],
@@ -62,7 +62,7 @@ impl Target {
     /// Requests that peers confirm a server failure seen by this node, and returns the outcome once enough of
     /// them have responded. Starts with `CONFIRMING_PEERS` peers. If one of them finds the server up, extends
     /// the request to all peers.
-    pub(super) fn confirm(&mut self, group: &ProbeGroup, now: Duration, out: &mut Outputs) -> Option<Ruling> {
+    fn confirm(&mut self, group: &ProbeGroup, now: Duration, out: &mut Outputs) -> Option<Ruling> {
         let suspicion = self.suspicion.as_mut()?;
         let (round, requested) = suspicion.down_round?;
         if now < requested + PROPOSAL_STAGGER * group.rank() {
@@ -104,13 +104,13 @@ impl Target {
 
     /// Returns the last check result from peer `node`, unless it is more than about three check intervals
     /// old. A peer that disagrees about the server's health reports every check, so its result stays fresh.
-    pub(super) fn recent_result(&self, node: NodeId, now: Duration) -> Option<&PeerResult> {
+    fn recent_result(&self, node: NodeId, now: Duration) -> Option<&PeerResult> {
         self.peer_results.get(&node).filter(|peer| now <= peer.at + self.inter * 3 + CHECK_GRACE)
     }
 
     /// Handles a server on whose health the nodes have disagreed. Returns its new state once they all agree
     /// again, and `None` until then.
-    pub(super) fn settle_dispute(&self, own: Standing, group: &ProbeGroup, now: Duration) -> Option<Ruling> {
+    fn settle_dispute(&self, own: Standing, group: &ProbeGroup, now: Duration) -> Option<Ruling> {
         let has_timed_out = now >= self.ruling_applied_at + self.inter * 3 + CHECK_GRACE;
         for node in group.others() {
             match self.recent_result(node, now) {
@@ -150,7 +150,7 @@ impl Target {
 
     /// Returns the new cluster-wide health state for a server marked down, if it has recovered or other
     /// nodes can reach it.
-    pub(super) fn reconsider(&self, group: &ProbeGroup, now: Duration) -> Option<Ruling> {
+    fn reconsider(&self, group: &ProbeGroup, now: Duration) -> Option<Ruling> {
         let own = &self.local.as_ref()?.view;
         if self.passes_despite_down_ruling {
             return Some(Ruling::Disputed);

@@ -26,7 +26,7 @@ impl Target {
     }
 
     /// Returns the peers that reach the server although this node does not.
-    pub fn reached_only_by(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn reached_only_by(&self) -> impl Iterator<Item = NodeId> {
         let is_cut_off = move |up_since: Duration, reported: Duration| match (self.ruling, &self.local) {
             // No node uses a flapping server.
             (Ruling::Held, _) => false,

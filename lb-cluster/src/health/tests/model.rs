@@ -9,7 +9,7 @@ use lb_proxy::base::check::{Health, Status};
 use lb_proxy::model::check::Wake;
 use std::time::Duration;
 
-pub(super) const STEP: Duration = Duration::from_millis(5);
+const STEP: Duration = Duration::from_millis(5);
 pub(super) const INTER: Duration = Duration::from_millis(1000);
 pub(super) const FAST: Duration = Duration::from_millis(300);
 pub(super) const DOWN: Duration = Duration::from_millis(700);
@@ -80,7 +80,7 @@ pub(super) struct World {
     pub(super) reach: Vec<Vec<Reach>>,
     /// A pair of nodes `(from, to)` between which all health messages are lost in that direction.
     pub(super) lost: Option<(usize, usize)>,
-    pub(super) state: State,
+    state: State,
     pub(super) entries: usize,
     pub(super) traffic: bool,
     /// Maximum number of decisions on server health in one Raft log entry.
@@ -95,7 +95,7 @@ pub(super) struct World {
     frames: Vec<(Duration, usize, Frame, bool)>,
 }
 
-pub(super) fn node_id(node: usize) -> NodeId {
+fn node_id(node: usize) -> NodeId {
     NodeId(node as u64 + 100)
 }
 

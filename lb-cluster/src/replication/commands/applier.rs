@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 const DELETE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// State of the thread that applies runtime API changes to the running proxy once Raft has committed them.
-pub struct Applier {
+pub(super) struct Applier {
     shared: Arc<SharedState>,
     /// Changes deferred until a server's connections have closed, in log order.
     delayed: Vec<Entry>,

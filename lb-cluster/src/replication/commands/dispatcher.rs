@@ -29,7 +29,7 @@ const READ_INDEX_RETRY_DELAY: Duration = Duration::from_millis(100);
 const LIST_RECHECK_DELAY: Duration = Duration::from_millis(500);
 
 /// Request from a runtime API session to the cluster thread.
-pub(crate) enum SessionRequest {
+pub(super) enum SessionRequest {
     /// Commits `decision` through Raft.
     Commit {
         decision: Decision,

@@ -31,8 +31,9 @@ mod pending;
 mod rewritten;
 mod stored_form;
 
-pub use applier::Applier;
-pub(crate) use dispatcher::{SessionRequest, serve};
+use applier::Applier;
+use dispatcher::SessionRequest;
+pub(crate) use dispatcher::serve;
 
 use crate::counts::Counts;
 use crate::events::Events;
@@ -82,11 +83,11 @@ pub(crate) struct SharedState {
     files_to_verify: Mutex<BTreeMap<String, Arc<own_edits::Entries>>>,
     /// Signals a load of the pattern files, or an edit of one.
     list_activity: Notify,
-    pub(crate) replica: Arc<Replica>,
+    replica: Arc<Replica>,
     /// The pattern files for which a task is currently reverting the stored edits.
     rewritten_lists: Mutex<std::collections::BTreeSet<String>>,
-    pub(crate) counts: Arc<Counts>,
-    pub(crate) events: Events,
+    counts: Arc<Counts>,
+    events: Events,
     node: NodeId,
     /// Identifier of this run of the node, which changes on every start.
     incarnation: u64,
@@ -171,7 +172,7 @@ impl SharedState {
 
 /// Commits runtime API changes on a cluster node by replicating them through the Raft log. The proxy calls
 /// it through the `Authority` trait.
-pub struct CommandReplicator {
+pub(crate) struct CommandReplicator {
     shared: Arc<SharedState>,
     requests: mpsc::Sender<SessionRequest>,
     /// Stops the applier thread when dropped.
@@ -186,7 +187,7 @@ pub struct CommandReplicator {
 /// Receiving end of the channel that carries requests from runtime API sessions to the cluster thread.
 pub(crate) struct RequestQueue {
     pub(crate) shared: Arc<SharedState>,
-    pub(crate) requests: mpsc::Receiver<SessionRequest>,
+    requests: mpsc::Receiver<SessionRequest>,
     pub(crate) files: lb_push::Files,
 }
 

@@ -131,7 +131,7 @@ impl Broadcasts {
     }
 
     /// Returns whether a started node has yet to fetch or run the commands of its peers.
-    pub(crate) fn is_catching_up(&self) -> bool {
+    pub(super) fn is_catching_up(&self) -> bool {
         let state = self.0.state.lock();
         self.0.engine.get().is_some()
             && (!state.peers.has_synced_with_all() || state.inherited.log.next_pending().is_some())

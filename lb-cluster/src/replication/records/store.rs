@@ -28,11 +28,11 @@ const BATCH_SIZE: usize = 128 << 10;
     MAX_RECORD_SIZE >> 10,
     MAX_TOTAL_SIZE >> 20
 )]
-pub struct LimitExceeded;
+pub(super) struct LimitExceeded;
 
 /// All replicated records on one node.
 #[derive(Debug, Default)]
-pub struct Records {
+pub(super) struct Records {
     /// The records by name, each with its encoded size.
     by_name: BTreeMap<String, (Record, usize)>,
     size: usize,
@@ -56,7 +56,13 @@ impl Records {
     ///
     /// # Errors
     /// Fails if a size or count limit would be exceeded.
-    pub fn write(&mut self, node: NodeId, now: u64, name: String, body: Body) -> Result<(), LimitExceeded> {
+    pub(super) fn write(
+        &mut self,
+        node: NodeId,
+        now: u64,
+        name: String,
+        body: Body,
+    ) -> Result<(), LimitExceeded> {
         let previous = self.by_name.get(&name).map_or(0, |(record, _)| record.version.count);
         let count = now.max(previous.saturating_add(1));
         let record = Record { version: Version { count, node }, body };
@@ -64,7 +70,7 @@ impl Records {
     }
 
     /// Stores a record. Returns false if it is not newer than the existing one or exceeds a limit.
-    pub fn put(&mut self, name: String, record: Record) -> bool {
+    pub(super) fn put(&mut self, name: String, record: Record) -> bool {
         let previous = self.by_name.get(&name).map(|(known, length)| (known.version, *length));
         let length = encoded_size(&name, &record);
         let size = (self.size - previous.map_or(0, |(_, length)| length)).saturating_add(length);
@@ -83,23 +89,23 @@ impl Records {
         true
     }
 
-    pub fn get(&self, name: &str) -> Option<&Body> {
+    pub(super) fn get(&self, name: &str) -> Option<&Body> {
         self.by_name.get(name).map(|(record, _)| &record.body)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&String, &Record)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &Record)> {
         self.by_name.iter().map(|(name, (record, _))| (name, record))
     }
 
     /// Iterates over the names, versions and contents of the records of TLS files.
-    pub fn files_mut(&mut self) -> impl Iterator<Item = (&String, Version, &mut FileCopy)> {
+    pub(super) fn files_mut(&mut self) -> impl Iterator<Item = (&String, Version, &mut FileCopy)> {
         self.by_name.iter_mut().filter_map(|(name, (record, _))| match &mut record.body {
             Body::File(copy) => Some((name, record.version, copy)),
             Body::Seeds(..) => None,
         })
     }
 
-    pub fn digest(&self) -> u64 {
+    pub(super) fn digest(&self) -> u64 {
         self.digest
     }
 
@@ -110,7 +116,7 @@ impl Records {
     /// Builds the reply to the peer's sync message `received`. The reply always carries the digest of this
     /// node's records. If the two nodes' digests differ, it also lists this node's record names and versions,
     /// and includes records that the peer lacks.
-    pub fn sync_message(&self, received: Option<&SyncMessage>) -> SyncMessage {
+    pub(super) fn sync_message(&self, received: Option<&SyncMessage>) -> SyncMessage {
         let digest = self.digest;
         let Some(received) = received.filter(|received| received.digest != digest) else {
             return SyncMessage { digest, ..SyncMessage::default() };

@@ -55,7 +55,7 @@ use transfer_queue::TransferQueue;
 const QUEUE_LENGTH: usize = 64;
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Name under which the cluster's status lists failures of session replication.
-pub(crate) const PROBLEM: &str = "sessions-unprotected";
+const PROBLEM: &str = "sessions-unprotected";
 /// Time after the last failure to protect a session at which [`PROBLEM`] is resolved.
 const PROBLEM_LIFETIME: Duration = Duration::from_secs(300);
 

@@ -82,13 +82,11 @@ impl TableReplicator {
     }
 
     /// Creates the state of a witness. It has no tables, but receives pushed changes to the `cluster` section.
-    #[doc(hidden)]
     pub fn for_witness(events: Events) -> Self {
         Self { inner: None, witness_files: Some(Files::for_witness(events)) }
     }
 
     /// Creates the replication state for a test node that has stick tables but runs no proxy.
-    #[doc(hidden)]
     pub fn of(tables: Arc<Tables>, others: usize) -> Self {
         let replicator = Self::new(others, Events::default());
         start_clock(&tables);
@@ -127,7 +125,7 @@ impl TableReplicator {
 
     /// Connects the replication of stick tables, secrets and configuration files to the local proxy. Called
     /// once the proxy has started.
-    pub(crate) fn attach_engine(&self, active_plan: &Arc<ActivePlan>) {
+    pub(super) fn attach_engine(&self, active_plan: &Arc<ActivePlan>) {
         if let Some(inner) = &self.inner {
             start_clock(&active_plan.plan().tables);
             *inner.active_plan.lock() = Some(Arc::clone(active_plan));
@@ -200,7 +198,7 @@ mod tests {
     use std::sync::mpsc;
 
     /// Returns tables with a single entry, whose `gpc0` is `count`.
-    pub(crate) fn tables_with_count(count: u64) -> (Arc<Tables>, Arc<Entry>) {
+    pub(super) fn tables_with_count(count: u64) -> (Arc<Tables>, Arc<Entry>) {
         let text = "
             backend t
                 stick-table type string size 10 store gpc0,conn_cur cluster

@@ -19,11 +19,10 @@ mod wire;
 
 pub use remote::Remote;
 pub use serve::{Service, pair};
-#[doc(hidden)]
 pub use serve::{report, run_iteration};
-#[doc(hidden)]
 pub use updates::VipUpdates;
-pub use wire::{Order, Report};
+use wire::Order;
+pub use wire::Report;
 
 use super::Moment;
 use super::kernel::{Connection, Kernel, KernelEvents, VipLocation};
@@ -113,12 +112,12 @@ impl<K: Kernel> VipAgent<K> {
     }
 
     /// Returns the kernel interface.
-    pub fn kernel(&mut self) -> &mut K {
+    fn kernel(&mut self) -> &mut K {
         &mut self.kernel
     }
 
     /// Executes one command.
-    pub fn obey(&mut self, order: Order) {
+    fn obey(&mut self, order: Order) {
         self.report.done += 1;
         match order {
             Order::Rebuild => self.install_guard(),
@@ -177,7 +176,6 @@ impl<K: Kernel> VipAgent<K> {
 
     /// Closes the guard after the worker has exited. If that is confirmed, lets the peers elect a successor
     /// without waiting for the lease to expire.
-    #[doc(hidden)]
     pub fn report_exit(&mut self) {
         self.close();
         if let Some(farewell) = self.farewell.take()
@@ -189,7 +187,7 @@ impl<K: Kernel> VipAgent<K> {
 
     /// Handles kernel events: removal of the VIP packet filter or of a VIP, link changes and address
     /// conflicts.
-    pub fn handle_events(&mut self, events: KernelEvents) {
+    fn handle_events(&mut self, events: KernelEvents) {
         let held = self.is_open();
         if events.guard_lost {
             self.reinstall_guard();
@@ -209,7 +207,7 @@ impl<K: Kernel> VipAgent<K> {
 
     /// Handles expired deadlines, retries a failed installation of the VIP packet filter and sends pending
     /// VIP announcements.
-    pub fn tick(&mut self) {
+    fn tick(&mut self) {
         let now = self.kernel.now();
         match self.phase {
             Phase::Held(until) if now >= until => self.withdraw_until_renewed(),
@@ -244,7 +242,7 @@ impl<K: Kernel> VipAgent<K> {
     }
 
     /// Returns the status to send to the cluster thread.
-    pub fn report(&self) -> Report {
+    fn report(&self) -> Report {
         // The node is able to hold the VIPs if the guard could be installed and the link of the VIPs is up.
         let able = self.report.able && (self.report.carrier || self.kernel.vip_carrier());
         Report { guarded: self.is_installed && !self.failed, able, ..self.report }

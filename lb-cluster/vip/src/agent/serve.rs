@@ -38,7 +38,7 @@ impl Service {
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
-    pub fn start(socket: OwnedFd, linux: Linux, lease: Duration) -> io::Result<Self> {
+    fn start(socket: OwnedFd, linux: Linux, lease: Duration) -> io::Result<Self> {
         Self::start_with_updates(socket, linux, lease, VipUpdates::new()?)
     }
 
@@ -46,7 +46,6 @@ impl Service {
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
-    #[doc(hidden)]
     pub fn start_with_updates(
         socket: OwnedFd,
         mut linux: Linux,
@@ -110,7 +109,6 @@ fn serve(socket: &OwnedFd, updates: &VipUpdates, agent: &mut VipAgent<Linux>) ->
 }
 
 /// Runs one iteration of the agent: kernel events, deadlines, then queued commands.
-#[doc(hidden)]
 pub fn run_iteration<K: Kernel>(
     socket: &OwnedFd,
     agent: &mut VipAgent<K>,
@@ -134,7 +132,6 @@ pub fn run_iteration<K: Kernel>(
 }
 
 /// Sends the agent's status to the cluster thread if it differs from `last`.
-#[doc(hidden)]
 pub fn report<K: Kernel>(socket: &OwnedFd, agent: &VipAgent<K>, last: &mut Report) -> io::Result<()> {
     let report = agent.report();
     if report != *last {

@@ -12,7 +12,7 @@ pub(super) const CONNECTIONS_PER_COMMAND: usize = 500;
 /// Command to the VIP agent, the privileged helper that configures the VIPs in the kernel. Commands cannot
 /// choose which VIPs the agent manages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Order {
+pub(super) enum Order {
     /// Installs the guard (the VIP packet filter) in the closed state, blocking VIP traffic.
     Rebuild,
     /// Lets VIP traffic through the packet filter (the guard) until the given time on the system's
@@ -43,7 +43,7 @@ pub enum Order {
 
 /// Packet from the cluster thread to the VIP agent.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Command {
+pub(super) enum Command {
     Order(Order),
     /// Starts (`true`) or stops (`false`) forwarding the packets of the given connections to another node,
     /// identified by its MAC addresses.
@@ -64,22 +64,22 @@ pub enum Command {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// Number of commands executed so far.
-    pub done: u64,
+    pub(super) done: u64,
     /// Whether the VIP packet filter (the guard) is installed and the last command to it succeeded.
-    pub guarded: bool,
+    pub(super) guarded: bool,
     /// Whether the VIP packet filter (the guard) can be installed and the interfaces that carry the VIPs
     /// have carrier.
-    pub able: bool,
+    pub(super) able: bool,
     /// Whether all interfaces have carrier.
-    pub carrier: bool,
+    pub(super) carrier: bool,
     /// Counter that increases whenever this node must announce its VIPs again. That happens when a VIP is
     /// removed from its interface, a link comes up or another host claims a VIP.
-    pub stirred: u64,
+    pub(super) stirred: u64,
     /// Number of frames in which another host claimed a VIP held by this node.
-    pub claims: u64,
+    pub(super) claims: u64,
     /// Number of times that a command to let VIP traffic through could not be applied, for example because
     /// it arrived too late. The VIP agent then blocks the traffic instead.
-    pub fenced: u64,
+    pub(super) fenced: u64,
 }
 
 impl Message for Command {

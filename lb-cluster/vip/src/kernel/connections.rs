@@ -51,7 +51,6 @@ pub(super) fn unfinished_connections(to: &[IpAddr], limit: usize) -> io::Result<
 
 /// Lists up to `limit` connections to `to` that no process has a descriptor for, and whose clients wait: those in an
 /// accept queue, and closed ones with data left to send.
-#[doc(hidden)]
 pub fn unowned_connections(to: &[IpAddr], limit: usize) -> io::Result<Vec<Connection>> {
     const FIN_WAIT2: u8 = 5;
     list(to, limit, |body| {
@@ -72,7 +71,6 @@ fn list(to: &[IpAddr], limit: usize, predicate: fn(&[u8]) -> bool) -> io::Result
 
 /// Returns whether a connection to the local addresses `to` has data that the client has not
 /// acknowledged. The kernel keeps sending it after the application has closed the socket.
-#[doc(hidden)]
 pub fn has_unacknowledged_data(to: &[IpAddr]) -> io::Result<bool> {
     let mut found = false;
     visit(to, |_, body| found |= body.get(SEND_QUEUE).is_some_and(|length| length != [0; 4]))?;
@@ -80,7 +78,6 @@ pub fn has_unacknowledged_data(to: &[IpAddr]) -> io::Result<bool> {
 }
 
 /// Queries single connections. Unlike a listing, that takes the same time for any number of sockets.
-#[doc(hidden)]
 pub struct SendQueues {
     sockets: Socket,
     routes: Socket,

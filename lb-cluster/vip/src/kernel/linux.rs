@@ -197,7 +197,6 @@ impl Linux {
     }
 
     /// Keeps the connections of programs on this node for `grace` after another node has taken over.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_pause_grace(mut self, grace: Duration) -> Self {
         self.pause_grace = grace;
@@ -208,7 +207,6 @@ impl Linux {
     ///
     /// # Errors
     /// Fails if a virtual MAC address cannot be used.
-    #[doc(hidden)]
     pub fn with_options(mut self, options: VipOptions) -> Result<Self, String> {
         let addresses = std::mem::take(&mut self.addresses);
         self.configure(addresses, options)?;

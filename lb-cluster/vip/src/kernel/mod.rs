@@ -14,26 +14,20 @@ mod options;
 mod placement;
 mod relay;
 pub(crate) mod routes;
-#[doc(hidden)]
 pub mod sessions;
 mod stranded;
 mod sysctl;
 mod virtual_route;
 
 pub use address::InterfaceAddress;
-#[doc(hidden)]
 pub use address::static_addresses;
-#[doc(hidden)]
 pub use bridges::internal_bridges;
 pub use connections::connections;
-#[doc(hidden)]
 pub use connections::{SendQueues, has_unacknowledged_data, unowned_connections};
 pub use linux::Linux;
-#[doc(hidden)]
 pub use options::{VipOptions, VirtualRoute};
 pub(crate) use relay::quic;
 pub use relay::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
-#[doc(hidden)]
 pub use relay::{RelayCheck, RelayVerdict, reset_connections};
 
 use super::Moment;
@@ -58,14 +52,14 @@ pub fn clock() -> Moment {
 
 /// Converts the deadline `instant` to `CLOCK_MONOTONIC`. If the thread is paused during the conversion, the
 /// deadline can only move earlier, never later.
-pub fn on_clock(instant: Instant) -> Moment {
+pub(crate) fn on_clock(instant: Instant) -> Moment {
     let now = clock();
     now + instant.saturating_duration_since(runtime::now())
 }
 
 /// Returns each VIP with its interface's MAC address, or an empty list if any lookup fails. Needs
 /// no privileges.
-pub fn places(vips: &[InterfaceAddress]) -> Vec<VipLocation> {
+pub(crate) fn places(vips: &[InterfaceAddress]) -> Vec<VipLocation> {
     let Ok(mut routes) = Socket::open(SockProtocol::NetlinkRoute, 0) else { return Vec::new() };
     let mut macs = BTreeMap::new();
     let mut locations = Vec::new();
@@ -144,17 +138,13 @@ pub trait Kernel {
     /// all previous holders if `places` is empty.
     fn relay_no_more(&mut self, places: &[VipLocation]);
     /// Routes the new connections of programs on this node to the new holder, for the rest of the drain.
-    #[doc(hidden)]
     fn divert(&mut self) {}
     /// Keeps the kernel from resetting unknown connections to the VIPs, until the sessions of the previous holder are
     /// being resumed.
-    #[doc(hidden)]
     fn mute_resets(&mut self) {}
     /// Starts or stops suppressing the resets of unknown connections to the VIPs, which a paused node may still have.
-    #[doc(hidden)]
     fn set_sparing(&mut self, _is_sparing: bool) {}
     /// Routes these connections of programs on this node to the new holder, which continues them.
-    #[doc(hidden)]
     fn disown(&mut self, _connections: &[Connection]) {}
     /// Adds the VIPs to their interfaces or refreshes their lifetime.
     ///
@@ -171,21 +161,18 @@ pub trait Kernel {
     /// `frame`.
     fn announce(&mut self, frame: usize);
     /// Sends all announcement frames in one burst.
-    #[doc(hidden)]
     fn announce_all(&mut self) {
         for frame in 0..self.frames() {
             self.announce(frame);
         }
     }
     /// Returns whether the kernel confirmed the last change to the guard.
-    #[doc(hidden)]
     fn is_guard_in_force(&self) -> bool {
         false
     }
     /// Returns whether all interfaces have carrier.
     fn carrier(&self) -> bool;
     /// Returns whether the interfaces of the VIPs have carrier, ignoring other monitored ones.
-    #[doc(hidden)]
     fn vip_carrier(&self) -> bool {
         self.carrier()
     }
@@ -194,7 +181,6 @@ pub trait Kernel {
     ///
     /// # Errors
     /// On failure, those packets may be delivered locally.
-    #[doc(hidden)]
     fn set_relayed(
         &mut self,
         _places: &[VipLocation],
@@ -212,7 +198,7 @@ pub struct KernelEvents {
     /// or nftables events were lost.
     pub guard_lost: bool,
     /// Another process removed a VIP, or address events were lost.
-    pub address_lost: bool,
+    pub(crate) address_lost: bool,
     /// An interface gained carrier or changed its MAC address.
     pub link_up: bool,
     /// The state of an interface changed.

@@ -50,16 +50,16 @@ impl Hook {
 
 /// nftables message types.
 pub(super) mod msg_type {
-    pub(in super::super) const BATCH_BEGIN: u16 = 0x10;
-    pub(in super::super) const BATCH_END: u16 = 0x11;
+    pub(super) const BATCH_BEGIN: u16 = 0x10;
+    pub(super) const BATCH_END: u16 = 0x11;
     pub(in super::super) const NEW_TABLE: u16 = 0;
     pub(in super::super) const DELETE_TABLE: u16 = 2;
     pub(in super::super) const NEW_CHAIN: u16 = 3;
     pub(in super::super) const NEW_RULE: u16 = 6;
-    pub(in super::super) const DELETE_RULE: u16 = 8;
-    pub(in super::super) const NEW_SET: u16 = 9;
+    pub(super) const DELETE_RULE: u16 = 8;
+    pub(super) const NEW_SET: u16 = 9;
     pub(in super::super) const NEW_ELEMENT: u16 = 12;
-    pub(in super::super) const GET_ELEMENT: u16 = 13;
+    pub(super) const GET_ELEMENT: u16 = 13;
     pub(in super::super) const DELETE_ELEMENT: u16 = 14;
     pub(in super::super) const NEW_GENERATION: u16 = 15;
 }
@@ -240,7 +240,7 @@ pub(super) fn request(
 }
 
 /// Appends an attribute that contains a constant.
-pub(super) fn put_data(buffer: &mut MessageBuffer, attribute: u16, value: &[u8]) {
+fn put_data(buffer: &mut MessageBuffer, attribute: u16, value: &[u8]) {
     buffer.nest(attribute, |data| {
         data.put(nfta::DATA_VALUE, value);
     });

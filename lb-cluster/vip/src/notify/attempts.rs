@@ -22,7 +22,6 @@ const MAX_FAILURES_AFTER_SUCCESS: u32 = 8;
 
 /// Status of the `notify` command that runs after this node has acquired the VIPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum Progress {
     Pending,
     /// The `notify` command has succeeded, and so has `notify-verify` if it is configured.

@@ -14,17 +14,12 @@ mod runner;
 mod state;
 mod state_scripts;
 
-#[doc(hidden)]
 pub use attempts::Progress;
 pub use queue::Notice;
-#[doc(hidden)]
 pub use runner::RunnerEvent;
 pub use runner::{Runner, Sender, pair};
-#[doc(hidden)]
 pub use state::Observation;
-#[doc(hidden)]
 pub use state::State;
-#[doc(hidden)]
 pub use state_scripts::StateScript;
 pub(crate) use state_scripts::{StateRunner, StateSender};
 
@@ -47,7 +42,6 @@ pub struct Command {
 }
 
 /// Configuration of the `notify-verify` command, which checks that traffic to the VIPs reaches this node.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verification {
     pub program: String,

@@ -18,7 +18,7 @@ pub struct Notice {
 
 impl Notice {
     /// Returns the event name that is passed to the `notify` command as its first argument.
-    pub fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         if self.acquired { "acquired" } else { "released" }
     }
 }

@@ -24,7 +24,6 @@ const EX_TEMPFAIL: i32 = 75;
 
 /// Message from the thread that runs the `notify` command to the cluster node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[doc(hidden)]
 pub enum RunnerEvent {
     /// Progress of the `notify` command for the VIP acquisition in the given Raft term.
     Progress(u64, Progress),
@@ -83,7 +82,6 @@ impl Sender {
     }
 
     /// Returns the runner's next message without blocking.
-    #[doc(hidden)]
     pub fn event(&self) -> Option<RunnerEvent> {
         self.channel.receive().ok()
     }
@@ -95,13 +93,11 @@ impl Sender {
 
     /// Reports that another node lost the VIPs while its `notify` command may have been running. That command could
     /// still move the address away, so this node repeats or verifies its own call once the other must have timed out.
-    #[doc(hidden)]
     pub fn report_stray_call(&self) {
         self.send(NodeEvent::StrayCall);
     }
 
     /// Reports whether this node serves without its peer, which may then run the same commands.
-    #[doc(hidden)]
     pub fn report_alone(&self, is_alone: bool) {
         self.send(NodeEvent::Alone(is_alone));
     }
@@ -132,13 +128,12 @@ impl Runner {
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
-    pub fn start(notices: OwnedFd, command: Command) -> io::Result<Self> {
+    fn start(notices: OwnedFd, command: Command) -> io::Result<Self> {
         Self::start_as(notices, command, None, None)
     }
 
     /// Like [`Self::start`], with the optional `notify-verify` command and the account under which both
     /// commands run.
-    #[doc(hidden)]
     pub fn start_as(
         notices: OwnedFd,
         command: Command,

@@ -10,7 +10,6 @@ const FAULT_DELAY: Duration = Duration::from_secs(1);
 const BACKUP_DELAY: Duration = Duration::from_secs(3);
 
 /// The state of a VIP group on this node.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum State {
     Master,
@@ -21,7 +20,6 @@ pub enum State {
 
 /// The facts from which a [`State`] is derived.
 #[derive(Clone, Copy, Debug, Default)]
-#[doc(hidden)]
 pub struct Observation {
     /// Whether this node holds the VIPs.
     pub holds: bool,

@@ -13,7 +13,6 @@ use std::time::Duration;
 use std::{io, thread};
 
 /// A command that runs when the group enters `state`.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct StateScript {
     pub state: State,
@@ -26,7 +25,6 @@ pub struct StateScript {
 
 /// The node's end of the channel to a [`StateRunner`].
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct StateSender {
     channel: Channel<State, MasterResult>,
     has_master_script: bool,
@@ -88,7 +86,7 @@ impl StateSender {
     }
 
     /// Returns the progress of the latest run of the `notify-master` scripts, or `None` if there are none.
-    pub fn master_progress(&self) -> Option<Progress> {
+    pub(crate) fn master_progress(&self) -> Option<Progress> {
         if !self.has_master_script {
             None
         } else if self.pending_master_runs > 0 || self.unsent.is_some() {

@@ -16,7 +16,7 @@ const OVERLAP_TIME: Duration = Duration::from_secs(2);
 
 /// Reason why a node does not announce the anycast addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Obstacle {
+pub(super) enum Obstacle {
     Starting,
     CatchingUp,
     Unhealthy,
@@ -26,7 +26,7 @@ pub(crate) enum Obstacle {
 }
 
 impl Obstacle {
-    pub(crate) fn text(self) -> &'static str {
+    pub(super) fn text(self) -> &'static str {
         match self {
             Self::Starting => "this node is starting",
             Self::CatchingUp => "this node is catching up",

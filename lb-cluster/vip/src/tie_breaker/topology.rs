@@ -37,7 +37,7 @@ pub(super) struct Lookup {
     /// Only a pair has a tie-breaker.
     pub(super) is_pair: bool,
     /// The interface of the first VIP that is on one.
-    pub(super) interface: Option<String>,
+    interface: Option<String>,
     pub(super) tie_breaker: Option<IpAddr>,
 }
 

@@ -10,11 +10,10 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 /// Maximum interval at which a running script is polled for exit.
-pub(crate) const MAX_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const POLL_INTERVAL: Backoff = Backoff::new(Duration::from_millis(1), MAX_POLL_INTERVAL);
 
 /// The user and group under which a script runs. The script has no supplementary groups.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account(User);
 

@@ -4,12 +4,10 @@
 //! configuration. The cluster thread receives only the number of failing scripts.
 
 pub(crate) mod child;
-#[doc(hidden)]
 pub mod policy;
 mod rise_fall;
 mod runner;
 
-#[doc(hidden)]
 pub use child::Account;
 pub use runner::{Tracker, Watch, pair};
 

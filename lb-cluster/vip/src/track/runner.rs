@@ -58,7 +58,7 @@ impl Watch {
     }
 
     /// Reads pending reports and returns whether all scripts are passing.
-    pub fn is_passing(&mut self) -> bool {
+    pub(crate) fn is_passing(&mut self) -> bool {
         loop {
             match self.channel.receive() {
                 Ok(Report::Failing(count)) => self.failing = count,
@@ -99,12 +99,11 @@ impl Tracker {
     ///
     /// # Errors
     /// Fails if a thread cannot be spawned.
-    pub fn start(watch: OwnedFd, scripts: Vec<Script>) -> io::Result<Self> {
+    fn start(watch: OwnedFd, scripts: Vec<Script>) -> io::Result<Self> {
         Self::start_as(watch, scripts.into_iter().map(|script| (script, None)).collect())
     }
 
     /// Like [`Self::start`], with the account under which each script runs.
-    #[doc(hidden)]
     pub fn start_as(watch: OwnedFd, scripts: Vec<(Script, Option<Account>)>) -> io::Result<Self> {
         let watch = Arc::new(Channel::new(watch));
         let failing = Arc::<Mutex<u8>>::default();

@@ -29,7 +29,7 @@ use std::time::Instant;
 pub(super) const NEEDS_CLUSTER_WRITE: &str =
     "This command changes other nodes too, which requires 'cluster-write' on the 'stats socket' line.";
 /// The remedy for a change that cannot be replicated.
-pub(super) const LOCAL_HINT: &str = "Prefix a command with '@local' to change this node only.";
+const LOCAL_HINT: &str = "Prefix a command with '@local' to change this node only.";
 
 /// Who requests changes, and for which nodes.
 pub struct Actor<'a> {

@@ -2,39 +2,33 @@
 //! family.
 //!
 //! A command is a pure function of its arguments. It returns text, a `Change` to propose to the
-//! [`Authority`], or an action on its own session. Only [`serve`] performs I/O.
+//! [`Authority`], or an action on its own session. Only `session` performs I/O.
 
-#[doc(hidden)]
 pub mod broadcast;
 mod command;
 pub(crate) mod console;
 mod execute;
 mod line;
-#[doc(hidden)]
 pub mod management;
-#[doc(hidden)]
 pub mod remote;
 mod session;
 mod suggest;
-#[doc(hidden)]
 pub mod tap;
 
+pub use crate::hold::wait_for_table_replication;
+pub use command::show::servers::ServerRecord;
+pub use command::wait::WaitError;
+pub use command::wait::until_server_is_removable;
 pub(crate) use execute::ApiAccessInputs;
+pub use execute::{Actor, AdminError, Role, TableValue, audit, execute, execute_on, set_table_entry};
 pub(crate) use line::matches_command;
-#[doc(hidden)]
 pub use line::words;
 pub use line::{commands, payload};
-pub use session::{ClientInfo, End, resume, serve};
-#[doc(hidden)]
-pub use {
-    crate::hold::wait_for_table_replication,
-    command::show::servers::ServerRecord,
-    command::wait::{WaitError, until_server_is_removable},
-    execute::{Actor, AdminError, Role, TableValue, audit, execute, execute_on, set_table_entry},
-    session::REPORT_STATUS,
-    session::detached::Invocation,
-    suggest::UNKNOWN_COMMAND,
-};
+pub use session::REPORT_STATUS;
+pub use session::detached::Invocation;
+use session::serve;
+pub(crate) use session::{ClientInfo, End, resume};
+pub use suggest::UNKNOWN_COMMAND;
 
 use crate::extension::Extension;
 use crate::stats::Process;
@@ -53,23 +47,22 @@ pub struct Context {
     pub active_plan: Arc<ActivePlan>,
     /// Returns the active compiled configuration, followed by the older ones that sessions may still be using
     /// after a reload.
-    pub plans: Box<dyn Fn() -> Vec<Arc<Plan>> + Send + Sync>,
+    pub(crate) plans: Box<dyn Fn() -> Vec<Arc<Plan>> + Send + Sync>,
     /// Mailboxes for running closures on the traffic threads.
-    pub mailboxes: Mailboxes,
+    pub(crate) mailboxes: Mailboxes,
     /// Process-wide information and statistics.
     pub process: Arc<Process>,
     /// Commits and applies changes, either locally or through the cluster.
     pub authority: Arc<dyn Authority>,
     /// Idle timeout of a session (`stats timeout`; HAProxy's default is 10 seconds).
-    pub timeout: Duration,
+    pub(crate) timeout: Duration,
     /// Maximum length of a command line including its payload (`tune.bufsize`), until the first reload.
-    pub bufsize: usize,
+    pub(crate) bufsize: usize,
     /// Commands and statistics added by the embedding program.
-    pub extension: Arc<Extension>,
+    pub(crate) extension: Arc<Extension>,
 }
 
-/// The [`Requester::socket`] of the HTTP API.
-#[doc(hidden)]
+/// The `Requester::socket` of the HTTP API.
 pub const HTTP_API: &str = "the HTTP API";
 
 impl Context {
@@ -81,7 +74,7 @@ impl Context {
 
     /// Terminates all sessions on `servers`. The request is sent to the threads immediately; the
     /// returned future completes once they have handled it.
-    pub fn end_sessions(&self, servers: &[Arc<Server>]) -> impl Future<Output = ()> + Send + 'static {
+    pub(crate) fn end_sessions(&self, servers: &[Arc<Server>]) -> impl Future<Output = ()> + Send + 'static {
         let servers: Vec<_> = servers.iter().map(Identity::of).collect();
         let replies = self.mailboxes.query_all(move || sessions::kill(|row| servers.contains(&row.server)));
         async move {

@@ -25,7 +25,7 @@ pub enum Query {
     Command(Invocation),
     /// Like `Command`, after the node has applied all committed changes.
     CommandWhenCurrent(Invocation),
-    /// Answered with [`Counts`].
+    /// Answered with `Counts`.
     Statistics,
     /// Answered by the [`ApiResponder`].
     Api(Vec<u8>),
@@ -145,7 +145,7 @@ pub async fn query<T: DeserializeOwned + Send + 'static>(
 }
 
 /// Queries the selected nodes concurrently. Returns the answers by name.
-pub async fn query_all<T: DeserializeOwned + Send + 'static>(
+pub(super) async fn query_all<T: DeserializeOwned + Send + 'static>(
     peers: &Arc<dyn Peers>,
     is_selected: impl Fn(&Node) -> bool,
     request: &Query,

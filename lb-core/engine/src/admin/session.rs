@@ -35,7 +35,7 @@ enum Mode {
 
 /// The reason why a session ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub(crate) enum End {
     /// The session finished normally.
     Over,
     /// The client requested the listening sockets (`_getsocks`). No further output may be sent.
@@ -44,13 +44,13 @@ pub enum End {
 
 /// The identity and privileges of a runtime API client.
 #[derive(Clone, Debug, Default)]
-pub struct ClientInfo {
+pub(crate) struct ClientInfo {
     /// The privilege level, which determines the permitted commands.
-    pub level: Level,
+    pub(crate) level: Level,
     /// Whether the client may change replicated cluster state (`cluster-write`).
-    pub may_write_cluster: bool,
+    pub(crate) may_write_cluster: bool,
     /// The socket and peer that identify the client.
-    pub by: Requester,
+    pub(crate) by: Requester,
 }
 
 /// Error for a line and payload that do not fit in the buffer.
@@ -120,7 +120,7 @@ pub const REPORT_STATUS: &str = "_status";
 ///
 /// # Errors
 /// Fails on an I/O error. End of stream, an oversized line and an idle timeout are not errors.
-pub async fn serve<S>(stream: S, level: Level, context: &Context) -> io::Result<End>
+pub(super) async fn serve<S>(stream: S, level: Level, context: &Context) -> io::Result<End>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -132,7 +132,12 @@ where
 ///
 /// # Errors
 /// See [`serve`].
-pub async fn resume<S>(stream: S, client: ClientInfo, context: &Context, received: Vec<u8>) -> io::Result<End>
+pub(crate) async fn resume<S>(
+    stream: S,
+    client: ClientInfo,
+    context: &Context,
+    received: Vec<u8>,
+) -> io::Result<End>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {

@@ -26,7 +26,7 @@ pub(super) struct ResolvedServer {
     pub(super) backend: Arc<Backend>,
     pub(super) server: Arc<Server>,
     /// The address assigned to the server from DNS responses.
-    pub(super) assigned_ip: Option<IpAddr>,
+    assigned_ip: Option<IpAddr>,
     /// The SRV record assigned to the server.
     slot: SrvSlot,
     /// Whether the address came from the SRV response's additional section, so that it needs no

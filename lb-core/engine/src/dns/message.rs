@@ -18,11 +18,11 @@ fn record_type(question: Question) -> RecordType {
 }
 
 /// The priorities of SRV records, by target and port.
-pub(crate) type Priorities = HashMap<(String, u16), u16>;
+pub(super) type Priorities = HashMap<(String, u16), u16>;
 
 /// Classification of a DNS response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Reply {
+pub(super) enum Reply {
     /// Records of the queried type, possibly reached through a CNAME.
     Records {
         /// The matching records; never empty.

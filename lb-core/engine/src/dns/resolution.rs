@@ -47,7 +47,7 @@ impl QueryKind {
 
 /// Reason why a resolution failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub(super) enum Failure {
     Nx,
     Refused,
     Timeout,
@@ -70,8 +70,8 @@ pub(super) enum Step {
 /// Retry count and intervals of a `resolvers` section.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timing {
-    pub(super) tries: u32,
-    pub(super) interval: Duration,
+    tries: u32,
+    interval: Duration,
     pub(super) retry: Duration,
 }
 

@@ -19,11 +19,11 @@ mod yielding;
 
 use control::Control;
 pub use threads::admin;
-#[doc(hidden)]
 pub use watchdog::Watchdog;
 pub use yielding::Yielding;
 
-pub use crate::activity::{ThreadActivity, thread_activity};
+pub use crate::activity::ThreadActivity;
+pub(crate) use crate::activity::thread_activity;
 
 use crate::extension::Extension;
 use crate::listen::{self, ForwardedSession, Sockets};
@@ -66,32 +66,32 @@ pub struct Hooks {
 
 /// State shared by all threads of an engine.
 pub(crate) struct Shared {
-    pub(crate) plan: Arc<ArcSwap<Plan>>,
+    plan: Arc<ArcSwap<Plan>>,
     /// Handle to the active compiled configuration. Its lock keeps a runtime API change and a reload from
     /// running at the same time.
     active_plan: Arc<ActivePlan>,
-    pub(crate) threads: usize,
+    threads: usize,
     /// Reload counter. Threads pick up the new plan when it changes.
     pub(crate) reloads: watch::Sender<u64>,
     /// The oldest generation that hard reloads and `mworker-max-reloads` allow. Sessions that still use an
     /// older configuration are terminated immediately.
-    pub(crate) min_generation: AtomicU64,
-    pub(crate) phase: watch::Sender<Phase>,
-    pub(crate) thread_start: Box<dyn Fn(usize) + Send + Sync>,
-    pub(crate) admin: Arc<admin::Context>,
+    min_generation: AtomicU64,
+    phase: watch::Sender<Phase>,
+    thread_start: Box<dyn Fn(usize) + Send + Sync>,
+    admin: Arc<admin::Context>,
     /// Number of traffic threads still running.
-    pub(crate) running_threads: Arc<AtomicU32>,
+    running_threads: Arc<AtomicU32>,
     /// Queue of the runtime API connections passed to [`Engine::serve_session`]. One traffic thread serves
     /// all of them. Connections accepted on a `stats socket` do not go through this queue.
-    pub(crate) sessions: mpsc::Sender<ForwardedSession>,
-    pub(crate) session_receiver: Mutex<Option<mpsc::Receiver<ForwardedSession>>>,
+    sessions: mpsc::Sender<ForwardedSession>,
+    session_receiver: Mutex<Option<mpsc::Receiver<ForwardedSession>>>,
     /// The receiving end of each thread's mailbox, taken by that thread at startup.
-    pub(crate) mailboxes: Vec<Mutex<Option<mpsc::Receiver<ThreadJob>>>>,
+    mailboxes: Vec<Mutex<Option<mpsc::Receiver<ThreadJob>>>>,
     /// Plans (compiled configurations) replaced by reloads. They are kept until unused, so that the slow
     /// work of dropping one never falls on a traffic thread.
     retired_plans: Arc<Mutex<Vec<Arc<Plan>>>>,
     /// For each thread, the listening sockets that it has not picked up yet.
-    pub(crate) sockets: Vec<Mutex<Sockets>>,
+    sockets: Vec<Mutex<Sockets>>,
     socket_owners: Arc<listen::SocketOwners>,
     spreader: Arc<listen::Spreader>,
     /// Lets an exiting process wait until its stick tables have been sent to the new process. The control
@@ -112,7 +112,6 @@ const MAX_PENDING_SESSIONS: usize = 64;
 ///
 /// # Errors
 /// Fails if the data is malformed or has an unknown version. The plan is then unchanged.
-#[doc(hidden)]
 pub fn import_state(plan: &Plan, bytes: &[u8]) -> Result<(), String> {
     State::decode(bytes)?.restore(plan);
     Ok(())
@@ -240,7 +239,6 @@ impl Engine {
     }
 
     /// Returns the holder of the active plan and of the state that survives reloads.
-    #[doc(hidden)]
     pub fn active_plan(&self) -> &ActivePlan {
         &self.shared.active_plan
     }
@@ -297,7 +295,6 @@ impl Engine {
 
     /// Encodes the state that a reload keeps, for [`import_state`] in the process that replaces this one. The result
     /// includes secrets and must never reach a disk.
-    #[doc(hidden)]
     pub fn export_state(&self) -> Vec<u8> {
         let state = self
             .shared

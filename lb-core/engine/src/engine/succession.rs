@@ -28,7 +28,6 @@ impl Engine {
     ///
     /// # Errors
     /// Fails at the descriptor limit.
-    #[doc(hidden)]
     pub fn offer_sockets(&self) -> io::Result<Vec<OwnedFd>> {
         self.shared.active_plan.engine_state::<HasSuccessor>().set(true);
         listen::offer(&self.plan())
@@ -36,7 +35,6 @@ impl Engine {
 
     /// Makes new clients of the stats sockets queue, and waits briefly for the commands of accepted ones. With
     /// `false`, resumes normal service after the successor has failed.
-    #[doc(hidden)]
     pub fn hold_runtime_api(&self, is_held: bool) {
         lb_proxy::transfer::set_under_way(is_held);
         if !is_held {
@@ -55,7 +53,6 @@ impl Engine {
 
     /// Leaves the listening sockets to the successor and starts a soft stop. Unlike in [`Self::soft_stop`], idle
     /// connections get a grace period for one more request.
-    #[doc(hidden)]
     pub fn retire(&self) {
         process::live().handed_over.store(true, Relaxed);
         self.shared.is_superseded.store(true, Relaxed);
@@ -71,7 +68,6 @@ impl Engine {
 
     /// Terminates the sessions to `addresses`, and waits until they have closed, so that their clients learn of it
     /// before the addresses are removed.
-    #[doc(hidden)]
     pub fn end_sessions_to(&self, addresses: HashSet<IpAddr>) {
         self.repeat_on_threads(move || {
             sessions::kill(|row| row.dst.is_some_and(|dst| addresses.contains(&dst.ip().to_canonical()))) == 0

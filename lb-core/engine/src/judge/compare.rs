@@ -74,8 +74,8 @@ impl Cause {
 pub struct Loss {
     pub cause: Cause,
     /// Numbers of affected and unaffected requests.
-    pub lost: f64,
-    pub kept: f64,
+    pub(crate) lost: f64,
+    pub(crate) kept: f64,
     /// Whether chance cannot explain the loss.
     pub is_certain: bool,
 }

@@ -98,7 +98,7 @@ impl Monitor {
         if self.is_reported { self.detector.fault() } else { None }
     }
 
-    pub fn has_served(&self) -> bool {
+    pub(crate) fn has_served(&self) -> bool {
         self.has_served
     }
 
@@ -115,7 +115,7 @@ impl Monitor {
 
     /// Returns how many requests this backend would usually have served during `sample` if it has received none, and
     /// otherwise 0. A frontend's [`Window::unrouted`] is the sum over its backends.
-    pub fn unrouted(&self, sample: &Window) -> f64 {
+    pub(crate) fn unrouted(&self, sample: &Window) -> f64 {
         if sample.total() == 0.0 && sample.waiting <= 0.0 { self.usual_rate() * sample.seconds } else { 0.0 }
     }
 

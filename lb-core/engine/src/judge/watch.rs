@@ -42,7 +42,7 @@ const LOSS_DECAY: f64 = 0.7;
 pub struct Fault {
     pub loss: Loss,
     /// Whether most of the service is lost.
-    pub is_outage: bool,
+    pub(crate) is_outage: bool,
     /// Total length of the batches that have confirmed the fault.
     seconds: f64,
     confirmations: u32,

@@ -62,7 +62,7 @@ pub(crate) fn is_accepting() -> bool {
 
 /// The accept loops of one thread.
 #[derive(Default)]
-pub struct Acceptors {
+pub(crate) struct Acceptors {
     /// Accept loops of the stats sockets. They keep running during a soft stop.
     admin: Vec<(Arc<Listener>, AbortHandle)>,
     /// Accept loops on the sockets of stuck threads.
@@ -77,7 +77,7 @@ impl Acceptors {
     }
 
     /// Stops accepting runtime API sessions because another process has taken over the sockets.
-    pub fn close_stats_sockets(&mut self) {
+    pub(crate) fn close_stats_sockets(&mut self) {
         for (_, task) in self.admin.drain(..) {
             task.abort();
         }
@@ -88,7 +88,7 @@ impl Acceptors {
 
     /// Spawns an accept loop for each socket, and aborts the accept loops of stats sockets that a reload
     /// has removed. The loops of other removed listeners exit by themselves.
-    pub fn take(&mut self, admin: &Arc<admin::Context>, sockets: Sockets) {
+    pub(crate) fn take(&mut self, admin: &Arc<admin::Context>, sockets: Sockets) {
         self.admin.retain_mut(|(listener, task)| {
             while let Some(next) = listener.successor.load_full() {
                 *listener = next;

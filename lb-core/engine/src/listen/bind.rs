@@ -27,19 +27,19 @@ use std::sync::Arc;
     if protocol.starts_with("tcp") { " for" } else { "" })]
 pub struct BindError {
     /// The proxy's section type as shown in the error message, such as `frontend` or `proxy`.
-    pub kind: &'static str,
+    kind: &'static str,
     /// The name of the proxy.
-    pub proxy: String,
+    proxy: String,
     /// The location of the `bind` line.
-    pub place: Place,
+    place: Place,
     /// HAProxy's name for the protocol, such as `tcpv4`.
-    pub protocol: &'static str,
+    protocol: &'static str,
     /// The operation that failed, in HAProxy's wording.
-    pub what: &'static str,
+    what: &'static str,
     /// The underlying OS error.
-    pub error: io::Error,
+    error: io::Error,
     /// The address that could not be bound.
-    pub address: String,
+    address: String,
 }
 
 impl BindError {
@@ -66,7 +66,7 @@ pub struct Sockets {
 
 impl Sockets {
     /// Returns the total number of sockets.
-    pub fn len(&self) -> usize {
+    fn len(&self) -> usize {
         self.all.iter().map(|(_, sockets)| sockets.len()).sum()
     }
 
@@ -76,7 +76,7 @@ impl Sockets {
     }
 
     /// Returns true if there are no listeners.
-    pub fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 

@@ -17,17 +17,16 @@ mod stats_socket;
 mod steering;
 mod succession;
 
-#[doc(hidden)]
 pub use crate::hold::ClientHold;
-pub use accept::Acceptors;
+pub(crate) use accept::Acceptors;
 pub(crate) use accept::is_accepting;
 pub use bind::{BindError, Sockets, bind, bind_new};
 pub use handover::{Offered, take as take_over};
 pub(crate) use inventory::SocketOwners;
 pub(crate) use probe::{ListenerProber, ProbeTarget, probe_targets};
 pub(crate) use reachability::Reachability;
-pub use reload::{addresses, hand_over};
-#[doc(hidden)]
+pub use reload::addresses;
+pub(crate) use reload::hand_over;
 pub use socket_file::SocketFiles;
 pub(crate) use spread::Spreader;
 pub(crate) use stats_socket::{

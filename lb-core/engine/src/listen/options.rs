@@ -171,7 +171,7 @@ fn tolerate_on_mptcp(spec: &BindSpec, action: &'static str, error: io::Error) ->
 }
 
 /// Logs a warning only once, although each thread has its own socket and binding may be retried.
-pub(super) fn warn_once(spec: &BindSpec, text: String) {
+fn warn_once(spec: &BindSpec, text: String) {
     // This list is static because sockets are bound before an engine exists. Warnings are compared by text, so a `bind`
     // line with several listeners logs each warning once.
     static LOGGED: Mutex<Vec<(Weak<Listener>, String)>> = Mutex::new(Vec::new());

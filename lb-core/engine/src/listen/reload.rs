@@ -104,7 +104,7 @@ pub(super) fn has_address(known: &[String], spec: &BindSpec) -> bool {
 
 /// Links each listener of the `running` configuration to its replacement in the new configuration `plan`,
 /// and retires listeners that have no replacement.
-pub fn hand_over(running: &Plan, plan: &Plan) {
+pub(crate) fn hand_over(running: &Plan, plan: &Plan) {
     let diff = ListenerDiff::between(running, plan);
     let old_checks = Admission::new(running);
     let new_checks = Admission::new(plan);

@@ -78,7 +78,7 @@ fn poll_resumed(cx: &Context<'_>) -> Poll<()> {
 pub(crate) type ForwardedSession = (OwnedFd, haproxy_cfg_parser::model::Level, Vec<u8>);
 
 /// Serves a runtime API session that was forwarded from the master socket.
-pub fn serve_forwarded((socket, level, buffered): ForwardedSession, admin: &Arc<admin::Context>) {
+pub(crate) fn serve_forwarded((socket, level, buffered): ForwardedSession, admin: &Arc<admin::Context>) {
     let admin = Arc::clone(admin);
     match Io::adopt(socket) {
         Ok(io) => {

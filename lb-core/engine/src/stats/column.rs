@@ -31,11 +31,11 @@ pub struct Column {
     /// The column name in the CSV header.
     pub name: &'static str,
     /// The three-letter tags printed by `show stat typed`, such as `MGP` for metric, gauge, process.
-    pub tags: Tags,
+    pub(super) tags: Tags,
     /// The column's description, printed by `show stat` with the `desc` option.
-    pub doc: &'static str,
+    pub(super) doc: &'static str,
     /// Whether the column requires level `operator` or higher.
-    pub private: bool,
+    pub(super) private: bool,
     frontend: Option<fn(&Frontend) -> Value>,
     backend: Option<fn(&Backend) -> Value>,
     server: Option<fn(&Backend, &Server) -> Value>,
@@ -44,7 +44,7 @@ pub struct Column {
 
 impl Column {
     /// Returns the column's value for `row`, or `Value::None` if the column does not apply.
-    pub fn read(&self, row: &Row<'_>) -> Value {
+    pub(crate) fn read(&self, row: &Row<'_>) -> Value {
         let value = match row {
             Row::Frontend(frontend) => self.frontend.map(|read| read(frontend)),
             Row::Backend(backend) => self.backend.map(|read| read(backend)),
@@ -81,7 +81,7 @@ impl Column {
 }
 
 /// Finds a column by name.
-pub fn named(name: &str) -> Option<&'static Column> {
+pub(super) fn named(name: &str) -> Option<&'static Column> {
     COLUMNS.iter().find(|column| column.name == name)
 }
 

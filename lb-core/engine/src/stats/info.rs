@@ -15,9 +15,9 @@ pub struct Field {
     /// The field name as printed.
     pub name: &'static str,
     /// The three-letter tags printed by `show info typed`, such as `MGP` for metric, gauge, process.
-    pub tags: Tags,
+    pub(super) tags: Tags,
     /// The description printed with `desc`.
-    pub doc: &'static str,
+    pub(super) doc: &'static str,
     /// Computes the field's current value.
     pub read: fn(&Source<'_>) -> Value,
 }

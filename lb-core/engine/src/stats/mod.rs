@@ -14,17 +14,20 @@ pub mod prometheus;
 mod resolvers;
 mod row;
 pub(crate) mod tiers;
-#[doc(hidden)]
 pub mod totals;
 mod value;
 
 pub use column::{COLUMNS, Column};
 pub use info::{FIELDS, Field, Source};
-pub use print::{Style, json_text, print_info, print_stat};
+pub use print::json_text;
+use print::print_stat;
+pub(crate) use print::{Style, print_info};
 pub use process::Process;
-pub use resolvers::print_resolvers;
-pub use row::{Row, RowFilter, Walk, rows};
-pub use value::{Tags, Value};
+pub(crate) use resolvers::print_resolvers;
+pub(crate) use row::Walk;
+pub use row::{Row, RowFilter, rows};
+use value::Tags;
+pub use value::Value;
 
 /// The schema of the JSON output.
 pub(crate) const JSON_SCHEMA: &str = include_str!("schema.json");

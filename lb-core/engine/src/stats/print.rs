@@ -13,21 +13,21 @@ use std::sync::Arc;
 
 /// Output options for statistics.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Style {
+pub(crate) struct Style {
     /// Whether to use the typed output format (`typed`).
-    pub typed: bool,
+    pub(crate) typed: bool,
     /// Whether to print JSON (`json`). Takes precedence over `typed`.
-    pub json: bool,
+    pub(crate) json: bool,
     /// Whether to include field descriptions (`desc`).
-    pub desc: bool,
+    pub(crate) desc: bool,
     /// Whether to print seconds with a fractional part (`float`).
-    pub float: bool,
+    pub(crate) float: bool,
     /// Whether to include the columns that require level `operator`.
-    pub private: bool,
+    pub(crate) private: bool,
 }
 
 /// Returns the complete output of `show stat`.
-pub fn print_stat(plan: &Plan, filter: RowFilter, style: Style) -> String {
+pub(super) fn print_stat(plan: &Plan, filter: RowFilter, style: Style) -> String {
     let mut out = String::new();
     begin_stat(style, &mut out);
     for (position, row) in rows(plan, filter).iter().enumerate() {
@@ -81,7 +81,7 @@ impl<F: Fn(&Row<'_>) -> bool + Send> Pieces for Dump<F> {
 }
 
 /// Writes the CSV header line or the opening bracket of the JSON array.
-pub(super) fn begin_stat(style: Style, out: &mut String) {
+fn begin_stat(style: Style, out: &mut String) {
     if style.json {
         out.push('[');
     } else if !style.typed {
@@ -95,7 +95,7 @@ pub(super) fn begin_stat(style: Style, out: &mut String) {
 }
 
 /// Writes one row in the selected format.
-pub(super) fn stat_row(row: &Row<'_>, totals: &Totals, first: bool, style: Style, out: &mut String) {
+fn stat_row(row: &Row<'_>, totals: &Totals, first: bool, style: Style, out: &mut String) {
     if style.json {
         if !first {
             out.push(',');
@@ -113,7 +113,7 @@ pub(super) fn stat_row(row: &Row<'_>, totals: &Totals, first: bool, style: Style
 }
 
 /// Writes the closing bracket of the JSON array, if needed.
-pub(super) fn end_stat(style: Style, out: &mut String) {
+fn end_stat(style: Style, out: &mut String) {
     if style.json {
         out.push_str("]\n");
     }
@@ -244,7 +244,7 @@ pub(super) fn csv(text: &str, out: &mut String) {
 }
 
 /// Returns the output of `show info`.
-pub fn print_info(plan: &Plan, process: &Process, style: Style) -> String {
+pub(crate) fn print_info(plan: &Plan, process: &Process, style: Style) -> String {
     let source = Source { plan, process };
     let mut out = String::new();
     let mut fields = Vec::new();

@@ -41,7 +41,6 @@ pub struct Process {
 
 impl Process {
     /// Returns the value of [`Self::sockets`] for a configuration.
-    #[doc(hidden)]
     #[must_use]
     pub fn sockets_of(config: &Config) -> Vec<(String, &'static str)> {
         let sockets = config.global.stats_sockets.iter().flat_map(|socket| {
@@ -55,7 +54,7 @@ impl Process {
         sockets.collect()
     }
 
-    pub(crate) fn current_description<'a>(&'a self, plan: &'a Plan) -> Option<&'a str> {
+    pub(super) fn current_description<'a>(&'a self, plan: &'a Plan) -> Option<&'a str> {
         reloaded(plan).map_or(&self.description, |config| &config.global.description).as_deref()
     }
 

@@ -56,7 +56,7 @@ pub(super) fn nameservers(plan: &Plan) -> impl Iterator<Item = (&Resolvers, &Nam
 }
 
 /// Returns the output of `show stat domain resolvers`.
-pub fn print_resolvers(plan: &Plan, style: Style) -> String {
+pub(crate) fn print_resolvers(plan: &Plan, style: Style) -> String {
     const NAME_TAGS: Tags = Tags(*b"CGP");
     const COUNTER_TAGS: Tags = Tags(*b"MGP");
     let fields = |section: &Resolvers, server: &Nameserver| {

@@ -31,7 +31,7 @@ impl Row<'_> {
     }
 
     /// Returns the ID of the row's proxy (`iid`).
-    pub fn proxy_id(&self) -> u32 {
+    pub(super) fn proxy_id(&self) -> u32 {
         match self {
             Self::Frontend(frontend) | Self::Listener(frontend, _) => frontend.id,
             Self::Server(backend, _) | Self::Backend(backend) => backend.id,
@@ -39,7 +39,7 @@ impl Row<'_> {
     }
 
     /// Returns the server or listener ID (`sid`), or 0 for a proxy.
-    pub fn id(&self) -> u32 {
+    pub(super) fn id(&self) -> u32 {
         match self {
             Self::Server(_, server) => server.id,
             Self::Listener(_, listener) => listener.id,
@@ -48,7 +48,7 @@ impl Row<'_> {
     }
 
     /// Returns the numeric row type used by `show stat` (the `type` column).
-    pub fn kind(&self) -> u32 {
+    fn kind(&self) -> u32 {
         match self {
             Self::Frontend(_) => 0,
             Self::Backend(_) => 1,
@@ -58,7 +58,7 @@ impl Row<'_> {
     }
 
     /// Returns the letter that identifies the row type in typed output.
-    pub fn letter(&self) -> char {
+    pub(super) fn letter(&self) -> char {
         match self {
             Self::Frontend(_) => 'F',
             Self::Backend(_) => 'B',
@@ -68,7 +68,7 @@ impl Row<'_> {
     }
 
     /// Returns the name of the row type in JSON output.
-    pub fn type_name(&self) -> &'static str {
+    pub(super) fn type_name(&self) -> &'static str {
         match self {
             Self::Frontend(_) => "Frontend",
             Self::Backend(_) => "Backend",
@@ -83,15 +83,15 @@ impl Row<'_> {
 #[derive(Clone, Copy, Debug)]
 pub struct RowFilter {
     /// The proxy ID to select, or `None` for all proxies.
-    pub proxy: Option<u32>,
+    pub(crate) proxy: Option<u32>,
     /// Bitmask of the row types to select.
-    pub kinds: u32,
+    pub(crate) kinds: u32,
     /// The server or listener ID to select, or `None` for all.
-    pub server: Option<u32>,
+    pub(crate) server: Option<u32>,
     /// Whether to hide servers that are down.
-    pub up: bool,
+    pub(crate) up: bool,
     /// Whether to hide servers in maintenance.
-    pub no_maint: bool,
+    pub(crate) no_maint: bool,
 }
 
 impl Default for RowFilter {
@@ -102,7 +102,7 @@ impl Default for RowFilter {
 
 impl RowFilter {
     /// Returns true if `row` passes the filter.
-    pub fn wants(&self, row: &Row<'_>) -> bool {
+    pub(crate) fn wants(&self, row: &Row<'_>) -> bool {
         if self.kinds & 1 << row.kind() == 0 || self.proxy.is_some_and(|id| id != row.proxy_id()) {
             return false;
         }
@@ -124,7 +124,7 @@ impl RowFilter {
 ///
 /// The cursor does not borrow the configuration, so a long list can be printed in chunks.
 #[derive(Debug)]
-pub struct Walk {
+pub(crate) struct Walk {
     /// Snapshot of the backends, taken when the cursor was created.
     backends: Arc<Roster>,
     sides: Vec<ProxySide>,
@@ -151,7 +151,7 @@ enum ProxySide {
 
 impl Walk {
     /// Creates a cursor positioned before the first row.
-    pub fn new(plan: &Plan) -> Self {
+    pub(crate) fn new(plan: &Plan) -> Self {
         let backends = plan.backends.snapshot();
         let mut front = 0;
         let mut back = 0;
@@ -196,7 +196,7 @@ impl Walk {
     }
 
     /// Returns the next row. `plan` must be the configuration that was passed to [`Self::new`].
-    pub fn next<'a>(&mut self, plan: &'a Plan) -> Option<Row<'a>> {
+    pub(super) fn next<'a>(&mut self, plan: &'a Plan) -> Option<Row<'a>> {
         match *self.sides.get(self.side_index)? {
             ProxySide::Frontend(index) => {
                 let frontend = plan.frontends.get(index)?;

@@ -37,7 +37,7 @@ fn key(row: &Row<'_>) -> String {
 
 /// One node's statistics, without the counts that are zero.
 #[derive(Serialize, Deserialize)]
-pub struct Counts {
+pub(crate) struct Counts {
     columns: Vec<String>,
     /// Pairs of an index into `columns` and a value.
     rows: HashMap<String, Vec<(u16, u64)>>,

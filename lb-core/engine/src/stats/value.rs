@@ -4,7 +4,6 @@ use std::borrow::Cow;
 
 /// A statistics value. `None` means not applicable and prints as an empty field.
 #[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs)] // The variants mirror the types of the typed output format.
 pub enum Value {
     None,
     U32(u32),
@@ -22,7 +21,7 @@ impl Value {
     }
 
     /// Returns the type name that `show stat typed` prints for this value, such as `u32`.
-    pub fn type_name(&self) -> &'static str {
+    pub(super) fn type_name(&self) -> &'static str {
         match self {
             Self::None => "",
             Self::U32(_) | Self::Seconds(_) => "u32",
@@ -49,16 +48,16 @@ impl Value {
 /// The origin, nature and scope of a value, as the three letters of typed output. For example,
 /// `MGP` means metric, gauge, process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Tags(pub [u8; 3]);
+pub(super) struct Tags(pub [u8; 3]);
 
 impl Tags {
     /// Returns the three tag letters, such as `MGP` for metric, gauge, process.
-    pub fn letters(&self) -> &str {
+    pub(super) fn letters(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or_default()
     }
 
     /// Returns where the value comes from, such as `Metric` or `Config`. This is `origin` in JSON output.
-    pub fn origin(&self) -> &'static str {
+    pub(super) fn origin(&self) -> &'static str {
         match self.0[0] {
             b'M' => "Metric",
             b'S' => "Status",
@@ -69,7 +68,7 @@ impl Tags {
     }
 
     /// Returns the kind of value, such as `Counter` or `Gauge`. This is `nature` in JSON output.
-    pub fn nature(&self) -> &'static str {
+    pub(super) fn nature(&self) -> &'static str {
         match self.0[1] {
             b'A' => "Age",
             b'a' => "Avg",
@@ -87,7 +86,7 @@ impl Tags {
     }
 
     /// Returns what the value applies to, such as `Process` or `Cluster`. This is `scope` in JSON output.
-    pub fn scope(&self) -> &'static str {
+    pub(super) fn scope(&self) -> &'static str {
         match self.0[2] {
             b'C' => "Cluster",
             b'P' => "Process",

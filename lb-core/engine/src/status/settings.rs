@@ -112,7 +112,7 @@ impl Settings {
         plan.modules.get::<Self>()
     }
 
-    pub fn silences(&self, problem: &Problem) -> bool {
+    pub(super) fn silences(&self, problem: &Problem) -> bool {
         let matches_object = |object: &String| match object.strip_suffix('*') {
             Some(prefix) => problem.object.starts_with(prefix),
             None => *object == problem.object,

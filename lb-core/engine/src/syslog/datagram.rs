@@ -43,7 +43,7 @@ impl Receiver {
 ///
 /// # Errors
 /// Fails if the socket cannot be registered with the event loop.
-pub(crate) fn spawn(listener: Arc<Listener>, socket: Socket) -> io::Result<()> {
+pub(super) fn spawn(listener: Arc<Listener>, socket: Socket) -> io::Result<()> {
     let receiver = if socket.local_addr()?.is_unix() {
         Receiver::Unix(UnixDatagram::from_std(OwnedFd::from(socket).into())?)
     } else {

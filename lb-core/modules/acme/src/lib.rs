@@ -22,7 +22,6 @@ mod solver;
 mod storage;
 
 pub(crate) use binding::Binding;
-#[doc(hidden)]
 pub use dns::settings::{check_files, private_files};
 use dns_challenge::PendingRecords;
 use lb_proxy::base::privileged::{Grants, Operation};
@@ -290,7 +289,6 @@ fn format_duration(seconds: i64) -> String {
 }
 
 /// The state of one certificate. Each time is a date and the duration until it.
-#[doc(hidden)]
 pub struct Status {
     pub certificate: String,
     pub section: String,
@@ -303,7 +301,6 @@ pub struct Status {
 ///
 /// # Errors
 /// Fails if no `acme` section has that certificate.
-#[doc(hidden)]
 pub fn renew(plan: &Plan, name: &str) -> Result<(), String> {
     if sections(plan).iter().any(|section| section.renew(name)) {
         return Ok(());
@@ -311,7 +308,6 @@ pub fn renew(plan: &Plan, name: &str) -> Result<(), String> {
     Err(format!("Can't find the certificate '{name}' or its 'acme' section."))
 }
 
-#[doc(hidden)]
 pub fn statuses(plan: &Plan) -> Vec<Status> {
     sections(plan).iter().flat_map(|section| section.statuses()).collect()
 }

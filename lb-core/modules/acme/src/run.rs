@@ -29,7 +29,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// Callback that returns whether this node orders certificates on behalf of the cluster.
-pub(crate) type MayOrder = Rc<dyn Fn() -> bool>;
+type MayOrder = Rc<dyn Fn() -> bool>;
 
 /// Delay before the first order, so that the listeners can serve challenges by then.
 const STARTUP_DELAY: Duration = Duration::from_secs(1);

@@ -7,7 +7,7 @@ use lb_proxy::compile::Plan;
 use lb_wire::process::trimming;
 
 /// Invalidates the stored and in-flight responses of all caches, in constant time. [`free_discarded`] removes them.
-pub fn discard_responses(plan: &Plan) {
+pub(crate) fn discard_responses(plan: &Plan) {
     if let Some(caches) = plan.modules.get::<Caches>() {
         for cache in &caches.all {
             cache.discarded.advance();
@@ -16,7 +16,7 @@ pub fn discard_responses(plan: &Plan) {
 }
 
 /// Removes the responses that [`discard_responses`] has invalidated, and their early hints.
-pub async fn free_discarded(plan: &Plan) {
+pub(crate) async fn free_discarded(plan: &Plan) {
     let caches = plan.modules.get::<Caches>().map(|caches| caches.all.clone()).unwrap_or_default();
     for cache in caches {
         let before = cache.used();

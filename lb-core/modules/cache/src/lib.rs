@@ -37,7 +37,7 @@ mod store;
 mod tests;
 mod vary;
 
-pub use discard::{discard_responses, free_discarded};
+use discard::{discard_responses, free_discarded};
 
 use cache::Caches;
 use lb_proxy::model::module::{DiscardHooks, FilterSpec, Module};

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::LazyLock;
 
 pub(crate) static RANGE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"range"));
-pub(crate) static IF_RANGE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"if-range"));
+static IF_RANGE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"if-range"));
 
 /// The part of a body that a request selects.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -147,6 +147,6 @@ pub fn compress(
 }
 
 /// Removes `Accept-Encoding` from the request so that the server does not compress.
-pub fn hide_encodings(request: &mut Headers) {
+pub(crate) fn hide_encodings(request: &mut Headers) {
     request.remove(&ACCEPT_ENCODING);
 }

@@ -14,7 +14,8 @@ mod state;
 mod wrapper;
 mod zstandard;
 
-pub use head::{compress, hide_encodings};
+pub use head::compress;
+use head::hide_encodings;
 
 use haproxy_cfg_parser::model::Proxy;
 use lb_proxy::base::http::compression::Compression;

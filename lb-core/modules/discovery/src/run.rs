@@ -27,7 +27,7 @@ use tokio::time::sleep;
 
 /// Callback that applies discovered server changes to the running configuration. Does nothing if a reload
 /// has removed the `discover` directive.
-pub(crate) type ApplyChanges = Rc<dyn Fn(&Arc<Discovery>, Vec<ServerChange>)>;
+type ApplyChanges = Rc<dyn Fn(&Arc<Discovery>, Vec<ServerChange>)>;
 
 /// Initial and maximum delay before retrying after a discovery error, such as Consul being unreachable.
 const RETRY_DELAY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));

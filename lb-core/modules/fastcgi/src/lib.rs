@@ -10,10 +10,8 @@ mod filter;
 mod gateway;
 mod linger;
 mod params;
-#[doc(hidden)]
 pub mod record;
 mod request;
-#[doc(hidden)]
 pub mod response;
 mod script;
 

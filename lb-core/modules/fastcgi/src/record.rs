@@ -4,18 +4,18 @@ const VERSION: u8 = 1;
 const HEADER_LEN: usize = 8;
 const MAX_CONTENT_LEN: usize = u16::MAX as usize;
 
-pub const BEGIN_REQUEST: u8 = 1;
-pub const ABORT_REQUEST: u8 = 2;
-pub const END_REQUEST: u8 = 3;
-pub const PARAMS: u8 = 4;
-pub const STDIN: u8 = 5;
-pub const STDOUT: u8 = 6;
-pub const STDERR: u8 = 7;
-pub const GET_VALUES: u8 = 9;
-pub const GET_VALUES_RESULT: u8 = 10;
+pub(crate) const BEGIN_REQUEST: u8 = 1;
+pub(crate) const ABORT_REQUEST: u8 = 2;
+pub(crate) const END_REQUEST: u8 = 3;
+const PARAMS: u8 = 4;
+pub(crate) const STDIN: u8 = 5;
+pub(crate) const STDOUT: u8 = 6;
+pub(crate) const STDERR: u8 = 7;
+pub(crate) const GET_VALUES: u8 = 9;
+pub(crate) const GET_VALUES_RESULT: u8 = 10;
 
 /// Appends `content` as records of type `kind`. Empty content gives one empty record, which ends a stream.
-pub fn write(kind: u8, id: u16, mut content: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn write(kind: u8, id: u16, mut content: &[u8], out: &mut Vec<u8>) {
     loop {
         let (part, rest) = content.split_at(content.len().min(MAX_CONTENT_LEN));
         let id = id.to_be_bytes();
@@ -31,7 +31,7 @@ pub fn write(kind: u8, id: u16, mut content: &[u8], out: &mut Vec<u8>) {
 
 /// Appends the `PARAMS` stream for the encoded `pairs`. No pair is split between records, because PHP-FPM
 /// decodes each record on its own. Returns `false` if a pair is too large for that.
-pub fn write_params(id: u16, pairs: &[u8], out: &mut Vec<u8>) -> bool {
+pub(crate) fn write_params(id: u16, pairs: &[u8], out: &mut Vec<u8>) -> bool {
     let mut unsent = pairs;
     while unsent.len() > MAX_CONTENT_LEN {
         // Find the longest run of complete pairs that fits in one record.
@@ -59,7 +59,7 @@ pub fn write_params(id: u16, pairs: &[u8], out: &mut Vec<u8>) -> bool {
 }
 
 /// Appends a name-value pair.
-pub fn put_pair(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn put_pair(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     for length in [name.len(), value.len()] {
         match u8::try_from(length) {
             Ok(short @ ..0x80) => out.push(short),
@@ -91,9 +91,9 @@ fn take_length(bytes: &mut &[u8]) -> Option<usize> {
 /// A whole record or, for `STDOUT`, the part of one that has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    pub kind: u8,
-    pub id: u16,
-    pub content: &'a [u8],
+    pub(crate) kind: u8,
+    pub(crate) id: u16,
+    pub(crate) content: &'a [u8],
 }
 
 /// The peer sent something other than FastCGI records.
@@ -118,7 +118,7 @@ pub struct Decoder {
 
 impl Decoder {
     /// Returns whether the bytes so far end with a complete record.
-    pub fn is_between_records(&self) -> bool {
+    pub(crate) fn is_between_records(&self) -> bool {
         self.header_len == 0 && self.padding == 0
     }
 

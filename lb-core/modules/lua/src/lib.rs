@@ -24,7 +24,6 @@ mod task;
 mod value;
 mod vm;
 
-#[doc(hidden)]
 pub use load::scripts_use_system;
 
 use lb_proxy::model::module::scripted::ScriptHooks;

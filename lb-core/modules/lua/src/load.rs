@@ -133,7 +133,6 @@ fn set_environment(vm: &Vm, context: &Context<'_>) -> mlua::Result<()> {
 
 /// Returns whether a script of `plan` did more than read files while it loaded: it ran a program, wrote a file,
 /// opened a device or loaded a C module.
-#[doc(hidden)]
 pub fn scripts_use_system(plan: &Plan) -> bool {
     plan.modules.get::<Scripts>().is_some_and(|scripts| scripts.uses_system())
 }

@@ -52,7 +52,7 @@ impl Datum {
     }
 
     /// Returns whether the value contains only booleans, integers, strings, `nil` and tables of those.
-    pub(crate) fn is_plain(&self) -> bool {
+    fn is_plain(&self) -> bool {
         match self {
             Self::Nil | Self::Bool(_) | Self::Int(_) | Self::Bytes(_) => true,
             Self::Table(entries) => entries.iter().all(|(key, value)| key.is_plain() && value.is_plain()),

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// A compiled `filter opentelemetry` directive.
 #[derive(Debug)]
-pub struct Filter {
+pub(crate) struct Filter {
     /// The filter's `id` argument.
     pub(crate) id: String,
     /// Probability of tracing a stream (`rate-limit`), scaled so that 2^32 means 100%. `None` traces every

@@ -12,17 +12,14 @@ mod sys;
 pub use engine::{application, peer};
 pub use filter::filter;
 pub use service::service;
-#[doc(hidden)]
 pub use service::start;
 
 use lb_proxy::model::module::Module;
 
 /// Provides `filter grpc-web`.
-#[doc(hidden)]
 pub static MODULE: Module = Module { name: "grpc-web", filters: &[grpc_web::FILTER], ..Module::EMPTY };
 
 /// Provides `engine pingora`.
-#[doc(hidden)]
 pub static ENGINE: Module = Module {
     name: "pingora",
     applications: &[engine::BUILT_IN],

@@ -72,7 +72,6 @@ impl<A: HttpServerApp + Send + Sync + 'static> Service for Adapter<A> {
 }
 
 /// Passes the exchange's request to `application`, in a task of `runtime`. `timeout` becomes [`AppletIo::timeout`].
-#[doc(hidden)]
 pub fn start<A: HttpServerApp + Send + Sync + 'static>(
     application: Arc<A>,
     exchange: &Exchange,

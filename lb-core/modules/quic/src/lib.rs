@@ -22,7 +22,7 @@ mod succession;
 mod unstarted;
 mod upstream;
 
-pub use crypto::set_cluster_key;
+use crypto::set_cluster_key;
 
 use haproxy_cfg_parser::model::Mode;
 use lb_proxy::base::sample::{Needs, Sample, Type};

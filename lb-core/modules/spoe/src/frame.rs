@@ -4,12 +4,12 @@ use lb_proxy::base::sample::Sample;
 use lb_proxy::base::table::wire::{put_varint, take_varint};
 use std::net::IpAddr;
 
-pub const HELLO: u8 = 1;
-pub const DISCONNECT: u8 = 2;
-pub const NOTIFY: u8 = 3;
-pub const AGENT_HELLO: u8 = 101;
-pub const AGENT_DISCONNECT: u8 = 102;
-pub const ACK: u8 = 103;
+const HELLO: u8 = 1;
+const DISCONNECT: u8 = 2;
+pub(crate) const NOTIFY: u8 = 3;
+pub(crate) const AGENT_HELLO: u8 = 101;
+pub(crate) const AGENT_DISCONNECT: u8 = 102;
+pub(crate) const ACK: u8 = 103;
 
 const FLAG_FIN: u32 = 1;
 const FLAG_ABORT: u32 = 2;
@@ -39,17 +39,17 @@ const MIN_FRAME_SIZE: usize = 256;
 pub struct Status(pub u32);
 
 impl Status {
-    pub const NORMAL: Self = Self(0);
-    pub const IO: Self = Self(1);
-    pub const TIMEOUT: Self = Self(2);
-    pub const TOO_BIG: Self = Self(3);
-    pub const INVALID: Self = Self(4);
-    pub const NO_VERSION: Self = Self(5);
-    pub const NO_FRAME_SIZE: Self = Self(6);
-    pub const BAD_VERSION: Self = Self(8);
-    pub const BAD_FRAME_SIZE: Self = Self(9);
-    pub const FRAGMENTED: Self = Self(10);
-    pub const UNKNOWN: Self = Self(99);
+    pub(crate) const NORMAL: Self = Self(0);
+    pub(crate) const IO: Self = Self(1);
+    pub(crate) const TIMEOUT: Self = Self(2);
+    const TOO_BIG: Self = Self(3);
+    pub(crate) const INVALID: Self = Self(4);
+    const NO_VERSION: Self = Self(5);
+    const NO_FRAME_SIZE: Self = Self(6);
+    const BAD_VERSION: Self = Self(8);
+    const BAD_FRAME_SIZE: Self = Self(9);
+    const FRAGMENTED: Self = Self(10);
+    const UNKNOWN: Self = Self(99);
 
     fn text(self) -> &'static str {
         match self {
@@ -69,20 +69,20 @@ impl Status {
 }
 
 /// The stream ID and frame ID that link an `ACK` to its `NOTIFY`.
-pub type FrameId = (u64, u64);
+pub(crate) type FrameId = (u64, u64);
 
 /// A received frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame<'a> {
-    pub kind: u8,
-    pub id: FrameId,
+    pub(crate) kind: u8,
+    pub(crate) id: FrameId,
     /// Whether the agent cancelled the processing.
-    pub is_aborted: bool,
-    pub payload: &'a [u8],
+    pub(crate) is_aborted: bool,
+    pub(crate) payload: &'a [u8],
 }
 
 /// Appends a frame with its length prefix.
-pub fn write(kind: u8, (stream, frame): FrameId, payload: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn write(kind: u8, (stream, frame): FrameId, payload: &[u8], out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&[0, 0, 0, 0, kind]);
     out.extend_from_slice(&FLAG_FIN.to_be_bytes());
@@ -115,7 +115,7 @@ pub fn parse(bytes: &[u8], max_size: usize) -> Result<Option<(Frame<'_>, usize)>
 }
 
 /// Appends a string with its length.
-pub fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
@@ -126,7 +126,7 @@ fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 /// Appends a typed value.
-pub fn put_value(value: Option<&Sample<'_>>, out: &mut Vec<u8>) {
+pub(crate) fn put_value(value: Option<&Sample<'_>>, out: &mut Vec<u8>) {
     match value {
         None => out.push(TYPE_NULL),
         Some(Sample::Bool(value)) => out.push(if *value { TYPE_BOOL | BOOL_TRUE } else { TYPE_BOOL }),
@@ -204,7 +204,7 @@ pub struct Terms {
 
 impl Terms {
     /// Returns the `HELLO` frame that offers these terms.
-    pub fn hello(self, engine_id: &str) -> Vec<u8> {
+    pub(crate) fn hello(self, engine_id: &str) -> Vec<u8> {
         let mut payload = Vec::new();
         put_text("supported-versions", "2.0", &mut payload);
         put_u32("max-frame-size", self.max_frame_size as u32, &mut payload);
@@ -246,7 +246,7 @@ impl Terms {
 }
 
 /// Appends a `DISCONNECT` frame.
-pub fn write_disconnect(status: Status, out: &mut Vec<u8>) {
+pub(crate) fn write_disconnect(status: Status, out: &mut Vec<u8>) {
     let mut payload = Vec::new();
     put_u32("status-code", status.0, &mut payload);
     put_text("message", status.text(), &mut payload);
@@ -265,9 +265,9 @@ pub fn disconnect_status(payload: &[u8]) -> Status {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Action<'a> {
     /// Name of the variable's scope.
-    pub scope: &'static str,
-    pub name: &'a [u8],
-    pub value: Option<Sample<'a>>,
+    pub(crate) scope: &'static str,
+    pub(crate) name: &'a [u8],
+    pub(crate) value: Option<Sample<'a>>,
 }
 
 /// Parses the payload of an `ACK` frame. Returns `None` if any part of it is invalid.

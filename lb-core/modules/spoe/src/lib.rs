@@ -7,7 +7,6 @@
 mod connection;
 mod engine;
 mod filter;
-#[doc(hidden)]
 pub mod frame;
 
 use lb_proxy::model::module::{FilterSpec, Module};

@@ -41,7 +41,6 @@ enum ServerStatus {
 
 /// A change to apply to the backend.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum ServerChange {
     /// Add a new server.
     Add(DiscoveredServer),
@@ -59,13 +58,10 @@ pub enum ServerChange {
 #[derive(Debug)]
 pub struct Discovery {
     /// Name of the backend.
-    #[doc(hidden)]
     pub backend: String,
     /// The parsed `discover` directive.
-    #[doc(hidden)]
     pub line: model::Discover,
     /// TLS configuration for an `https` URL.
-    #[doc(hidden)]
     pub connector: ArcSwapOption<Connector>,
     /// TLS configuration compiled during a reload. It replaces `connector` only if the reload succeeds.
     staged_connector: ArcSwapOption<Connector>,
@@ -105,7 +101,6 @@ impl Discovery {
 
     /// Returns the changes that make the backend match the discovered servers, limited to `max`
     /// servers.
-    #[doc(hidden)]
     pub fn diff(&self, discovered: &[DiscoveredServer]) -> Vec<ServerChange> {
         let known = self.known.lock();
         let discovered: BTreeMap<&str, &DiscoveredServer> =
@@ -146,7 +141,6 @@ impl Discovery {
     }
 
     /// Returns the pending deletions of draining servers.
-    #[doc(hidden)]
     pub fn pending_deletions(&self) -> Vec<ServerChange> {
         let known = self.known.lock();
         let draining = known.iter().filter(|(_, (_, status))| *status == ServerStatus::Draining);
@@ -154,7 +148,6 @@ impl Discovery {
     }
 
     /// Records whether `change` could be applied to the backend.
-    #[doc(hidden)]
     pub fn record(&self, change: ServerChange, succeeded: bool) {
         let mut known = self.known.lock();
         match (change, succeeded) {

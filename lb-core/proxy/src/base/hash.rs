@@ -38,17 +38,17 @@ impl Function {
 }
 
 /// The hash of the sdbm database library: h = c + 65599 h.
-pub fn sdbm(key: &[u8]) -> u32 {
+pub(crate) fn sdbm(key: &[u8]) -> u32 {
     key.iter().fold(0u32, |hash, byte| hash.wrapping_mul(65599).wrapping_add(u32::from(*byte)))
 }
 
 /// Bernstein's hash: h = c + 33 h, starting from 5381.
-pub fn djb2(key: &[u8]) -> u32 {
+pub(crate) fn djb2(key: &[u8]) -> u32 {
     key.iter().fold(5381u32, |hash, byte| hash.wrapping_mul(33).wrapping_add(u32::from(*byte)))
 }
 
 /// Willy Tarreau's wt6 hash, which rotates two words and is designed for short keys.
-pub fn wt6(key: &[u8]) -> u32 {
+pub(crate) fn wt6(key: &[u8]) -> u32 {
     let mut first: u32 = 0xa53c_965a;
     let mut second: u32 = 0x5ca6_953a;
     let mut first_rotation = 6;
@@ -83,7 +83,7 @@ fn number(key: &[u8]) -> u32 {
 }
 
 /// Bob Jenkins' integer hash with full avalanche (burtleburtle.net/bob/hash/integer.html, public domain).
-pub fn avalanche(mut hash: u32) -> u32 {
+pub(crate) fn avalanche(mut hash: u32) -> u32 {
     hash = hash.wrapping_add(0x7ed5_5d16).wrapping_add(hash << 12);
     hash = (hash ^ 0xc761_c23c) ^ (hash >> 19);
     hash = hash.wrapping_add(0x1656_67b1).wrapping_add(hash << 5);

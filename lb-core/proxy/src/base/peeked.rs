@@ -21,18 +21,14 @@ pub struct Peeked {
     pub response: Buffer,
     /// Whether content rules are being evaluated for the last time, because the inspect delay has expired,
     /// the peer has closed, or the buffer is full.
-    pub last: bool,
+    pub(crate) last: bool,
     /// Bytes that a script has written to the client, which precede the server's.
-    #[doc(hidden)]
     pub injected: Vec<u8>,
     /// Bytes that a script has written or forwarded to the server, which precede those in `request`.
-    #[doc(hidden)]
     pub forwarded: Vec<u8>,
     /// Whether the peer whose bytes are being inspected will send no more.
-    #[doc(hidden)]
     pub has_ended: bool,
     /// The end of the inspect delay of the running ruleset, if it has one.
-    #[doc(hidden)]
     pub deadline: Option<std::time::Instant>,
     /// Result of parsing the client's bytes as HTTP.
     http: Http,
@@ -78,7 +74,7 @@ impl Peeked {
     }
 
     /// Returns and clears the flag that a sample fetch sets with [`Self::unsettle`] when it needs more data.
-    pub fn take_unsettled(&self) -> bool {
+    pub(crate) fn take_unsettled(&self) -> bool {
         // A load and a rare store are cheaper than an atomic swap. There is no race, because only this
         // session's task writes the flag.
         let unsettled = self.unsettled.load(Ordering::Relaxed);
@@ -105,7 +101,7 @@ impl Peeked {
     }
 
     /// Tries to parse the client's bytes as an HTTP request head into `request`.
-    pub fn read_http(&mut self, max_headers: usize, request: &mut Request) {
+    pub(crate) fn read_http(&mut self, max_headers: usize, request: &mut Request) {
         if self.http != Http::Undecided {
             return;
         }

@@ -24,11 +24,9 @@ const THREAD_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 ///
 /// tokio gives work to its idle threads in turn. With its default of ten seconds, a job that runs every second would keep
 /// all threads of an earlier burst alive, and each thread has its own heap.
-#[doc(hidden)]
 pub const BLOCKING_THREAD_IDLE_TIME: Duration = Duration::from_secs(1);
 
 /// Returns a builder for the single-threaded runtime of a long-lived thread.
-#[doc(hidden)]
 pub fn runtime_builder() -> Builder {
     let mut builder = Builder::new_current_thread();
     builder.enable_all().thread_keep_alive(BLOCKING_THREAD_IDLE_TIME);
@@ -36,25 +34,21 @@ pub fn runtime_builder() -> Builder {
 }
 
 /// Boxes a future for [`tokio::spawn`] or a `JoinSet`.
-#[doc(hidden)]
 pub fn boxed(future: impl Future<Output = ()> + Send + 'static) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     Box::pin(future)
 }
 
 /// Boxes a future for `spawn_local`.
-#[doc(hidden)]
 pub fn boxed_local(future: impl Future<Output = ()> + 'static) -> Pin<Box<dyn Future<Output = ()>>> {
     Box::pin(future)
 }
 
 /// Spawns a task on the current runtime.
-#[doc(hidden)]
 pub fn spawn(future: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
     tokio::spawn(boxed(future))
 }
 
 /// Spawns a task on the current `LocalSet`.
-#[doc(hidden)]
 pub fn spawn_local(future: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
     tokio::task::spawn_local(boxed_local(future))
 }
@@ -64,7 +58,6 @@ pub fn spawn_local(future: impl Future<Output = ()> + 'static) -> JoinHandle<()>
 ///
 /// # Errors
 /// Fails if `work` panics, or if the process is stopping and no thread is available.
-#[doc(hidden)]
 pub async fn run_blocking<T: Send + 'static>(mut work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     loop {
         let slot = Arc::new(Mutex::new(Some(work)));

@@ -17,14 +17,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Time allowed for a command to be committed before it fails with an error.
-#[doc(hidden)]
 pub const COMMIT_TIMEOUT: Duration = Duration::from_millis(1900);
 
 /// The result of applying a change, with an error message on failure.
 pub type Applied = Result<(), String>;
 
 /// The reason why a change has failed.
-#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 pub enum CommitError {
     /// The change is invalid, for example because its server does not exist.
@@ -63,7 +61,6 @@ pub trait Authority: Send + Sync {
     ) -> Applied;
 
     /// Like [`Self::propose`], but distinguishes an invalid change from an unavailable cluster.
-    #[doc(hidden)]
     async fn commit(
         &self,
         active_plan: &ActivePlan,
@@ -77,7 +74,6 @@ pub trait Authority: Send + Sync {
     /// Commits all of `changes` or none. Each must pass [`Change::check`] before the first is applied.
     ///
     /// Returns the result of applying them on this node, or `None` if the caller must commit them one by one.
-    #[doc(hidden)]
     async fn commit_all(
         &self,
         _active_plan: &ActivePlan,
@@ -111,7 +107,6 @@ pub trait Authority: Send + Sync {
     ///
     /// # Errors
     /// The error lists the nodes that did not confirm the command by `deadline`.
-    #[doc(hidden)]
     async fn broadcast(&self, _words: &[String], _deadline: Instant) -> Applied {
         Ok(())
     }
@@ -130,31 +125,26 @@ pub trait Authority: Send + Sync {
     ///
     /// # Errors
     /// Fails if the target does not exist or the change is not allowed.
-    #[doc(hidden)]
     fn apply_locally(&self, active_plan: &ActivePlan, change: &Change) -> Applied {
         active_plan.with(|plan| change.apply(plan))
     }
 
     /// Applies the stored changes that a reloaded configuration has not inherited, before it carries traffic. The
     /// [`ActivePlan`] is locked during the call.
-    #[doc(hidden)]
     fn prepare(&self, _plan: &Plan) {}
 
     /// Serialises this authority's state for the worker process that replaces this one. That process reads the bytes
     /// from `Plan::inheritance`. The [`ActivePlan`] is locked during the call.
-    #[doc(hidden)]
     fn export_state(&self) -> Vec<u8> {
         Vec::new()
     }
 
     /// Returns the other nodes, in a cluster.
-    #[doc(hidden)]
     fn peers(&self) -> Option<Arc<dyn super::peers::Peers>> {
         None
     }
 
     /// Returns the interface that reads and replaces the configuration's files, if the program provides one.
-    #[doc(hidden)]
     fn config_store(&self) -> Option<Arc<dyn super::deploy::ConfigStore>> {
         None
     }
@@ -201,13 +191,11 @@ impl ActivePlan {
 
     /// Returns the engine's only value of type `T`, which is created on first use and survives reloads.
     /// This takes a lock, so it is not for the request path.
-    #[doc(hidden)]
     pub fn engine_state<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
         self.engine_states.get()
     }
 
     /// Returns all values of [`Self::engine_state`], for the background tasks of modules.
-    #[doc(hidden)]
     pub fn engine_states(&self) -> Arc<EngineStates> {
         Arc::clone(&self.engine_states)
     }
@@ -227,7 +215,6 @@ impl ActivePlan {
 
     /// Replaces the running configuration with `plan` and returns the old one. First calls
     /// `inherit_state(old, new)`, which must copy the runtime state to the new configuration.
-    #[doc(hidden)]
     pub fn replace(&self, plan: &Arc<Plan>, inherit_state: impl FnOnce(&Plan, &Plan)) -> Arc<Plan> {
         let _guard = self.write_lock.lock();
         plan.tuning.install();

@@ -14,7 +14,6 @@ impl Change {
     ///
     /// # Errors
     /// Returns HAProxy's message.
-    #[doc(hidden)]
     pub fn admit(&self, plan: &Plan) -> Applied {
         let refuse_if = |is_wrong: bool, text: &str| if is_wrong { Err(text.to_owned()) } else { Ok(()) };
         match self {

@@ -110,7 +110,7 @@ impl Bundle {
     }
 
     /// Returns whether this bundle has the same configuration as `other`, and all of its files with the same contents.
-    pub fn includes(&self, other: &Self) -> bool {
+    fn includes(&self, other: &Self) -> bool {
         self.config == other.config
             && other.files.iter().all(|(name, content)| self.files.get(name) == Some(content))
     }
@@ -173,7 +173,7 @@ impl DataFile {
         [&[u8::from(self.is_pem)][..], &self.hash.to_le_bytes()].concat()
     }
 
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
+    fn decode(bytes: &[u8]) -> Option<Self> {
         let (kind, hash) = bytes.split_first()?;
         Some(Self { is_pem: *kind == 1, hash: u64::from_le_bytes(hash.try_into().ok()?) })
     }
@@ -342,7 +342,6 @@ impl Accepted {
 }
 
 /// Whether lb would start with the files on the disk.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FilesVerdict {
     Valid,

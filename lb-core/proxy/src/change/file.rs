@@ -25,7 +25,6 @@ impl Change {
 
     /// Returns [`Self::base`] for a change in a batch whose server does not exist yet, because one of the `earlier`
     /// changes of the batch adds it. Returns `None` if no earlier change adds the server successfully.
-    #[doc(hidden)]
     pub fn base_on_new_server(&self, plan: &Plan, earlier: &[Self]) -> Option<u64> {
         let is_addition =
             |change: &&Self| matches!(change, Self::AddServer { .. }) && change.server() == self.server();
@@ -90,7 +89,6 @@ impl Change {
     /// Returns whether the configured value is unchanged since `stored_base` was recorded as this change's
     /// [`Self::base`], possibly by an older release of lb. Also returns true if the stored or the current base is 0,
     /// where that means that the change overrides no configured value.
-    #[doc(hidden)]
     pub fn matches_base(&self, plan: &Plan, stored_base: u64) -> bool {
         // Every release stores a flag instead of a hash for this change, so 0 is a value too: no `be-unpublished`.
         if let Self::Publish { backend, .. } = self
@@ -121,7 +119,6 @@ impl Change {
     }
 
     /// Returns the base that releases up to 0.3 compute for an edit of a pattern list, or `None` for other changes.
-    #[doc(hidden)]
     pub fn former_base(&self, plan: &Plan) -> Option<u64> {
         let Self::Patterns { list, .. } = self else { return None };
         let list = find_list(plan, list).ok()?;
@@ -131,7 +128,6 @@ impl Change {
 
     /// Returns the name by which releases up to 0.3 identify the edited list: its file name, or else `#<position>`.
     /// Returns `None` if those releases do not create the list.
-    #[doc(hidden)]
     pub fn former_list(&self, plan: &Plan) -> Option<String> {
         let list = find_list(plan, self.as_patterns()?.0).ok()?;
         list.file.clone().or_else(|| list.position().map(|position| format!("#{position}")))

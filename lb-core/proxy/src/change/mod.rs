@@ -16,9 +16,9 @@ mod replicated;
 mod setting;
 
 pub use authority::{ActivePlan, Applied, Authority, Local, Requester};
-#[doc(hidden)]
 pub use authority::{COMMIT_TIMEOUT, CommitError};
-pub use replicated::{added_servers, pristine_lists, renumber_patterns, settle_patterns};
+use replicated::pristine_lists;
+pub use replicated::{added_servers, renumber_patterns, settle_patterns};
 
 use crate::base::lease::FrontendState;
 use crate::base::pattern::Reference;
@@ -228,7 +228,6 @@ pub enum Change {
 
 /// The value of a variable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)] // The variants mirror the sample types.
 pub enum Value {
     Bool(bool),
     Int(i64),
@@ -318,7 +317,6 @@ pub enum PatternEdit {
 }
 
 /// Finds a map or ACL pattern list by its name in [`Change::Patterns`].
-#[doc(hidden)]
 pub fn find_list<'a>(plan: &'a Plan, name: &str) -> Result<&'a Arc<Reference>, String> {
     let number = |prefix: &str| name.strip_prefix(prefix).and_then(|digits| digits.parse::<u32>().ok());
     let found = if let Some(position) = number("#") {
@@ -333,17 +331,14 @@ pub fn find_list<'a>(plan: &'a Plan, name: &str) -> Result<&'a Arc<Reference>, S
 
 /// Start of the error for a missing backend or server. It must not change: nodes of all versions report the result of
 /// `wait` as text, in which the requesting node detects this prefix.
-#[doc(hidden)]
 pub const NOT_FOUND_PREFIX: &str = "No such ";
 
 /// Finds a backend by name.
-#[doc(hidden)]
 pub fn backend(plan: &Plan, name: &str) -> Result<Arc<Backend>, String> {
     plan.backends.find(name).ok_or_else(|| format!("{NOT_FOUND_PREFIX}backend."))
 }
 
 /// Finds a server by backend name and server name.
-#[doc(hidden)]
 pub fn find(plan: &Plan, backend_name: &str, server: &str) -> Result<Arc<Server>, String> {
     backend(plan, backend_name)?.servers.find(server).ok_or_else(|| format!("{NOT_FOUND_PREFIX}server."))
 }

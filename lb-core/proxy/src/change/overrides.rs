@@ -10,7 +10,6 @@ const MAX_LISTED: usize = 20;
 
 impl Plan {
     /// Names the lists, proxies, servers and limits that were changed at run time. Omits the values, which may be secret.
-    #[doc(hidden)]
     pub fn runtime_changes(&self) -> Vec<String> {
         let mut changes = Vec::new();
         for list in self.references.iter().filter(|list| list.is_edited()) {
@@ -58,7 +57,6 @@ impl Plan {
     }
 
     /// Names the servers from `add server` that the reload to this plan could not keep, with the reasons.
-    #[doc(hidden)]
     pub fn removed_servers(&self) -> Vec<String> {
         let mut names = self.inheritance().removed_servers.clone();
         names.sort();

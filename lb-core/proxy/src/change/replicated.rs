@@ -159,7 +159,7 @@ pub fn renumber_patterns(plan: &Plan, list: &str, current: u32, next: u32) {
 }
 
 /// Returns the names of the maps and ACLs that no command has modified since they were loaded.
-pub fn pristine_lists(plan: &Plan) -> Vec<String> {
+pub(super) fn pristine_lists(plan: &Plan) -> Vec<String> {
     let pristine = plan.references.iter().filter(|reference| !reference.is_edited());
     pristine.map(|reference| reference.stored_name()).collect()
 }
@@ -169,7 +169,6 @@ impl PatternEdit {
     ///
     /// # Errors
     /// Fails if the entry or the version does not exist.
-    #[doc(hidden)]
     pub fn apply_idempotent(&self, versions: &mut Versions, kind: &str) -> Applied {
         match self {
             Self::Add { version, entries } => {

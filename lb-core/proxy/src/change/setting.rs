@@ -12,7 +12,6 @@ use std::sync::atomic::Ordering::Relaxed;
 impl Change {
     /// Returns whether the reload that created `plan` carried over the runtime value of this change's setting. That
     /// value includes the effect of all earlier changes, so none of them may be applied again.
-    #[doc(hidden)]
     pub fn is_inherited(&self, plan: &Plan) -> bool {
         let server_inherited =
             |setting| self.read_server(plan, |server| server.history.has_inherited(setting)) == Some(true);
@@ -47,7 +46,6 @@ impl Change {
     /// current value. Lists and variables have no hash, because they may be large or secret.
     ///
     /// Returns `None` for a change that is not replicated, or that the next health check overrides.
-    #[doc(hidden)]
     pub fn setting(&self, plan: &Plan) -> Option<(String, Option<u64>)> {
         let server_setting = |name: &str, read: &dyn Fn(&Server) -> u64| {
             let (backend, server) = self.server()?;

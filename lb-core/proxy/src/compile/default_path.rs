@@ -25,7 +25,6 @@ pub(super) fn shared_place(config: &Config) -> Place {
 }
 
 /// Resolves `path`, which the line at `place` names, against the `default-path` directory.
-#[doc(hidden)]
 pub fn rebase(config: &Config, place: &Place, path: &str) -> String {
     config.global.default_directory(place).join(path).to_string_lossy().into_owned()
 }

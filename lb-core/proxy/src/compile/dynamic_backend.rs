@@ -133,7 +133,6 @@ fn insert(plan: &Plan, proxy: &Proxy, defaults: &str, previous: Option<&Plan>) -
 ///
 /// # Errors
 /// Returns the condition that prevents deletion.
-#[doc(hidden)]
 pub fn backend_removable(plan: &Plan, backend: &Backend) -> Result<(), DeleteBlocker> {
     if plan.frontend_named(&backend.name).is_some_and(|frontend| frontend.id == backend.id) {
         return Err(DeleteBlocker::Permanent("Cannot delete a listen section."));

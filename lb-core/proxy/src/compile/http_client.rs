@@ -62,7 +62,6 @@ pub(super) fn settings(resolvers: &[Arc<Resolvers>], needs_tls: bool, context: &
 ///
 /// # Errors
 /// Fails if the CA certificates cannot be loaded.
-#[doc(hidden)]
 pub fn connector(
     place: &Place,
     ca_file: Option<&str>,

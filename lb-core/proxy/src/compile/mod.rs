@@ -41,35 +41,27 @@ mod validation;
 mod variable;
 mod vip;
 
-#[doc(hidden)]
 pub use check::settings as check_settings;
-#[doc(hidden)]
 pub use default_path::rebase;
-#[doc(hidden)]
 pub use dynamic::{
     DeleteBlocker, add_discovered, configures_tiers, delete_servers, dynamic_server_keywords, removable,
 };
 pub(crate) use dynamic::{add_server, check_server, check_unreferenced, delete_server};
-#[doc(hidden)]
 pub use dynamic_backend::backend_removable;
 pub(crate) use dynamic_backend::{add_backend, delete_backend};
-#[doc(hidden)]
 pub use http_client::connector as http_connector;
 pub use registry::succeed;
 pub(crate) use registry::{Snapshot, Tunable, repeat_server_changes};
-#[doc(hidden)]
 pub use registry::{activate, prepare, retire};
 pub use sections::sections;
-#[doc(hidden)]
 pub use sections::tls_files;
 pub use supported::{Gap, Kind, Support, gaps, supports};
-#[doc(hidden)]
 pub use variable::evaluate;
 pub use vip::Vip;
 
-pub use crate::model::plan::{BindSpec, Context, Directory, Plan, Saved, States, Variables};
+pub(crate) use crate::model::plan::States;
+pub use crate::model::plan::{BindSpec, Context, Directory, Plan, Saved, Variables};
 pub use haproxy_cfg_parser::fingerprint::fingerprint;
-#[doc(hidden)]
 pub use haproxy_cfg_parser::pinned;
 
 use crate::base::http::case::Cases;
@@ -130,7 +122,6 @@ impl<'a> Options<'a> {
 }
 
 /// The purpose for which a plan is compiled.
-#[doc(hidden)]
 #[derive(Clone, Copy)]
 pub enum PlanUse<'a> {
     Traffic,
@@ -323,7 +314,7 @@ fn check_mode(proxy: &model::Proxy, context: &mut Context<'_>) {
 }
 
 /// Returns the HTTP/2 limits for the client side (`fe`) or the server side (`be`).
-pub(super) fn http2(global: &model::Global, side: &str) -> h2::Limits {
+fn http2(global: &model::Global, side: &str) -> h2::Limits {
     let setting = |name: &str| {
         let lookup = |parts: &[&str]| {
             global
@@ -357,7 +348,6 @@ fn pipes(global: &model::Global, options: &Options<'_>) -> u32 {
 }
 
 /// Compiles an optional condition. On `Err`, the diagnostic has already been recorded in `context`.
-#[doc(hidden)]
 #[allow(clippy::result_unit_err)]
 pub fn condition(
     condition: Option<&model::Condition>,

@@ -31,7 +31,6 @@ pub fn sections(plan: &Plan) -> Vec<(String, u64)> {
 }
 
 /// Returns the name and hash of each certificate, CA, CRL and ticket key file, except those named after a node.
-#[doc(hidden)]
 pub fn tls_files(plan: &Plan) -> Vec<(String, u64)> {
     let nodes = plan.config.cluster.iter().flat_map(|cluster| &cluster.nodes);
     let nodes = Vec::from_iter(nodes.chain(plan.config.local_node()).map(|node| &*node.name));

@@ -92,8 +92,7 @@ pub(super) fn endpoint(
 ///
 /// # Errors
 /// Returns the reason why the `server` line is invalid.
-#[doc(hidden)]
-pub fn connector(
+pub(super) fn connector(
     line: &ServerLine,
     proxy: &Proxy,
     context: &mut Context<'_>,

@@ -12,7 +12,6 @@ use haproxy_cfg_parser::{Severity, Source, SystemWorld, parse};
 ///
 /// # Errors
 /// Returns HAProxy's error message.
-#[doc(hidden)]
 pub fn evaluate(plan: &Plan, name: &str, words: &[String]) -> Result<Option<Sample<'static>>, String> {
     const NEITHER: &str = "Missing either 'expr', 'fmt' or expression.";
     let (keyword, words) = match words {

@@ -24,13 +24,11 @@ pub struct Mailbox {
     to: String,
     hostname: String,
     queues: Vec<Sender<Mail>>,
-    #[doc(hidden)]
     pub mailers: Mutex<Vec<Mailer>>,
 }
 
 /// A mail server and its queue of pending mails.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Mailer {
     pub address: ServerAddress,
     pub timeout: Duration,
@@ -39,7 +37,6 @@ pub struct Mailer {
 
 /// An email alert: HELO name, envelope addresses and text.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Mail {
     pub hello: String,
     pub from: String,

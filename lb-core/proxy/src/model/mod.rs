@@ -7,7 +7,6 @@
 //! These modules form one layer because they depend on each other. Code outside that cycle belongs in another layer.
 
 pub mod acl;
-#[doc(hidden)]
 pub mod auth;
 pub mod balance;
 pub mod check;
@@ -16,11 +15,9 @@ pub mod exchange;
 pub mod filter;
 pub mod forwarded;
 pub mod log;
-#[doc(hidden)]
 pub mod mail;
 pub mod module;
 pub mod peers;
-#[doc(hidden)]
 pub mod plan;
 pub mod proxy;
 pub mod resolve;
@@ -29,5 +26,4 @@ pub mod sample;
 pub mod server;
 pub mod service;
 
-#[doc(hidden)]
 pub mod recorder;

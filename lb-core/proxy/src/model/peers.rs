@@ -25,16 +25,13 @@ pub struct Section {
     /// Stick tables replicated among the peers.
     pub tables: Vec<Arc<Table>>,
     /// TLS settings for incoming connections.
-    #[doc(hidden)]
     pub endpoint: Option<Arc<Endpoint>>,
     /// Hash of the `peers` section's settings, used to detect whether a reload changed them.
     pub(crate) fingerprint: u64,
     /// Signalled when a table has changed.
-    #[doc(hidden)]
     pub table_changed: watch::Receiver<()>,
     incoming_tx: mpsc::Sender<OwnedFd>,
     /// Accepted connections that await their handshake. The section's task takes the receiver when it starts.
-    #[doc(hidden)]
     pub incoming: Mutex<Option<mpsc::Receiver<OwnedFd>>>,
 }
 
@@ -44,17 +41,13 @@ pub struct Peer {
     /// Peer name, as sent in the handshake.
     pub name: String,
     /// Address to connect to.
-    #[doc(hidden)]
     pub address: Option<ServerAddress>,
     /// The options with which connections are opened.
-    #[doc(hidden)]
     pub transport: TransportOptions,
     /// TLS server name (SNI) to send.
-    #[doc(hidden)]
     pub sni: Option<String>,
     /// The peer's `shard` setting. The peer receives only the stick table entries of that shard, or all
     /// entries if it is 0.
-    #[doc(hidden)]
     pub shard: i32,
     state: Mutex<State>,
 }
@@ -100,7 +93,6 @@ impl Peer {
         self.address.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string)
     }
 
-    #[doc(hidden)]
     pub fn update_state(&self, change: impl FnOnce(&mut State)) {
         change(&mut self.state.lock());
     }
@@ -139,7 +131,6 @@ impl Section {
     }
 
     /// Queues an accepted connection for its handshake, or closes it if the queue is full.
-    #[doc(hidden)]
     pub fn enqueue_connection(&self, socket: OwnedFd) {
         // Dropping the error closes the socket, and the peer connects again later.
         let _ = self.incoming_tx.try_send(socket);

@@ -33,12 +33,12 @@ pub struct Step {
     /// The text of the line. It is empty until the code that displays the trace fills it in.
     pub rule: String,
     pub matched: bool,
-    pub acls: Vec<AclStep>,
+    pub(crate) acls: Vec<AclStep>,
     /// Lines that the action removed from the head (`- `) or added (`+ `).
     pub changes: Vec<String>,
     /// Why a sample of the action has no value. Only set in a rehearsal.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub missing: Option<String>,
+    pub(crate) missing: Option<String>,
     /// The path that evaluation took through the condition, as one bit for the result of each ACL.
     #[serde(skip)]
     pub path: u64,
@@ -51,13 +51,13 @@ pub struct Step {
 #[derive(Clone, Debug, Serialize)]
 pub struct AclStep {
     /// Empty for an anonymous ACL.
-    pub name: String,
+    pub(crate) name: String,
     pub expression: String,
-    pub values: Vec<String>,
+    pub(crate) values: Vec<String>,
     /// Why `values` is empty. Only set in a rehearsal.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub missing: Option<String>,
-    pub matched: bool,
+    pub(crate) missing: Option<String>,
+    pub(crate) matched: bool,
 }
 
 fn as_text<S: serde::Serializer>(place: &Place, serializer: S) -> Result<S::Ok, S::Error> {
@@ -81,11 +81,11 @@ pub struct Counter {
 pub struct Recording {
     pub steps: Vec<Step>,
     /// The number of steps that were dropped because of [`Recorder::max_steps`].
-    pub omitted_steps: usize,
+    pub(crate) omitted_steps: usize,
     /// The request head as it arrived.
-    pub request: Vec<String>,
+    pub(crate) request: Vec<String>,
     /// The request head that a rehearsal's server received.
-    pub forwarded: Vec<String>,
+    pub(crate) forwarded: Vec<String>,
     /// The connection that a rehearsal uses instead of a server's.
     pub server: Option<Io>,
     /// The reason why a sample had no value, for the most recent such sample.
@@ -93,7 +93,7 @@ pub struct Recording {
     /// The stick table value that a fetch or converter has read most recently.
     pub counter: Option<Counter>,
     /// The explanation of why lb refused the connection or request, if it did.
-    pub reason: Option<String>,
+    pub(crate) reason: Option<String>,
     /// The taps that may still match the exchange, as pairs of a tap's ID and a bit mask. A tap's condition consists
     /// of alternatives joined by `||`, and the mask has a bit for each alternative that can still be true.
     pub(crate) taps: Option<Vec<(u64, u64)>>,
@@ -124,7 +124,7 @@ impl Recorder {
         self.recording.lock()
     }
 
-    pub(crate) fn push(&self, step: Step) {
+    pub(super) fn push(&self, step: Step) {
         let mut recording = self.lock();
         if recording.steps.len() < self.max_steps {
             recording.steps.push(step);
@@ -165,7 +165,7 @@ impl Recorder {
     }
 
     /// Runs the action of the last step, and records what it changes.
-    pub(crate) fn watch<T>(&self, exchange: &mut Exchange, action: impl FnOnce(&mut Exchange) -> T) -> T {
+    pub(super) fn watch<T>(&self, exchange: &mut Exchange, action: impl FnOnce(&mut Exchange) -> T) -> T {
         if !self.is_detailed || self.lock().omitted_steps > 0 {
             return action(exchange);
         }
@@ -199,7 +199,7 @@ impl Recorder {
 }
 
 impl AclStep {
-    pub(crate) fn add(&mut self, sample: &Sample<'_>) {
+    pub(super) fn add(&mut self, sample: &Sample<'_>) {
         if self.values.len() < MAX_VALUES {
             self.values.push(sample_text(sample));
         }
@@ -272,7 +272,7 @@ inventory::collect!(StandIns);
 
 impl StandIns {
     /// Returns the registered replacements for a rehearsal, and otherwise ones that build the real keywords.
-    pub(crate) fn for_config(config: &Config) -> &'static Self {
+    pub(super) fn for_config(config: &Config) -> &'static Self {
         const PASS_THROUGH: &StandIns = &StandIns {
             fetch: |_, _, _, real| real(),
             converter: |_, _, real| real(),
@@ -293,7 +293,7 @@ impl Exchange {
 
     /// Returns whether an index may skip the rules that cannot match.
     #[inline]
-    pub(crate) fn may_skip_rules(&self) -> bool {
+    pub(super) fn may_skip_rules(&self) -> bool {
         self.recorder.as_ref().is_none_or(|recorder| !recorder.is_exhaustive)
     }
 }

@@ -34,14 +34,12 @@ pub trait Service: Send + Sync {
     fn answer(self: Arc<Self>, exchange: &Exchange, body: Option<&[u8]>) -> Answer;
 
     /// Starts a handler that streams its input and output. If there is one, [`Self::answer`] is not called.
-    #[doc(hidden)]
     fn applet(&self, _exchange: &Exchange) -> Option<Box<dyn Applet>> {
         None
     }
 }
 
 /// A service's handler for one request or TCP session, which reads and writes incrementally.
-#[doc(hidden)]
 pub trait Applet: Send {
     /// Runs the handler until it has to wait. Returns whether it finished without an error.
     ///
@@ -50,7 +48,6 @@ pub trait Applet: Send {
 }
 
 /// The data between an [`Applet`] and its client.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct AppletIo {
     /// Maximum time without progress, if no backend is selected to supply a `timeout server`.
@@ -92,7 +89,6 @@ impl std::fmt::Debug for Choice {
 
 /// Creates the statistics page and Prometheus exporter services. This is a trait because both need the
 /// runtime API's state, whose type is defined in a crate that depends on this one.
-#[doc(hidden)]
 pub trait BuiltInServices {
     fn page(&self, page: &Arc<Page>) -> Arc<dyn Service>;
     fn exporter(&self) -> Arc<dyn Service>;
@@ -104,7 +100,6 @@ thread_local! {
 }
 
 /// Installs the built-in services of the calling traffic thread.
-#[doc(hidden)]
 pub fn attach(services: Box<dyn BuiltInServices>) {
     BUILT_IN.set(Some(services));
 }
@@ -136,7 +131,6 @@ pub trait Pieces: Send {
 
 /// Returns a response body that is generated in chunks of about [`PIECE`] bytes. `write` formats each of the
 /// `items`.
-#[doc(hidden)]
 pub fn pieces_of<I>(items: I, write: impl FnMut(I::Item, &mut String) + Send + 'static) -> Box<dyn Pieces>
 where
     I: Iterator + Send + 'static,
@@ -160,7 +154,6 @@ where
 }
 
 /// Decodes a URL-encoded form or query field (`%41`, `+`).
-#[doc(hidden)]
 pub fn decode_field(text: &[u8]) -> String {
     let spaced: Vec<u8> = text.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
     percent_encoding::percent_decode(&spaced).decode_utf8_lossy().into_owned()

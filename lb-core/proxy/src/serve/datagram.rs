@@ -142,7 +142,6 @@ impl SessionFactory<'_> {
     }
 
     /// Records a client's datagram that is dropped because of its size.
-    #[doc(hidden)]
     pub fn record_oversized(&self, src: SocketAddr) {
         self.record_refusal(src);
     }
@@ -360,7 +359,6 @@ impl DatagramSession {
 
     /// Records that the server has responded, or that a datagram needs no response. The status and the trial of
     /// a configuration use these records.
-    #[doc(hidden)]
     #[inline]
     pub fn record_success(&self) {
         record_datagram(&self.exchange, Outcome::Served);
@@ -368,21 +366,18 @@ impl DatagramSession {
     }
 
     /// Records a response that is dropped because of its size.
-    #[doc(hidden)]
     pub fn record_oversized_response(&self) {
         record_datagram(&self.exchange, Outcome::ServerError);
         delivery::count(&self.exchange, Delivery::BadResponse, 0);
     }
 
     /// Records a datagram to which the server may respond.
-    #[doc(hidden)]
     #[inline]
     pub fn record_request(&mut self, now: Instant) {
         self.silent_since.get_or_insert(now);
     }
 
     /// Counts a datagram that has had no response for too long. `is_response_due` is true with `proxy-responses`.
-    #[doc(hidden)]
     pub fn check_silence(&mut self, is_response_due: bool, now: Instant) {
         if self.silent_since.take_if(|since| now.saturating_duration_since(*since) >= MAX_SILENCE).is_none() {
             return;

@@ -14,41 +14,41 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// Minimum wait after which a client's disconnect is blamed on the server.
-pub(crate) const MIN_WAIT: Duration = Duration::from_secs(1);
+pub(super) const MIN_WAIT: Duration = Duration::from_secs(1);
 
 /// Counts a result for the frontend, the backend and the server.
 #[inline]
-pub(crate) fn count(exchange: &Exchange, delivery: Delivery, latency_bucket: usize) {
+pub(super) fn count(exchange: &Exchange, delivery: Delivery, latency_bucket: usize) {
     count_client(&exchange.frontend, exchange.src(), delivery);
     count_for_upstream(exchange, delivery, latency_bucket);
 }
 
 /// Counts a result for the frontend alone.
 #[inline(always)]
-pub(crate) fn count_client(frontend: &Frontend, client: Option<SocketAddr>, delivery: Delivery) {
+pub(super) fn count_client(frontend: &Frontend, client: Option<SocketAddr>, delivery: Delivery) {
     frontend.stats.counters.mine().deliveries().count_client(delivery, client);
 }
 
 /// Counts a connection that was refused before its first request.
-pub(crate) fn count_refusal(frontend: &Frontend, session: Option<&Session>) {
+pub(super) fn count_refusal(frontend: &Frontend, session: Option<&Session>) {
     count_client(frontend, session.and_then(|session| session.src), Delivery::Refused);
 }
 
 /// Counts a result for the backend and the server, where they have been selected.
 #[inline]
-pub(crate) fn count_for_upstream(exchange: &Exchange, delivery: Delivery, latency_bucket: usize) {
+pub(super) fn count_for_upstream(exchange: &Exchange, delivery: Delivery, latency_bucket: usize) {
     count_upstream(exchange, |counters| counters.deliveries().count(delivery, latency_bucket));
 }
 
 /// Returns `loss`, which any client can provoke, unless its client is a stranger among regular ones.
-pub(crate) fn unless_stray(exchange: &Exchange, loss: Delivery) -> Delivery {
+pub(super) fn unless_stray(exchange: &Exchange, loss: Delivery) -> Delivery {
     let regulars = &exchange.frontend.stats.regular_clients;
     if regulars.is_empty() || regulars.contains(exchange.src()) { loss } else { Delivery::Stray }
 }
 
 /// Records whether the server must act next.
 #[inline]
-pub(crate) fn set_awaited(exchange: &mut Exchange, is_awaited: bool) {
+pub(super) fn set_awaited(exchange: &mut Exchange, is_awaited: bool) {
     if exchange.server_connection.is_awaited != is_awaited
         && let Some(server) = &exchange.server
     {
@@ -59,7 +59,7 @@ pub(crate) fn set_awaited(exchange: &mut Exchange, is_awaited: bool) {
 }
 
 /// Returns the result for a client that leaves without a response, for which it has waited from `since`.
-pub(crate) fn of_departure(since: Instant) -> Delivery {
+pub(super) fn of_departure(since: Instant) -> Delivery {
     if clock::now().saturating_duration_since(since) >= MIN_WAIT {
         Delivery::Abandoned
     } else {
@@ -70,7 +70,7 @@ pub(crate) fn of_departure(since: Instant) -> Delivery {
 /// Returns the result of a finished request, or of a TCP session that has not reached a server. Returns `None` if an
 /// operator has ended it, or if the client has left before lb or a server had to act.
 #[cold]
-pub(crate) fn of_exchange(exchange: &Exchange) -> Option<Delivery> {
+pub(super) fn of_exchange(exchange: &Exchange) -> Option<Delivery> {
     if let Some(delivery) = exchange.server_connection.delivery {
         return Some(delivery);
     }

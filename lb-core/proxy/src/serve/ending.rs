@@ -8,12 +8,12 @@ use lb_wire::net::Deadline;
 /// An early end. The cause names the party and its reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ending {
-    pub(crate) cause: Cause,
-    pub(crate) phase: Phase,
+    pub(super) cause: Cause,
+    pub(super) phase: Phase,
 }
 
 impl Ending {
-    pub(crate) fn new(cause: Cause, phase: Phase) -> Self {
+    pub(super) fn new(cause: Cause, phase: Phase) -> Self {
         Self { cause, phase }
     }
 
@@ -25,13 +25,13 @@ impl Ending {
     }
 
     /// Returns whether a command, a stop or a server's state has ended the session. Neither peer is at fault then.
-    pub(crate) fn is_forced(self) -> bool {
+    fn is_forced(self) -> bool {
         matches!(self.cause, Cause::Killed | Cause::Down | Cause::Up)
     }
 
     /// Sets the termination state, unless an earlier end has done so.
     #[inline]
-    pub(crate) fn terminate(self, exchange: &mut Exchange) {
+    pub(super) fn terminate(self, exchange: &mut Exchange) {
         let termination = &mut exchange.termination;
         if termination.cause == Cause::Normal {
             termination.cause = self.cause;
@@ -41,7 +41,7 @@ impl Ending {
 
     /// Sets the termination state of an interrupted transfer, and counts it in `cli_abrt` or `srv_abrt`.
     #[cold]
-    pub(crate) fn record(self, exchange: &mut Exchange) {
+    pub(super) fn record(self, exchange: &mut Exchange) {
         self.terminate(exchange);
         if self.is_forced() {
             return;
@@ -59,7 +59,7 @@ impl Ending {
 
 /// Applies `count` to the counters of the backend and the server, where they have been selected.
 #[inline(always)]
-pub(crate) fn count_upstream(exchange: &Exchange, count: impl Fn(&ProxyCounters)) {
+pub(super) fn count_upstream(exchange: &Exchange, count: impl Fn(&ProxyCounters)) {
     if let Some(backend) = &exchange.backend {
         count(backend.stats.counters.mine());
     }

@@ -179,7 +179,7 @@ fn lock_thread_shard() -> parking_lot::MutexGuard<'static, ShardData> {
 
 /// Records the end of a TCP session that has reached its server.
 #[inline]
-pub(crate) fn record_session_end(exchange: &Exchange) {
+pub(super) fn record_session_end(exchange: &Exchange) {
     if IS_ENABLED.load(Relaxed) {
         count_session_end(exchange);
     }
@@ -201,7 +201,7 @@ fn count_session_end(exchange: &Exchange) {
 }
 
 /// Records the end of a client's TLS handshake.
-pub(crate) fn record_handshake(frontend: &Frontend, session: &Session, failure: Option<&lb_tls::Failure>) {
+pub(super) fn record_handshake(frontend: &Frontend, session: &Session, failure: Option<&lb_tls::Failure>) {
     let listener = &*session.listener;
     listener.handshakes.count(failure);
     if let Some(failure) = failure
@@ -216,7 +216,7 @@ pub(crate) fn record_handshake(frontend: &Frontend, session: &Session, failure: 
 }
 
 /// Records a request that is not valid HTTP. A connection that merely ends, such as a TCP probe, does not count.
-pub(crate) fn record_bad_request(exchange: &Exchange) {
+pub(super) fn record_bad_request(exchange: &Exchange) {
     if IS_ENABLED.load(Relaxed) && !matches!(exchange.termination.cause, Cause::Client | Cause::ClientTimeout)
     {
         let listener = &*exchange.session.listener;
@@ -228,7 +228,7 @@ pub(crate) fn record_bad_request(exchange: &Exchange) {
 /// Records a finished or abandoned exchange, a tunnel that has opened, or a TCP session that has reached its server or
 /// has ended without one.
 #[inline]
-pub(crate) fn record(exchange: &Exchange) {
+pub(super) fn record(exchange: &Exchange) {
     if IS_ENABLED.load(Relaxed) {
         record_exchange(exchange, false);
     }
@@ -236,7 +236,7 @@ pub(crate) fn record(exchange: &Exchange) {
 
 /// Records an HTTP exchange that has finished with `status`. Returns whether it is a redirect in a loop.
 #[inline]
-pub(crate) fn record_response(exchange: &Exchange, status: u16) -> bool {
+pub(super) fn record_response(exchange: &Exchange, status: u16) -> bool {
     if redirects::is_redirect(status) {
         return record_redirect(exchange);
     }
@@ -268,7 +268,7 @@ fn record_redirect(exchange: &Exchange) -> bool {
 }
 
 /// Records a connection that lacks the PROXY or NetScaler header that its listener expects.
-pub(crate) fn record_missing_header(frontend: &Frontend, session: Option<&Session>) {
+pub(super) fn record_missing_header(frontend: &Frontend, session: Option<&Session>) {
     if IS_ENABLED.load(Relaxed) {
         let listener = session.map(|session| &*session.listener);
         lock_thread_shard().counter.add_connection(frontend, listener, Experience::Rejected);
@@ -277,21 +277,21 @@ pub(crate) fn record_missing_header(frontend: &Frontend, session: Option<&Sessio
 }
 
 /// Records the client of a connection that has ended without a valid request.
-pub(crate) fn record_unserved(frontend: &Frontend, session: Option<&Session>) {
+pub(super) fn record_unserved(frontend: &Frontend, session: Option<&Session>) {
     if let Some(session) = session {
         record_unserved_client(frontend, &session.listener, session.src);
     }
 }
 
 /// Records a client that `listener` has refused before it had a session.
-pub(crate) fn record_unserved_client(frontend: &Frontend, listener: &Listener, client: Option<SocketAddr>) {
+pub(super) fn record_unserved_client(frontend: &Frontend, listener: &Listener, client: Option<SocketAddr>) {
     if IS_ENABLED.load(Relaxed) {
         lock_thread_shard().counter.tallies.visits.add_refusal(frontend, listener, client);
     }
 }
 
 /// Records a connection that was closed before its first request.
-pub(crate) fn record_refusal(frontend: &Frontend, session: Option<&Session>, outcome: Outcome) {
+pub(super) fn record_refusal(frontend: &Frontend, session: Option<&Session>, outcome: Outcome) {
     if IS_ENABLED.load(Relaxed) {
         let client = hash_client(session.and_then(|session| session.src));
         if outcome == Outcome::Denied {
@@ -305,7 +305,7 @@ pub(crate) fn record_refusal(frontend: &Frontend, session: Option<&Session>, out
 
 /// Records the outcome of a datagram.
 #[inline]
-pub(crate) fn record_datagram(exchange: &Exchange, outcome: Outcome) {
+pub(super) fn record_datagram(exchange: &Exchange, outcome: Outcome) {
     if IS_ENABLED.load(Relaxed) {
         count_datagram(exchange, outcome);
     }
@@ -424,7 +424,7 @@ fn classify(exchange: &Exchange) -> Option<Outcome> {
 }
 
 /// Classifies a request for which `backend` had no server, by whether the operator intended that.
-pub(crate) fn classify_missing_server(backend: &Backend) -> Outcome {
+pub(super) fn classify_missing_server(backend: &Backend) -> Outcome {
     const OUT_OF_SERVICE: u8 =
         admin::FORCED_MAINT | admin::INHERITED_MAINT | admin::FORCED_DRAIN | admin::INHERITED_DRAIN;
     let servers = backend.servers.load();

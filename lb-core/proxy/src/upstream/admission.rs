@@ -15,7 +15,7 @@ const MAX_SELECTIONS: usize = 16;
 
 /// Immediate result of trying to assign a request to a server of a backend.
 #[derive(Debug)]
-pub enum Admission {
+pub(crate) enum Admission {
     /// The request was assigned to a server and now counts against that server's `maxconn`.
     Slot(Slot),
     /// The request is queued. If its server goes down meanwhile, the wait ends with [`Turn::Again`]. The
@@ -27,7 +27,7 @@ pub enum Admission {
 
 /// Reason why a request did not obtain a connection slot on any server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub(crate) enum Refusal {
     /// No server is available (termination state `SC`).
     #[error("no server is available")]
     NoServer,
@@ -41,21 +41,21 @@ pub enum Refusal {
 
 /// A connection slot reserved on a server, with the request's queue positions for the log (`%sq`, `%bq`).
 #[derive(Debug)]
-pub struct Acquired {
+struct Acquired {
     /// The connection slot reserved on the selected server.
-    pub slot: Slot,
+    slot: Slot,
     /// The request's position in server queues (`%sq`). It counts the requests dequeued during the wait,
     /// including this one.
-    pub server_queue: u32,
+    server_queue: u32,
     /// The request's position in the backend's queue (`%bq`). It counts the requests dequeued during the
     /// wait, including this one.
-    pub backend_queue: u32,
+    backend_queue: u32,
 }
 
 /// Selects a server of the backend for a request and reserves a connection slot on it, or queues the
 /// request. `required` is the server required by persistence or `use-server`; `avoid` is the one that has
 /// just failed. Increments `lbtot` if the balancing algorithm selected a server other than `avoid`.
-pub fn admit(
+pub(crate) fn admit(
     backend: &Backend,
     exchange: &Exchange,
     required: Option<&Arc<Server>>,
@@ -76,7 +76,7 @@ pub fn admit(
 }
 
 /// Works like [`admit`], but `avoid` describes all failed attempts of the request instead of only the last one.
-pub(crate) fn admit_avoiding_failures(
+pub(super) fn admit_avoiding_failures(
     backend: &Backend,
     exchange: &Exchange,
     required: Option<&Arc<Server>>,
@@ -106,7 +106,7 @@ pub(crate) fn admit_avoiding_failures(
 
 /// Selects a server for a request and waits for a free connection slot, until `deadline` if given. Dropping
 /// the future removes the request from the queue.
-pub async fn acquire(
+async fn acquire(
     backend: &Backend,
     exchange: &Exchange,
     required: Option<&Arc<Server>>,

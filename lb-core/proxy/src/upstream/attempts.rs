@@ -14,19 +14,19 @@ const MAX_EARLIER_FAILURES: usize = 32;
 
 /// The remaining retries and the target of the next attempt.
 #[derive(Debug, Default)]
-pub struct Attempts {
+pub(crate) struct Attempts {
     /// Number of retries left.
-    pub left: u32,
+    pub(crate) left: u32,
     /// The server of the last failed attempt.
-    pub failed: Option<Arc<Server>>,
+    pub(super) failed: Option<Arc<Server>>,
     /// The [`Server::uid`] of each server that failed before `failed`.
     earlier_failures: Vec<usize>,
     /// Whether the next attempt avoids the failed server (`option redispatch`).
-    pub redispatch: bool,
+    pub(super) redispatch: bool,
     /// Whether the server was chosen by a cookie or rule and no redispatch has happened yet.
     is_pinned: bool,
     /// Whether `force-persist` applies, which disables redispatching.
-    pub(crate) is_forced: bool,
+    pub(super) is_forced: bool,
     /// The `maxconn` slot of the failed attempt, kept if the next attempt goes to the same server.
     pub(super) slot: Option<Slot>,
     pub(super) hold: Hold,
@@ -34,14 +34,14 @@ pub struct Attempts {
 
 impl Attempts {
     /// Allows `left` retries after a first attempt, which goes to `pinned` if given.
-    pub fn new(left: u32, pinned: Option<&Arc<Server>>) -> Self {
+    pub(crate) fn new(left: u32, pinned: Option<&Arc<Server>>) -> Self {
         Self { left, is_pinned: pinned.is_some(), ..Self::default() }
     }
 
     /// Returns the server that the next connection attempt must use, or `None` to let load balancing
     /// choose. The first attempt uses `pinned`, if given. A retry uses the server that just failed, unless
     /// it is a redispatch.
-    pub fn direct(&self, pinned: Option<&Arc<Server>>) -> Option<Arc<Server>> {
+    pub(super) fn direct(&self, pinned: Option<&Arc<Server>>) -> Option<Arc<Server>> {
         match (&self.failed, self.redispatch) {
             (None, _) => pinned.cloned(),
             (Some(failed), false) => Some(Arc::clone(failed)),
@@ -55,13 +55,13 @@ impl Attempts {
 
     /// Returns the server that just failed if the next attempt is a redispatch, so that load balancing can
     /// avoid that server.
-    pub fn avoid(&self) -> Option<Arc<Server>> {
+    fn avoid(&self) -> Option<Arc<Server>> {
         if self.redispatch { self.failed.clone() } else { None }
     }
 
     /// Returns the failed attempts if the next one is a redispatch.
     #[inline]
-    pub(crate) fn failures(&self) -> Option<Failures<'_>> {
+    pub(super) fn failures(&self) -> Option<Failures<'_>> {
         if !self.redispatch {
             return None;
         }
@@ -72,7 +72,7 @@ impl Attempts {
     /// Updates the statistics for a connection attempt on `server`. Returns `true` if the attempt is a
     /// redispatch, meaning that the previous attempt failed on a different server. `now` is the current time
     /// from [`lb_wire::clock`].
-    pub fn count(&self, backend: &Backend, server: &Arc<Server>, now: u64) -> bool {
+    pub(crate) fn count(&self, backend: &Backend, server: &Arc<Server>, now: u64) -> bool {
         let counters = server.counters.mine();
         counters.sess_tot.inc();
         counters.sess_rate.add(1, now);
@@ -95,7 +95,7 @@ impl Attempts {
 
     /// Records a failed attempt on `server` and decides whether the next attempt is redispatched to another
     /// server. `retries` is the number of failures so far, including this one.
-    pub fn fail(&mut self, server: Arc<Server>, retries: u32, backend: &Backend) {
+    pub(crate) fn fail(&mut self, server: Arc<Server>, retries: u32, backend: &Backend) {
         server.count_other_failure();
         let is_down = !server.up();
         if let Some(previous) = self.failed.replace(server)
@@ -132,7 +132,7 @@ impl Attempts {
     /// Spends a retry on a redispatch after `on-marked-down` or `on-marked-up` has ended the attempt on `server`.
     /// Returns `false`, and changes nothing, if no retry is left or the backend does not allow the redispatch.
     #[cold]
-    pub(crate) fn redispatch_from(&mut self, server: &Arc<Server>, backend: &Backend) -> bool {
+    pub(super) fn redispatch_from(&mut self, server: &Arc<Server>, backend: &Backend) -> bool {
         if self.left == 0 || !backend.retry_on.conn_failure {
             return false;
         }
@@ -147,7 +147,7 @@ impl Attempts {
     /// Redispatches the next attempt, regardless of the interval of `option redispatch`. Returns whether the backend
     /// allows that.
     #[cold]
-    pub(crate) fn redispatch_next(&mut self, backend: &Backend) -> bool {
+    pub(super) fn redispatch_next(&mut self, backend: &Backend) -> bool {
         let is_allowed = backend.options.redispatch.is_some() && !self.is_forced;
         if is_allowed {
             self.redispatch = true;

@@ -10,11 +10,11 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Upstream<L = Link> {
     /// Handle through which `on-marked-down` or `on-marked-up` ends this connection's session, if configured.
-    pub kill_handle: Option<KillHandle>,
+    pub(crate) kill_handle: Option<KillHandle>,
     /// Connection or stream to the server.
     pub io: L,
     /// Guard that counts the connection as in use on this thread.
-    pub in_use: super::pool::InUse,
+    pub(crate) in_use: super::pool::InUse,
     /// Slot in the server's `maxconn` limit.
     pub slot: Slot,
     /// Whether the connection was used by an earlier exchange.
@@ -23,12 +23,12 @@ pub struct Upstream<L = Link> {
 
 /// An idle connection that only one client may use (`http-reuse never`).
 #[derive(Debug)]
-pub struct Private {
+pub(crate) struct Private {
     /// Server that the connection leads to.
-    pub server: Arc<Server>,
+    pub(crate) server: Arc<Server>,
     /// Idle socket.
-    pub io: Io,
+    pub(crate) io: Io,
     /// Value of the server's address-change counter when the connection was opened. If the counter has
     /// increased since, the connection leads to an old address.
-    pub address_changes: u32,
+    pub(crate) address_changes: u32,
 }

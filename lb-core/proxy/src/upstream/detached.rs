@@ -79,7 +79,6 @@ impl Detached {
     }
 
     /// Counts the bytes of a query, if it reached a server. `received` is `None` if there was no valid reply.
-    #[doc(hidden)]
     pub fn count_query(&self, sent: usize, received: Option<usize>) {
         let Some(server) = &self.exchange.server else { return };
         if self.exchange.times.connected.is_none() {

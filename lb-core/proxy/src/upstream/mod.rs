@@ -3,17 +3,14 @@
 pub(crate) mod abandoned;
 pub mod admission;
 pub mod attempts;
-#[doc(hidden)]
 pub mod borrowed;
 mod burst;
 pub mod check;
 pub mod connection;
 mod delivery;
-#[doc(hidden)]
 pub mod detached;
 pub(crate) mod engine;
 mod first_check;
-#[doc(hidden)]
 pub mod http_client;
 pub(crate) mod judgement;
 pub mod opening;
@@ -24,7 +21,5 @@ pub mod proxy_header;
 pub mod quic;
 mod response_reader;
 pub(crate) mod selection;
-#[doc(hidden)]
 pub mod shared;
-#[doc(hidden)]
 pub mod subrequest;

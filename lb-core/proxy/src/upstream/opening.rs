@@ -17,10 +17,9 @@ use std::net::SocketAddr;
 use std::sync::OnceLock;
 
 /// PROXY header to send at the start of a connection.
-#[doc(hidden)]
 pub enum Header {
     None,
-    /// PROXY header that describes a client's connection, already serialised by [`proxy_header`].
+    /// PROXY header that describes a client's connection, already serialised by `proxy_header`.
     ForClient(Vec<u8>),
     /// PROXY header for a connection that has no client, such as a health check. As in HAProxy, a version 1
     /// header then carries the connection's own source and destination addresses.
@@ -28,7 +27,6 @@ pub enum Header {
 }
 
 /// Parameters of the TLS handshake with a server.
-#[doc(hidden)]
 pub struct TlsParams<'a> {
     pub connector: &'a Connector,
     /// Server name for SNI.
@@ -41,14 +39,12 @@ pub struct TlsParams<'a> {
 
 /// The TCP options of a health check's connection.
 #[derive(Clone, Copy)]
-#[doc(hidden)]
 pub struct CheckDialOptions {
     /// Whether to delay the final ACK of the TCP handshake.
     pub delays_ack: bool,
 }
 
 /// Parameters for opening a server connection.
-#[doc(hidden)]
 pub struct ConnectParams<'a> {
     pub route: Route<'a>,
     pub header: Header,
@@ -75,7 +71,7 @@ impl<'a> ConnectParams<'a> {
     }
 
     /// Describes a connection to `server` for `exchange`, as configured on the `server` line.
-    pub(crate) fn for_exchange(server: &'a Server, exchange: &Exchange) -> Self {
+    pub(super) fn for_exchange(server: &'a Server, exchange: &Exchange) -> Self {
         let header = proxy_header(server, exchange);
         let tls = server.transport().encryption();
         Self {
@@ -205,7 +201,7 @@ fn header_without_client(style: Style, io: &Io, to: &ServerAddress) -> Vec<u8> {
 ///
 /// # Errors
 /// Fails like [`lb_wire::connect::dial`].
-pub async fn open(
+async fn open(
     server: &Server,
     exchange: &Exchange,
     payload: &[u8],
@@ -217,7 +213,6 @@ pub async fn open(
 impl TransportOptions {
     /// Returns the parameters for a connection to `to` that lb opens for its own use rather than for a
     /// client. `name` is the SNI.
-    #[doc(hidden)]
     pub fn internal_connection(&self, to: ServerAddress, name: Option<&String>) -> ConnectParams<'_> {
         let tls = self.encryption();
         ConnectParams {

@@ -13,7 +13,7 @@ use openssl::x509::X509;
 
 /// Builds the PROXY header for a connection to `server`. Empty if the server is not configured for
 /// one.
-pub fn proxy_header(server: &Server, exchange: &Exchange) -> Vec<u8> {
+pub(super) fn proxy_header(server: &Server, exchange: &Exchange) -> Vec<u8> {
     let mut header = Vec::new();
     if let Some(style) = server.proxy_header {
         let addresses = exchange.src().zip(exchange.dst());

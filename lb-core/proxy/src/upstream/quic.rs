@@ -61,7 +61,7 @@ fn open_socket(route: &Route<'_>) -> Result<Socket, OpenError> {
 
 /// Opens a stream on an established connection that `exchange` is allowed to use.
 #[inline(never)]
-pub(crate) fn join(
+pub(super) fn join(
     dialer: &dyn Dialer,
     server: &Server,
     exchange: &Exchange,
@@ -74,7 +74,7 @@ pub(crate) fn join(
 ///
 /// # Errors
 /// Fails if the exchange must end without another attempt.
-pub(crate) async fn connect<W: Waiter>(
+pub(super) async fn connect<W: Waiter>(
     waiter: &mut W,
     dialer: &dyn Dialer,
     backend: &Backend,

@@ -205,7 +205,7 @@ fn take_over(server: &Arc<Server>, exchange: &Exchange) -> Option<Stream> {
 
 /// Starts HTTP/2 on a new connection, adds it to the pool and opens a stream for `exchange`.
 #[cold]
-pub(crate) fn begin(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: HttpReuse) -> Stream {
+fn begin(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: HttpReuse) -> Stream {
     let is_encrypted = matches!(io, Io::Tls(_));
     let connection = Shared::to_server(server.http_versions().limits, io);
     let number = exchange.session.number;
@@ -288,7 +288,6 @@ pub(crate) fn is_authenticated(server: &Server, stream: &Stream) -> bool {
 }
 
 /// Clears this thread's pool of HTTP/2 connections.
-#[doc(hidden)]
 pub fn clear() {
     POOL.take();
 }

@@ -92,7 +92,7 @@ impl Field {
     }
 
     /// Returns a value that is unlikely to match any of `patterns`.
-    pub(crate) fn other_than(&self, patterns: &[String]) -> Value {
+    pub(super) fn other_than(&self, patterns: &[String]) -> Value {
         let choices: &[&str] = match self {
             Self::Method => &["GET", "POST", "PUT", "DELETE", "PATCH", "TRACE"],
             Self::Path | Self::Target => &["/", "/other"],

@@ -12,7 +12,7 @@ const MAX_UNUSUAL_MATCHES: usize = 150;
 const MAX_LENGTH: usize = 2048;
 
 /// Returns boundary values for `pattern` under the match method `matcher`, as in `-m beg`.
-pub(crate) fn values_around(matcher: &str, pattern: &str) -> Vec<Value> {
+pub(super) fn values_around(matcher: &str, pattern: &str) -> Vec<Value> {
     let same = pattern.to_owned();
     let suffixed = format!("{pattern}x");
     let prefixed = format!("x{pattern}");
@@ -63,7 +63,7 @@ fn around_regex(pattern: &str) -> Vec<Value> {
 }
 
 /// Returns the bounds in patterns such as `gt 5` and `1:9`, with their neighbours.
-pub(crate) fn numbers(patterns: &[String]) -> Vec<i64> {
+pub(super) fn numbers(patterns: &[String]) -> Vec<i64> {
     let mut all = Vec::new();
     // The first offset gives a number that matches.
     let mut offsets = [0, 1, -1];

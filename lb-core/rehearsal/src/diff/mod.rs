@@ -28,11 +28,11 @@ pub struct Comparison {
     pub examples: usize,
     /// In the preview of a push, the `DataFile::hash` of each file that it includes. The report hides the entries of
     /// other lists.
-    pub sent_files: Option<Vec<u64>>,
+    sent_files: Option<Vec<u64>>,
     /// Whether the old configuration is that of a running lb. This is always true after deserialisation, because only a
     /// running lb sends these options to another process.
     #[serde(skip, default = "always")]
-    pub is_old_running: bool,
+    is_old_running: bool,
 }
 
 fn always() -> bool {

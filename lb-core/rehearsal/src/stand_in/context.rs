@@ -31,7 +31,7 @@ pub(crate) struct Assumption {
     pub(crate) text: String,
     /// Whether the assumption is the balancing algorithm's choice among several servers.
     #[serde(skip)]
-    pub(crate) is_server_choice: bool,
+    is_server_choice: bool,
 }
 
 impl Assumption {

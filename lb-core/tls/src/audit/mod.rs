@@ -45,7 +45,7 @@ pub enum Flaw {
 pub struct Defect {
     pub flaw: Flaw,
     /// The name of the CA that has the flaw or is missing, or `None` for the leaf certificate.
-    pub authority: Option<String>,
+    pub(crate) authority: Option<String>,
     /// Whether handshakes are certain to fail now.
     pub is_fatal: bool,
 }

@@ -10,7 +10,6 @@ use std::collections::{BTreeSet, HashMap};
 
 /// The last chain of each certificate file that included the issuer. It reveals a renewal that lacks the intermediate.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct FormerChains(HashMap<String, Vec<X509>>);
 
 /// The files with which a line verifies its peers.
@@ -63,7 +62,6 @@ impl TrustFiles {
     }
 }
 
-#[doc(hidden)]
 impl Store {
     /// Returns the name and the worst defect of each file in use that has one.
     pub fn defects(&self, former: &mut FormerChains, now: i64) -> Vec<(String, Defect)> {

@@ -70,7 +70,6 @@ pub enum Edit {
     /// Rotates in a new session ticket key for a key file, given by name or as `#ID`.
     Ticket(String, Secret),
     /// Sets whether JWT converters may use a certificate (`add ssl jwt`, `del ssl jwt`).
-    #[doc(hidden)]
     AllowJwt(String, bool),
 }
 
@@ -480,7 +479,6 @@ fn transaction_conflict(ongoing: &str, name: &str) -> String {
 }
 
 /// Decodes base64, ignoring whitespace. Returns `None` if the result is empty.
-#[doc(hidden)]
 pub fn decode(text: &str) -> Option<Vec<u8>> {
     let text: String = text.split_whitespace().collect();
     STANDARD.decode(text).ok().filter(|bytes| !bytes.is_empty())

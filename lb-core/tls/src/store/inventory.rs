@@ -6,7 +6,6 @@ use openssl::nid::Nid;
 use openssl::x509::{X509, X509Crl};
 use std::collections::HashSet;
 
-#[doc(hidden)]
 impl Store {
     pub fn names(&self, kind: Kind) -> Vec<String> {
         let files = self.files();

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 impl Store {
     /// Returns the store's name for a converter's argument. As in HAProxy, `crt-base` does not apply.
-    #[doc(hidden)]
     pub fn jwt_name(&self, argument: &str) -> String {
         if argument.starts_with('@') && !self.files().certificates.contains_key(argument) {
             self.defaults.certificate_path(argument)
@@ -19,7 +18,6 @@ impl Store {
     }
 
     /// Allows JWT converters to use a certificate's key.
-    #[doc(hidden)]
     pub fn allow_jwt(&self, name: &str) {
         self.for_jwt.lock().insert(name.to_owned());
     }
@@ -37,7 +35,6 @@ impl Store {
     }
 
     /// Returns the certificate `name` if JWT converters may use it.
-    #[doc(hidden)]
     pub fn for_jwt(&self, name: &str) -> Option<Arc<CertifiedKey>> {
         if !self.allows_jwt(name) {
             return None;
@@ -46,7 +43,6 @@ impl Store {
     }
 
     /// Like [`Self::for_jwt`], for verification, which needs no private key.
-    #[doc(hidden)]
     pub fn jwt_certificate(&self, name: &str) -> Option<X509> {
         if !self.allows_jwt(name) {
             return None;
@@ -55,14 +51,12 @@ impl Store {
     }
 
     /// Returns whether the certificate `name` is loaded, but JWT converters may not use it.
-    #[doc(hidden)]
     pub fn withholds_from_jwt(&self, name: &str) -> bool {
         !self.allows_jwt(name) && self.files().parts(name).is_some()
     }
 
     /// Loads the certificates that only converters name. Must run after all crt-lists have been read, because
     /// their options may name a certificate's other files.
-    #[doc(hidden)]
     pub fn load_for_jwt(&self, world: &dyn World) {
         let names = self.for_jwt.lock().clone();
         for name in names {
@@ -93,7 +87,6 @@ impl Store {
     }
 
     /// Returns the output of `show ssl jwt`.
-    #[doc(hidden)]
     pub fn show_jwt(&self) -> String {
         let names: String = self.for_jwt.lock().iter().map(|name| format!("{name}\n")).collect();
         format!("# filename\n{names}")

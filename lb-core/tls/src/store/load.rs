@@ -131,7 +131,6 @@ impl Store {
     }
 
     /// Returns the paths of a `load` line's certificate and, if it has one, its separate key file.
-    #[doc(hidden)]
     pub fn paths_of(&self, section: &CrtStore, line: &CrtLoad) -> (String, Option<String>) {
         let crt_base = section.crt_base.as_deref().or(self.defaults.crt_base.as_deref());
         let key_base = section.key_base.as_deref().or(self.defaults.key_base.as_deref());
@@ -141,7 +140,6 @@ impl Store {
 
     /// Returns the name by which the configuration refers to a certificate loaded in a `crt-store` section,
     /// such as `@web/site1`.
-    #[doc(hidden)]
     pub fn name_of(&self, section: &CrtStore, line: &CrtLoad) -> String {
         let base = section.crt_base.as_ref().or(self.defaults.crt_base.as_ref());
         match &line.alias {
@@ -415,7 +413,6 @@ fn dummy_key_type(line: &CrtLoad) -> Result<KeyType, LoadError> {
 }
 
 /// Splits the comma-separated value of `domains`.
-#[doc(hidden)]
 pub fn hosts(list: &str) -> Vec<String> {
     list.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }

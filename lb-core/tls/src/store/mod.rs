@@ -15,12 +15,9 @@ mod replication;
 mod show;
 mod tickets;
 
-#[doc(hidden)]
 pub use defects::FormerChains;
-#[doc(hidden)]
 pub use edit::decode;
 pub use edit::{Edit, Kind, Secret};
-#[doc(hidden)]
 pub use load::hosts;
 pub(crate) use load::{CrtTarget, LoadError};
 pub use replication::{Content, FileCopy};
@@ -52,7 +49,6 @@ type ClientKey = (Settings, Vec<String>);
 /// All loaded TLS files, and the `bind` and `server` lines that use them.
 #[derive(Default)]
 pub struct Store {
-    #[doc(hidden)]
     pub defaults: Defaults,
     files: Mutex<Files>,
     transactions: Mutex<Transactions>,
@@ -65,17 +61,14 @@ pub struct Store {
     /// Session ticket key files, in the order in which they were loaded.
     tickets: Mutex<Vec<Arc<TicketKeys>>>,
     /// Session ticket keys of `bind` lines without a key file.
-    #[doc(hidden)]
     pub derived_ticket_keys: DerivedKeys,
     /// Hashes of the TLS files' on-disk content, keyed by file kind and name. Cluster replication uses them
     /// to detect that nodes have different files on disk.
     file_hashes: Mutex<HashMap<String, u64>>,
     /// Cache of the server certificates generated on demand (`generate-certificates`).
     pub(crate) generated: Arc<Cache>,
-    #[doc(hidden)]
     pub updates: Updates,
     /// Signals that a certificate, CA file or CRL has been replaced at run time.
-    #[doc(hidden)]
     pub changed: tokio::sync::watch::Sender<()>,
     /// Names of the certificates whose keys JWT converters may use (`jwt on`).
     for_jwt: Mutex<BTreeSet<String>>,
@@ -162,7 +155,6 @@ fn is_before(one: &Place, other: &Place) -> bool {
 impl Store {
     /// Loads the files named in the `global` and `crt-store` sections. Also returns any errors with
     /// their locations.
-    #[doc(hidden)]
     pub fn new(config: &Config, world: &dyn World) -> (Self, Vec<(Option<Place>, String)>) {
         crate::parsed::start_load();
         crate::policy::load();
@@ -200,7 +192,6 @@ impl Store {
     }
 
     /// Frees the parsed files of the previous configuration, once all lines of this one are compiled.
-    #[doc(hidden)]
     pub fn finish_loading(&self) {
         crate::parsed::finish_load();
         *self.built_clients.lock() = None;
@@ -234,14 +225,12 @@ impl Store {
     }
 
     /// Registers a `bind` line to be rebuilt when its files change.
-    #[doc(hidden)]
     pub fn register_endpoint(&self, endpoint: &Arc<Endpoint>) {
         self.endpoints.lock().push(Arc::downgrade(endpoint));
     }
 
     /// Registers a server's TLS connector to be rebuilt when its files change, and forgets connectors that
     /// have been dropped.
-    #[doc(hidden)]
     pub fn register_connector(&self, connector: &Arc<Connector>) {
         let mut connectors = self.connectors.lock();
         // Pruning only when the vector would grow keeps the amortised cost constant.
@@ -253,7 +242,6 @@ impl Store {
 
     /// Stops rebuilding the TLS connector of a deleted server. This needs an explicit call, because open
     /// connections can keep the connector alive.
-    #[doc(hidden)]
     pub fn unregister_connector(&self, connector: &Arc<Connector>) {
         self.connectors
             .lock()
@@ -268,14 +256,12 @@ impl Store {
         self.connectors.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
-    #[doc(hidden)]
     pub fn certificate(&self, name: &str) -> Option<Arc<CertifiedKey>> {
         self.files().pair(name).cloned()
     }
 
     /// On a reload, copies the ACME certificate `name` from the `previous` store, replacing the one that
     /// was loaded from its file.
-    #[doc(hidden)]
     pub fn inherit(&self, previous: &Self, name: &str) {
         if let Some(pair) = previous.certificate(name) {
             self.files().certificates.insert(name.into(), StoredCertificate::Valid(pair));
@@ -288,7 +274,6 @@ impl Store {
     }
 
     /// Takes the diagnostics queued since the last call.
-    #[doc(hidden)]
     pub fn take_diagnostics(&self) -> Vec<(Severity, String)> {
         std::mem::take(&mut self.diagnostics.lock())
     }

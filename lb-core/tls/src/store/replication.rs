@@ -70,7 +70,6 @@ pub enum Content {
     /// The file was deleted.
     Gone(Kind),
     /// Whether JWT converters may use the certificate.
-    #[doc(hidden)]
     AllowsJwt(bool),
 }
 
@@ -106,7 +105,6 @@ impl FileCopy {
     }
 
     /// Returns whether the content has the same hash as the file that it replaces.
-    #[doc(hidden)]
     pub fn equals_base(&self) -> bool {
         let certificates = |pem: &str| {
             let parsed = crate::pem::certificates(pem.as_bytes()).unwrap_or_default();

@@ -23,7 +23,6 @@ const SECTION_SEPARATOR: &str = " \n";
 impl Store {
     /// Lists the names of all TLS files of type `kind`. A file with an uncommitted runtime API transaction
     /// is listed first.
-    #[doc(hidden)]
     pub fn show_names(&self, kind: Kind) -> String {
         let transactions = self.transactions.lock();
         let files = self.files();
@@ -51,7 +50,6 @@ impl Store {
     }
 
     /// Describes a certificate. `*NAME` selects the uncommitted version.
-    #[doc(hidden)]
     pub fn show_certificate(&self, name: &str) -> Option<String> {
         let mut out = format!("Filename: {name}\n");
         if let Some(uncommitted) = name.strip_prefix('*') {
@@ -79,7 +77,6 @@ impl Store {
     }
 
     /// Describes a CA file, or one of its certificates. `*NAME` selects the uncommitted version.
-    #[doc(hidden)]
     pub fn show_ca_file(&self, name: &str) -> Option<String> {
         let (path, selected) = split_index(name);
         let (contents, status) = match path.strip_prefix('*') {
@@ -108,7 +105,6 @@ impl Store {
     }
 
     /// Describes a CRL file, or one of its CRLs. `*NAME` selects the uncommitted version.
-    #[doc(hidden)]
     pub fn show_crl_file(&self, name: &str) -> Option<String> {
         let (path, selected) = split_index(name);
         let (contents, status) = match path.strip_prefix('*') {
@@ -141,7 +137,6 @@ impl Store {
     }
 
     /// Lists the names of all crt-lists, or the entries of one.
-    #[doc(hidden)]
     pub fn show_lists(&self, name: Option<&str>, numbered: bool) -> Option<String> {
         let files = self.files();
         let Some(name) = name else {
@@ -155,7 +150,6 @@ impl Store {
 
     /// Lists SNI names and their certificates. `frontend` limits the list to one frontend. `within` limits it
     /// to certificates that expire within that many seconds.
-    #[doc(hidden)]
     pub fn show_sni(&self, frontend: Option<&str>, within: Option<i64>) -> String {
         let mut out =
             "# Frontend/Bind\tSNI\tNegative Filter\tType\tFilename\tNotAfter\tNotBefore\n".to_owned();
@@ -199,7 +193,6 @@ impl Store {
     }
 
     /// Lists the certificates that have OCSP stapling enabled.
-    #[doc(hidden)]
     pub fn show_ocsp_ids(&self) -> String {
         let mut out = "# Certificate IDs\n".to_owned();
         let files = self.files();
@@ -223,7 +216,6 @@ impl Store {
 
     /// Returns the OCSP response of a certificate given by name or OCSP id, or `None` if it is
     /// unknown.
-    #[doc(hidden)]
     pub fn response(&self, name: &str) -> Option<Vec<u8>> {
         if let Some(uncommitted) = name.strip_prefix('*') {
             let transactions = self.transactions.lock();
@@ -243,7 +235,6 @@ impl Store {
     }
 
     /// Exports a certificate's key, leaf and chain as PEM.
-    #[doc(hidden)]
     pub fn dump(&self, name: &str) -> Option<String> {
         let files = self.files();
         let pair = files.certificates.get(name)?.pair()?;

@@ -39,14 +39,12 @@ impl Store {
         }
     }
 
-    #[doc(hidden)]
     pub fn show_ticket_files(&self) -> String {
         let lines = self.numbered().into_iter().map(|(id, keys)| format!("{id} ({})\n", keys.file));
         format!("# id (file)\n{}", lines.collect::<String>())
     }
 
     /// Lists the keys of one file, or of all files for `*`. Returns `None` for an unknown file.
-    #[doc(hidden)]
     pub fn show_ticket_keys(&self, name: &str) -> Option<String> {
         let all = if name.starts_with('*') { self.numbered() } else { vec![self.find_ticket_keys(name)?] };
         let mut text = "# id secret\n".to_owned();

@@ -56,7 +56,6 @@ impl fmt::Display for ConnectError {
 }
 
 /// Options for one connection attempt.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DialOptions<'a> {
     /// Data to send as soon as the connection is established.
@@ -100,7 +99,7 @@ impl<'a> DialOptions<'a> {
 ///
 /// Uses tokio's sockets rather than Pingora's connector, which adds metadata, a boxed stream and a system
 /// call to every connection. That is costly when each request opens its own cleartext connection.
-pub async fn dial(
+pub(super) async fn dial(
     route: &Route<'_>,
     initial_data: &[u8],
     deadline: &mut Deadline,
@@ -116,7 +115,7 @@ pub async fn dial(
 ///
 /// # Errors
 /// Fails like [`dial`].
-pub async fn dial_briefly(
+pub(super) async fn dial_briefly(
     route: &Route<'_>,
     initial_data: &[u8],
     delay_ack: bool,
@@ -129,8 +128,10 @@ pub async fn dial_briefly(
 ///
 /// # Errors
 /// Fails like [`dial`].
-#[doc(hidden)]
-pub async fn dial_to_write(route: &Route<'_>, deadline: &mut Deadline) -> Result<(Io, usize), ConnectError> {
+pub(super) async fn dial_to_write(
+    route: &Route<'_>,
+    deadline: &mut Deadline,
+) -> Result<(Io, usize), ConnectError> {
     dial_with(route, DialOptions::before_writing(), deadline).await
 }
 
@@ -138,7 +139,6 @@ pub async fn dial_to_write(route: &Route<'_>, deadline: &mut Deadline) -> Result
 ///
 /// # Errors
 /// Fails like [`dial`].
-#[doc(hidden)]
 pub async fn dial_with(
     route: &Route<'_>,
     options: DialOptions<'_>,
@@ -296,7 +296,6 @@ fn start_connect_once(
 ///
 /// # Errors
 /// Fails if the destination is not an IP address, or is unreachable from the source.
-#[doc(hidden)]
 pub fn dial_datagram(route: &Route<'_>) -> io::Result<Socket> {
     let ServerAddress::Inet(to) = route.to else { return Err(io::ErrorKind::AddrNotAvailable.into()) };
     connect_udp(to, route).inspect_err(|error| record_shortage(error, to))

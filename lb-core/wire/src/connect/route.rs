@@ -22,7 +22,6 @@ pub struct Route<'a> {
     /// Whether to use TCP Fast Open.
     pub fast_open: bool,
     /// Rarely used socket options.
-    #[doc(hidden)]
     pub socket: Option<&'a crate::net::SocketOptions>,
 }
 

@@ -17,7 +17,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// The properties of a stream to a server whose connection is not an [`Io`].
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Details {
     pub local: SocketAddr,
@@ -31,7 +30,6 @@ pub struct Details {
 }
 
 /// The properties of a request that the Pingora engine forwards.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Forwarding {
     /// Whether the engine's connection to the server uses HTTP/2 rather than HTTP/1.
@@ -83,40 +81,33 @@ pub trait Carrier: Debug + Send + Sync {
     }
 
     /// To a server: returns whether the response has turned the stream into a tunnel.
-    #[doc(hidden)]
     fn is_tunnel(&self) -> bool {
         false
     }
 
     /// To a server: returns the connection options of the last response head.
-    #[doc(hidden)]
     fn options(&self) -> Connection {
         Connection { upgrade: self.is_tunnel(), ..Connection::default() }
     }
 
     /// To a server: reports that both messages are complete, so that the carrier may pool its connection.
     /// `is_authenticated` means that NTLM or Negotiate may have tied the connection to one client.
-    #[doc(hidden)]
     fn allow_reuse(&self, is_authenticated: bool) {}
 
     /// To a server: ties a private multiplexed connection to `client`, so that it closes once `client` is dropped.
-    #[doc(hidden)]
     fn tie_to_client(&self, client: std::sync::Weak<dyn Send + Sync>) {}
 
     /// To a server: describes the request if the Pingora engine forwards it.
-    #[doc(hidden)]
     fn forwarding(&self) -> Option<Forwarding> {
         None
     }
 
     /// To a server: returns the socket of a connection that is not an [`Io`]. Shutting it down ends the connection.
-    #[doc(hidden)]
     fn datagram_socket(&self) -> Option<BorrowedFd<'_>> {
         None
     }
 
     /// To a server: describes a connection that is not an [`Io`].
-    #[doc(hidden)]
     fn details(&self) -> Option<Details> {
         None
     }

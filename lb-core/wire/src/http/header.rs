@@ -10,7 +10,6 @@ mod padding;
 
 pub use list::{list_element_end, list_elements};
 pub use name::{HeaderId, HeaderKey};
-#[doc(hidden)]
 pub use packed::PackedHeaders;
 
 use super::scan;
@@ -30,7 +29,7 @@ pub struct Span {
 impl Span {
     /// Creates a span of `len` bytes starting at `start`.
     #[inline]
-    pub fn new(start: usize, len: usize) -> Self {
+    pub(super) fn new(start: usize, len: usize) -> Self {
         // A head is bounded by `tune.bufsize`, far below 4 GiB; edits are bounded by
         // `Headers::MAX_ARENA`.
         Self { start: start as u32, len: len as u32 }
@@ -45,13 +44,13 @@ impl Span {
 
     /// Returns the length in bytes.
     #[inline]
-    pub fn len(self) -> usize {
+    pub(super) fn len(self) -> usize {
         self.len as usize
     }
 
     /// Returns whether the span has no bytes.
     #[inline]
-    pub fn is_empty(self) -> bool {
+    pub(super) fn is_empty(self) -> bool {
         self.len == 0
     }
 
@@ -63,7 +62,7 @@ impl Span {
 
 /// One piece of a value to concatenate in the arena.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Part<'a> {
+pub(super) enum Part<'a> {
     /// Bytes that are already in the arena.
     Stored(Span),
     New(&'a [u8]),
@@ -119,7 +118,6 @@ pub struct Headers {
 }
 
 /// Returns whether `name` is a valid header name (RFC 9110 5.6.2).
-#[doc(hidden)]
 pub fn is_token(name: &[u8]) -> bool {
     !name.is_empty()
         && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(byte))
@@ -216,7 +214,7 @@ impl Headers {
 
     /// Lets `write` append to the arena and returns the span that it wrote.
     #[inline]
-    pub(crate) fn store_with<E>(
+    pub(super) fn store_with<E>(
         &mut self,
         write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
     ) -> Result<Span, E> {
@@ -226,7 +224,7 @@ impl Headers {
     }
 
     /// Stores the concatenation of `parts` in the arena.
-    pub(crate) fn store_joined(&mut self, parts: &[Part<'_>]) -> Span {
+    pub(super) fn store_joined(&mut self, parts: &[Part<'_>]) -> Span {
         let start = self.arena.len();
         for part in parts {
             match part {
@@ -242,7 +240,7 @@ impl Headers {
 
     /// Truncates the arena to `stored` bytes.
     #[inline]
-    pub(crate) fn rewind(&mut self, stored: usize) {
+    pub(super) fn rewind(&mut self, stored: usize) {
         self.arena.truncate(stored);
     }
 
@@ -254,20 +252,20 @@ impl Headers {
 
     /// Returns the offset of the first matching byte in `span`. `matches` tests 16 bytes at once.
     #[inline]
-    pub(crate) fn first_in(&self, span: Span, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
+    pub(super) fn first_in(&self, span: Span, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
         scan::first(self.arena.starting_at(span.start as usize), span.len(), matches)
     }
 
     /// Returns the offset of the first matching byte in the last header's value. `matches` tests 16 bytes
     /// at once.
     #[inline]
-    pub(crate) fn find_in_last_value(&self, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
+    pub(super) fn find_in_last_value(&self, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
         self.slots.last().and_then(|slot| self.first_in(slot.value, matches))
     }
 
     /// Appends a header whose bytes are already in the arena, lower-casing the name in place.
     #[inline]
-    pub(crate) fn push_parsed(&mut self, name: Span, value: Span) -> HeaderId {
+    pub(super) fn push_parsed(&mut self, name: Span, value: Span) -> HeaderId {
         let bytes = self.arena.get_mut(name.range());
         bytes.make_ascii_lowercase();
         let id = HeaderId::of(bytes);
@@ -285,7 +283,7 @@ impl Headers {
     ///
     /// Adds the lengths of the names and values to `counted_size`, the message size for logs.
     #[inline]
-    pub(crate) fn parse_lines(
+    pub(super) fn parse_lines(
         &mut self,
         lines: &mut Lines<'_>,
         max_headers: usize,
@@ -336,13 +334,13 @@ impl Headers {
 
     /// Returns the value of the most recently added header.
     #[inline]
-    pub(crate) fn last_value(&self) -> &[u8] {
+    pub(super) fn last_value(&self) -> &[u8] {
         self.slots.last().map(|slot| self.bytes(slot.value)).unwrap_or_default()
     }
 
     /// Returns the name of the most recently added header.
     #[inline]
-    pub(crate) fn last_name(&self) -> &[u8] {
+    pub(super) fn last_name(&self) -> &[u8] {
         self.slots.last().map(|slot| self.bytes(slot.name)).unwrap_or_default()
     }
 
@@ -354,7 +352,7 @@ impl Headers {
 
     /// Replaces the value of the most recently added header.
     #[inline]
-    pub(crate) fn replace_last(&mut self, value: &[u8]) {
+    pub(super) fn replace_last(&mut self, value: &[u8]) {
         let value = self.store(value);
         if let Some(slot) = self.slots.last_mut() {
             slot.set_value(value);
@@ -566,7 +564,7 @@ impl Headers {
     /// Writes all headers to `out` as HTTP/1 lines. If `matches` returns `true` for a header's ID, the
     /// `write` callback writes that header instead. Consecutive unmodified headers are copied in one piece.
     #[inline]
-    pub(crate) fn write_lines_except(
+    pub(super) fn write_lines_except(
         &self,
         matches: impl Fn(HeaderId) -> bool,
         out: &mut Vec<u8>,

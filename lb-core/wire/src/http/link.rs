@@ -21,7 +21,6 @@ pub enum Link {
 }
 
 /// Whether the client or server is still connected, as returned by [`Link::watch_peer`].
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerState {
     /// The peer is still connected.
@@ -52,7 +51,6 @@ pub trait End {
     /// where trailers are written as part of the chunked body.
     fn finish(&mut self, _trailers: &[u8]) {}
     /// Returns how many bytes can be written without waiting, if that is known.
-    #[doc(hidden)]
     fn write_capacity(&self) -> Option<usize> {
         None
     }
@@ -142,7 +140,7 @@ impl End for Link {
 }
 
 impl Link {
-    /// Reads the first bytes of a message; see [`Io::poll_read_first`].
+    /// Reads the first bytes of a message; see `Io::poll_read_first`.
     #[inline]
     pub fn poll_read_first(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         match self {
@@ -162,28 +160,24 @@ impl Link {
 
     /// Returns whether this is a stream of a multiplexed connection, as in HTTP/2. Such a connection frames
     /// messages itself, sends heads as fields instead of text, and stays open after the exchange.
-    #[doc(hidden)]
     #[inline]
     pub fn is_multiplexed(&self) -> bool {
         matches!(self, Self::Stream(_))
     }
 
     /// Describes the request if the Pingora engine forwards it.
-    #[doc(hidden)]
     #[inline]
     pub fn forwarding(&self) -> Option<super::carrier::Forwarding> {
         self.stream()?.carrier()?.forwarding()
     }
 
     /// Returns whether the peer uses HTTP/1, even if the Pingora engine presents it as a stream.
-    #[doc(hidden)]
     #[inline]
     pub fn is_http1(&self) -> bool {
         !self.is_multiplexed() || self.forwarding().is_some_and(|forwarding| !forwarding.is_http2)
     }
 
     /// Returns whether a body with this `framing` must be written in chunked encoding.
-    #[doc(hidden)]
     #[inline]
     pub fn needs_chunks(&self, framing: Framing) -> bool {
         framing == Framing::Chunked && !self.is_multiplexed()
@@ -191,14 +185,12 @@ impl Link {
 
     /// Returns how to find the end of a body whose head declares `framing`. An HTTP/2 body is always read
     /// to the end of its stream, because trailers may follow it. The HTTP/2 layer checks `Content-Length`.
-    #[doc(hidden)]
     #[inline]
     pub fn read_framing(&self, framing: Framing) -> Framing {
         if self.is_multiplexed() && framing != Framing::None { Framing::UntilClose } else { framing }
     }
 
     /// Returns a handle to the HTTP/2 connection that carries this stream, or `None` for HTTP/1.
-    #[doc(hidden)]
     #[inline]
     pub fn shared_connection(&self) -> Option<Shared> {
         self.stream().filter(|stream| stream.carrier().is_none()).map(|stream| stream.shared().clone())
@@ -206,14 +198,12 @@ impl Link {
 
     /// Sends a request head on an HTTP/2 stream. Returns `false` if the server cannot accept the request over
     /// HTTP/2. Does nothing for HTTP/1, whose head is written together with the body.
-    #[doc(hidden)]
     #[inline]
     pub fn poll_send_head(&self, cx: &mut Context<'_>, request: &Request) -> Poll<bool> {
         self.poll_start_request(cx, request, Body::new(request.framing).is_done())
     }
 
     /// Like [`Self::poll_send_head`]. `ends_stream` means that neither a body nor trailers follow.
-    #[doc(hidden)]
     #[inline]
     pub fn poll_start_request(
         &self,
@@ -231,7 +221,6 @@ impl Link {
     /// For HTTP/2, decodes the head into `response` and returns flags such as whether it is a protocol
     /// upgrade. For HTTP/1, appends the received bytes to `buffer` for the caller to parse, and returns
     /// `None`.
-    #[doc(hidden)]
     #[inline]
     pub fn poll_response(
         &mut self,
@@ -260,7 +249,6 @@ impl Link {
     }
 
     /// Sends `100 Continue` on an HTTP/2 stream. For HTTP/1, appends it to `out` for the caller to write.
-    #[doc(hidden)]
     pub fn put_continue(&self, out: &mut Vec<u8>) {
         match self {
             Self::Own(_) => out.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n"),
@@ -274,7 +262,6 @@ impl Link {
 
     /// Checks whether the peer has disconnected since it finished sending its message, and sets `ended` if
     /// so. Any further data from the peer is appended to `buffer`.
-    #[doc(hidden)]
     #[inline]
     pub fn watch_peer(&mut self, cx: &mut Context<'_>, buffer: &mut Buffer, ended: &mut bool) -> PeerState {
         match self {
@@ -353,7 +340,6 @@ impl Link {
 
     /// Writes all of `head` and then all of `body`, without joining them in a buffer first. Progress restarts
     /// the `deadline`.
-    #[doc(hidden)]
     #[inline]
     pub async fn write_both(
         &mut self,

@@ -39,7 +39,6 @@ impl Version {
 
 /// Request methods; any token is allowed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[allow(missing_docs)] // each variant is the method of that name
 pub enum Method {
     #[default]
     Get,
@@ -152,7 +151,7 @@ impl Request {
 
     /// Sets the start line; `line` is the whole line as received, for logs.
     #[inline]
-    pub(crate) fn set_start(&mut self, method: Span, target: Span, line: Span, version: Version) {
+    pub(super) fn set_start(&mut self, method: Span, target: Span, line: Span, version: Version) {
         self.method = Method::of(self.headers.bytes(method));
         self.method_text = method;
         self.set_target_span(target);
@@ -180,7 +179,7 @@ impl Request {
 
     /// Sets the protocol name for a request line that ends in something other than an HTTP version.
     #[inline]
-    pub(crate) fn set_protocol(&mut self, name: Span) {
+    pub(super) fn set_protocol(&mut self, name: Span) {
         self.protocol = Some(name);
     }
 
@@ -247,7 +246,7 @@ impl Request {
 
     /// Appends the encoded [`Self::h1_target`] to `out`.
     #[inline]
-    pub(crate) fn write_h1_target(&self, out: &mut Vec<u8>) {
+    pub(super) fn write_h1_target(&self, out: &mut Vec<u8>) {
         if self.target_needs_encoding {
             out.append(&mut percent_encode(self.h1_target()));
         } else {
@@ -257,7 +256,7 @@ impl Request {
 
     /// Returns the protocol text to send to an HTTP/1 server.
     #[inline]
-    pub(crate) fn h1_protocol(&self) -> &[u8] {
+    pub(super) fn h1_protocol(&self) -> &[u8] {
         if self.version == Version::Http2 { b"HTTP/1.1" } else { self.protocol() }
     }
 
@@ -271,7 +270,7 @@ impl Request {
 
     /// Replaces the target with its normalised form, including in the request line that is logged.
     #[inline]
-    pub(crate) fn set_normalised_target(&mut self, target: &[u8]) {
+    pub(super) fn set_normalised_target(&mut self, target: &[u8]) {
         let line = self.original_line();
         let version_at = memchr::memrchr(b' ', line).unwrap_or(line.len());
         let parts = [self.method_text(), b" ", target, &line[version_at..]].concat();
@@ -462,7 +461,7 @@ impl Response {
     }
 
     /// Relabels a response that the HTTP/2 code has built.
-    pub(crate) fn mark_as_http3(&mut self) {
+    pub(super) fn mark_as_http3(&mut self) {
         self.is_http3 = true;
     }
 
@@ -474,7 +473,7 @@ impl Response {
     }
 
     #[inline]
-    pub(crate) fn set_start(&mut self, status: u16, reason: Span, version: Version) {
+    pub(super) fn set_start(&mut self, status: u16, reason: Span, version: Version) {
         self.status = status;
         self.reason = reason;
         self.version = version;
@@ -491,13 +490,13 @@ impl Response {
 
     /// Returns the protocol text to send to an HTTP/1 client.
     #[inline]
-    pub(crate) fn h1_protocol(&self) -> &[u8] {
+    pub(super) fn h1_protocol(&self) -> &[u8] {
         if self.version == Version::Http2 { b"HTTP/1.1" } else { self.protocol() }
     }
 
     /// Sets the protocol name for a status line that starts with something other than an HTTP version.
     #[inline]
-    pub(crate) fn set_protocol(&mut self, name: Span) {
+    pub(super) fn set_protocol(&mut self, name: Span) {
         self.protocol = Some(name);
     }
 

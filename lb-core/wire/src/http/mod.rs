@@ -1,12 +1,9 @@
 //! HTTP messages, the HTTP/1 and HTTP/2 codecs, and their transports.
 
-#[doc(hidden)]
 pub mod carrier;
-#[doc(hidden)]
 pub mod defect;
 pub mod h1;
 pub mod h2;
-#[doc(hidden)]
 pub mod h3;
 pub mod header;
 pub mod link;

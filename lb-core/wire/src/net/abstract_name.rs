@@ -17,7 +17,6 @@ pub fn abstract_name(name: &str) -> Vec<u8> {
 }
 
 /// Returns the form of `name` that [`abstract_name`] expects. `is_exact` is true for `abnsz@`.
-#[doc(hidden)]
 pub fn marked_name(name: &str, is_exact: bool) -> String {
     [name, if is_exact { "\0" } else { "" }].concat()
 }

@@ -45,7 +45,6 @@ impl Closing {
 impl Io {
     /// Returns whether dropping the connection sends the same packets as shutting it down first. The caller must have
     /// read the input to its end, and must not have requested a reset.
-    #[doc(hidden)]
     #[inline]
     pub fn is_ready_to_close(&self) -> bool {
         let Self::Lazy(lazy) = self else { return false };
@@ -53,7 +52,6 @@ impl Io {
     }
 
     /// Returns whether the kernel still holds data that a close could lose.
-    #[doc(hidden)]
     pub fn is_delivering(&self) -> bool {
         !matches!(self, Self::Unix(_))
             && sys::unacknowledged_bytes(&self.fd()).is_ok_and(|count| count > MAX_BYTES_IN_FLIGHT)
@@ -61,7 +59,6 @@ impl Io {
 
     /// Shuts down the write side, and discards input until the peer has received all output or closes. If input
     /// arrived on a closed socket, the kernel would drop the undelivered output (RFC 9112 9.6).
-    #[doc(hidden)]
     pub async fn finish_delivery(&mut self, limit: Option<Duration>) {
         let limit = match limit {
             Some(limit) if !limit.is_zero() => limit.min(DELIVERY_TIMEOUT),

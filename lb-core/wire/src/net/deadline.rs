@@ -63,7 +63,6 @@ impl Deadline {
 
     /// Uses the alarm of `task` for distant timeouts, so that most connections never need a timer. `task` must belong to
     /// the task that polls this deadline, outlive its use, and serve no other deadline.
-    #[doc(hidden)]
     #[inline]
     pub fn with_alarm(self, task: &PhaseWatch) -> Self {
         let alarm_key = u32::try_from(task.key() + 1).ok().and_then(NonZeroU32::new);
@@ -84,7 +83,6 @@ impl Deadline {
     }
 
     /// Returns the reason of the [`KillFlag`](crate::sessions::KillFlag) that has killed the session, if one has.
-    #[doc(hidden)]
     pub fn kill_reason(&self) -> Option<u8> {
         self.kill_watch.kill_reason()
     }

@@ -67,7 +67,7 @@ pub(crate) async fn read_once(
 
 /// Writes all of `bytes` using `write`.
 #[inline]
-pub(crate) async fn write_all_with(
+async fn write_all_with(
     bytes: &[u8],
     deadline: &mut Deadline,
     mut write: impl FnMut(&mut Context<'_>, &[u8]) -> Poll<io::Result<usize>>,
@@ -121,7 +121,11 @@ impl Io {
     /// readable. Do not use it for bodies: it never yields to other tasks while data is available, so a
     /// large body could starve them.
     #[inline]
-    pub fn poll_read_first(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+    pub(crate) fn poll_read_first(
+        &mut self,
+        cx: &mut Context<'_>,
+        space: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         match self {
             Self::Lazy(lazy) => lazy.poll_read_first(cx, space),
             _ => self.poll_read(cx, space),
@@ -136,7 +140,6 @@ impl Io {
 
     /// Makes the kernel hold back a partly filled segment (`MSG_MORE`), so that the last data and the FIN share one
     /// packet. The caller must shut the connection down right after its remaining writes.
-    #[doc(hidden)]
     #[inline]
     pub fn cork(&mut self) {
         match self {
@@ -147,7 +150,6 @@ impl Io {
     }
 
     /// Sends the FIN after [`Self::cork`]. A TLS connection does so when it is dropped.
-    #[doc(hidden)]
     pub fn finish_corked(&mut self) {
         if let Self::Lazy(lazy) = self
             && lazy.is_corked
@@ -159,7 +161,6 @@ impl Io {
     }
 
     /// Returns whether all remaining input is known to have arrived.
-    #[doc(hidden)]
     #[inline]
     pub fn has_peer_closed(&self) -> bool {
         matches!(self, Self::Lazy(lazy) if lazy.has_peer_closed)
@@ -186,7 +187,7 @@ impl Io {
     }
 
     /// Copies received data without consuming it. Zero bytes means EOF.
-    pub fn poll_peek(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+    pub(crate) fn poll_peek(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         match self {
             Self::Lazy(lazy) => return lazy.poll_peek(cx, space),
             Self::Tls(tls) => return tls.poll_peek(cx, space),
@@ -289,7 +290,6 @@ impl Io {
 
     /// Shuts down the write side after complete data. Unlike [`Self::poll_shutdown`], this waits until the socket has
     /// room for TLS's `close_notify`, so the caller needs a timeout. Further calls have no effect.
-    #[doc(hidden)]
     #[inline]
     pub fn poll_finish(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
@@ -338,7 +338,7 @@ impl Io {
     ///
     /// # Errors
     /// Fails if registration fails. The connection is then unchanged.
-    pub fn move_here(&mut self) -> io::Result<()> {
+    pub(crate) fn move_here(&mut self) -> io::Result<()> {
         match self {
             Self::Tls(tls) => return tls.move_here(),
             Self::Lazy(lazy) => {
@@ -383,7 +383,6 @@ impl Io {
     }
 
     /// Selects how an accepted or dialled TCP connection closes. Has no effect on other connections.
-    #[doc(hidden)]
     #[inline]
     pub fn set_closing(&mut self, closing: Closing) {
         match self {

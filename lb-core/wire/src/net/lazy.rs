@@ -146,7 +146,7 @@ impl Lazy {
 
     /// Reads into `space`. Zero bytes means EOF.
     #[inline]
-    pub fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+    pub(super) fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         if !self.reads_await_readiness {
             self.reads_await_readiness = true;
             match sys::recv(&self.socket, space) {
@@ -177,7 +177,11 @@ impl Lazy {
 
     /// Reads the first bytes of a message; see [`super::Io::poll_read_first`].
     #[inline]
-    pub fn poll_read_first(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+    pub(super) fn poll_read_first(
+        &mut self,
+        cx: &mut Context<'_>,
+        space: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         let length = space.len();
         if self.reads_await_readiness
             && let Some(registration) = &self.registration
@@ -193,7 +197,7 @@ impl Lazy {
 
     /// Writes a prefix of `bytes` and returns its length.
     #[inline]
-    pub fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    pub(super) fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let flags = self.send_flags();
         self.poll_write_with(
             cx,
@@ -209,7 +213,7 @@ impl Lazy {
 
     /// Performs a vectored write and returns the number of bytes written.
     #[inline]
-    pub fn poll_write_vectored(
+    pub(super) fn poll_write_vectored(
         &mut self,
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
@@ -223,7 +227,7 @@ impl Lazy {
 
     /// Polls for read readiness, which includes EOF and errors.
     #[inline]
-    pub fn poll_read_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(super) fn poll_read_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.reads_await_readiness {
             return Poll::Ready(Ok(()));
         }
@@ -241,7 +245,6 @@ impl Lazy {
     }
 
     /// Returns whether the socket is registered with the event loop.
-    #[doc(hidden)]
     #[inline]
     pub fn is_registered(&self) -> bool {
         self.registration.is_some()
@@ -283,14 +286,14 @@ impl Lazy {
     }
 
     /// Copies received data without consuming it. Zero bytes means EOF.
-    pub fn poll_peek(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+    pub(super) fn poll_peek(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         let peek =
             |socket: &TcpStream| Ok(nix::sys::socket::recv(socket.as_raw_fd(), space, MsgFlags::MSG_PEEK)?);
         self.poll_read_with(cx, peek, |_| false)
     }
 
     /// Splices received data into an empty pipe. Zero bytes means EOF.
-    pub fn poll_splice_from(
+    pub(super) fn poll_splice_from(
         &mut self,
         cx: &mut Context<'_>,
         pipe: BorrowedFd<'_>,
@@ -300,7 +303,7 @@ impl Lazy {
     }
 
     /// Splices data from a non-empty pipe to the socket.
-    pub fn poll_splice_to(
+    pub(super) fn poll_splice_to(
         &mut self,
         cx: &mut Context<'_>,
         pipe: BorrowedFd<'_>,
@@ -311,7 +314,7 @@ impl Lazy {
 
     /// Shuts down the write side.
     #[inline]
-    pub fn shutdown(&self) -> io::Result<()> {
+    pub(super) fn shutdown(&self) -> io::Result<()> {
         if self.is_closing { Ok(()) } else { self.socket.shutdown(Shutdown::Write) }
     }
 
@@ -323,7 +326,7 @@ impl Lazy {
 
     /// Returns the file descriptor, for socket options.
     #[inline]
-    pub fn fd(&self) -> BorrowedFd<'_> {
+    pub(super) fn fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
 }

@@ -29,7 +29,6 @@ impl Marking {
 
     /// Applies the marks to any kind of socket. As in HAProxy, errors are ignored.
     #[cold]
-    #[doc(hidden)]
     pub fn apply_to(self, fd: std::os::fd::BorrowedFd<'_>) {
         let Self { mark, tos } = self;
         let socket = SockRef::from(&fd);

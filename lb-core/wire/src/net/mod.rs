@@ -26,7 +26,6 @@ pub use lazy::{Acceptor as TcpAcceptor, Lazy};
 pub use marking::Marking;
 pub use probes::Probes;
 pub use tls::Tls;
-#[doc(hidden)]
 pub use {
     abstract_name::marked_name, closing::Closing, socket_options::Namespace, socket_options::SocketOptions,
     socket_options::is_dual_stack_by_default,

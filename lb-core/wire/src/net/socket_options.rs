@@ -63,7 +63,6 @@ impl SocketOptions {
     ///
     /// # Errors
     /// Fails if the socket does not support TCP MD5 signatures.
-    #[doc(hidden)]
     pub fn apply_md5_key(&self, socket: &Socket) -> io::Result<()> {
         let Some(key) = &self.md5_key else { return Ok(()) };
         set_md5_key(socket, socket.domain()?, key.as_bytes())
@@ -159,7 +158,6 @@ impl Namespace {
     }
 
     /// Returns the number that identifies the namespace in any process.
-    #[doc(hidden)]
     pub fn inode(&self) -> u64 {
         self.inode
     }

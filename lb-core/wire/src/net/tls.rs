@@ -86,7 +86,6 @@ impl Tls {
 
     /// Waits until the socket has the peer's first bytes, and returns whether the peer has closed. The handshake
     /// reports any error.
-    #[doc(hidden)]
     pub fn poll_first_bytes(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         match self.stream.get_mut() {
             Io::Lazy(socket) => socket.poll_input(cx).map(|_| socket.has_peer_closed),
@@ -177,7 +176,7 @@ impl Tls {
     }
 
     /// Returns the underlying connection.
-    pub fn io(&self) -> &Io {
+    fn io(&self) -> &Io {
         self.stream.get_ref()
     }
 
@@ -188,12 +187,12 @@ impl Tls {
     }
 
     /// Returns the file descriptor of the underlying connection.
-    pub fn fd(&self) -> BorrowedFd<'_> {
+    pub(super) fn fd(&self) -> BorrowedFd<'_> {
         self.io().fd()
     }
 
     /// Reads decrypted data into `space`. Zero bytes means EOF.
-    pub fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+    pub(super) fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         if let Some(count) = self.copy_early(space, true) {
             return Poll::Ready(Ok(count));
         }
@@ -223,13 +222,12 @@ impl Tls {
 
     /// Returns the TLS library's first error after the handshake. In TLS 1.3, a server's refusal of the client
     /// certificate arrives only then.
-    #[doc(hidden)]
     pub fn read_error(&self) -> Option<&ErrorStack> {
         self.read_error.as_deref()
     }
 
     /// Copies decrypted data without consuming it.
-    pub fn poll_peek(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+    pub(super) fn poll_peek(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         if let Some(count) = self.copy_early(space, false) {
             return Poll::Ready(Ok(count));
         }
@@ -248,7 +246,7 @@ impl Tls {
     }
 
     /// Polls for read readiness, including data buffered in the TLS library.
-    pub fn poll_read_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(super) fn poll_read_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.needs_socket_input {
             return self.stream.get_mut().poll_read_ready(cx);
         }
@@ -258,7 +256,7 @@ impl Tls {
     }
 
     /// Encrypts and writes a prefix of `bytes`.
-    pub fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    pub(super) fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let stream = Pin::new(&mut self.stream);
         match &mut self.record_limit {
             None => stream.poll_write(cx, bytes),
@@ -268,7 +266,7 @@ impl Tls {
 
     /// Encrypts and writes data from `parts`, and returns the number of bytes written. Small parts are
     /// joined into one TLS record instead of getting a record each.
-    pub fn poll_write_vectored(
+    pub(super) fn poll_write_vectored(
         &mut self,
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
@@ -289,7 +287,7 @@ impl Tls {
     }
 
     /// Sends `close_notify` and shuts down the write side of the underlying connection.
-    pub fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(super) fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // The alert is sent here, so the destructor must not send it again.
         self.skip_close_notify();
         match Pin::new(&mut self.stream).poll_shutdown(cx) {
@@ -324,7 +322,7 @@ impl Tls {
     }
 
     /// Suppresses `close_notify` on close.
-    pub fn skip_close_notify(&self) {
+    pub(super) fn skip_close_notify(&self) {
         self.omits_close_notify.store(true, Relaxed);
     }
 }

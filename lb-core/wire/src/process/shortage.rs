@@ -132,7 +132,6 @@ pub fn take_event() -> Option<Event> {
 }
 
 /// Returns the resources that have been short within `time`.
-#[doc(hidden)]
 pub fn recent(time: Duration) -> Vec<Resource> {
     SHORTAGES
         .lock()
@@ -241,7 +240,6 @@ pub fn set_memory(level: Memory) {
 
 /// Sets the level of memory in a cgroup with a limit of `limit` bytes. If the level is `Critical`, `is_shedding` makes
 /// all threads end their active sessions until the next call.
-#[doc(hidden)]
 pub fn set_cgroup_shortage(limit: u64, level: Memory, is_shedding: bool) {
     let bits = match level {
         Memory::Sufficient => 0,
@@ -254,13 +252,11 @@ pub fn set_cgroup_shortage(limit: u64, level: Memory, is_shedding: bool) {
 }
 
 /// Ends the effects of [`set_cgroup_shortage`] on traffic.
-#[doc(hidden)]
 pub fn clear_cgroup_shortage() {
     replace_bits(CGROUP_BITS, 0);
 }
 
 /// Returns the cgroup's limit in bytes if that, and not `-m`, caused the latest shortage of memory.
-#[doc(hidden)]
 pub fn exhausted_cgroup_limit() -> Option<u64> {
     let limit = CGROUP_LIMIT.load(Relaxed);
     (limit > 0).then_some(limit)

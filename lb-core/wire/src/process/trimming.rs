@@ -30,7 +30,6 @@ pub fn record_freed(bytes: usize) {
 }
 
 /// Makes each traffic thread trim its heap at its next upkeep.
-#[doc(hidden)]
 pub fn request() {
     record_freed(MIN_FREED);
 }

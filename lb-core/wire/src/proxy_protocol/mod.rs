@@ -77,7 +77,7 @@ impl Kind {
     ///
     /// # Errors
     /// Returns the reason if the header is missing, incomplete or invalid.
-    pub fn parse(self, bytes: &[u8]) -> Result<(Header, usize), Refused> {
+    fn parse(self, bytes: &[u8]) -> Result<(Header, usize), Refused> {
         match self {
             Self::Proxy => parse(bytes),
             Self::NetScaler(magic) => netscaler::parse(bytes, magic),

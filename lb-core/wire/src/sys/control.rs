@@ -22,7 +22,7 @@ pub(super) struct Control {
 }
 
 impl Control {
-    pub(super) const EMPTY: Self = Self { bytes: [0; CAPACITY], length: 0 };
+    const EMPTY: Self = Self { bytes: [0; CAPACITY], length: 0 };
 
     /// Returns the messages that select a datagram's source address, and that split it into segments.
     pub(super) fn for_sending(source: Option<IpAddr>, segment_size: Option<u16>) -> Self {

@@ -246,7 +246,6 @@ pub fn send_messages<'a>(
 }
 
 /// Returns how much of the send buffer is occupied by datagrams that have not left this host.
-#[doc(hidden)]
 pub fn queued_size(socket: &Socket) -> usize {
     let mut size: libc::c_int = 0;
     // SAFETY: the request writes one integer. After a failure, `size` is still 0.

@@ -21,7 +21,6 @@ pub fn duplicate(number: RawFd) -> io::Result<OwnedFd> {
 ///
 /// # Errors
 /// Fails if `socket` is another kind of file.
-#[doc(hidden)]
 pub fn socket_inode(socket: &impl std::os::fd::AsFd) -> io::Result<u64> {
     let status = nix::sys::stat::fstat(socket)?;
     if status.st_mode & libc::S_IFMT != libc::S_IFSOCK {

@@ -34,7 +34,6 @@ impl<T: Default> PerThread<T> {
 
     /// Like [`Self::new`], but each value is created on first use. This saves memory for objects that exist by the
     /// thousand, such as servers.
-    #[doc(hidden)]
     pub fn sparse(threads: usize) -> Self {
         Self {
             slots: (0..threads.clamp(1, MAX_THREADS)).map(|_| OnceLock::new()).collect(),
@@ -58,7 +57,6 @@ impl<T> PerThread<T> {
 
     /// Returns the value of `thread` for writing, and creates it if necessary. An index that is out of range selects
     /// the last value.
-    #[doc(hidden)]
     #[cold]
     #[inline(never)]
     pub fn of_thread(&self, thread: usize) -> &T {
@@ -69,7 +67,6 @@ impl<T> PerThread<T> {
     }
 
     /// Returns the value of `thread` for reading, if it exists.
-    #[doc(hidden)]
     #[inline]
     pub fn get(&self, thread: usize) -> Option<&T> {
         self.slots.get(thread)?.get().map(|padded| &padded.0)
@@ -82,7 +79,6 @@ impl<T> PerThread<T> {
     }
 
     /// Records a change that was made through an iterator.
-    #[doc(hidden)]
     pub fn mark_changed(&self) {
         self.has_changed.store(true, Ordering::Release);
     }
@@ -90,19 +86,16 @@ impl<T> PerThread<T> {
     /// Returns whether this is the first call, or a value has been requested for writing since the last one. That
     /// write may still follow, so the caller must also read the values after its next call. Only one reader may use
     /// this.
-    #[doc(hidden)]
     pub fn take_changed(&self) -> bool {
         self.has_changed.load(Ordering::Relaxed) && self.has_changed.swap(false, Ordering::Acquire)
     }
 
     /// Returns whether no thread has a value yet.
-    #[doc(hidden)]
     pub fn is_unused(&self) -> bool {
         self.iter().next().is_none()
     }
 
     /// Returns the number of threads.
-    #[doc(hidden)]
     #[inline]
     pub fn threads(&self) -> usize {
         self.slots.len()

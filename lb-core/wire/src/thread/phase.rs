@@ -82,7 +82,6 @@ thread_local! {
 
 /// Returns whether a soft stop requires the client connection with the sequence number `connection` to close.
 #[inline]
-#[doc(hidden)]
 pub fn must_close(connection: u64) -> bool {
     if phase() < Phase::Draining {
         return false;
@@ -101,7 +100,6 @@ thread_local! {
 }
 
 /// Records that a new worker serves the calling thread's listening sockets, and starts the grace period.
-#[doc(hidden)]
 pub fn supersede() {
     let was_superseded = IS_SUPERSEDED.replace(true);
     if !was_superseded && let Ok(runtime) = tokio::runtime::Handle::try_current() {
@@ -118,7 +116,6 @@ pub fn supersede() {
 /// Returns whether a new worker serves the listening sockets. The sockets are shared, so this worker must no longer
 /// change their state.
 #[inline]
-#[doc(hidden)]
 pub fn is_superseded() -> bool {
     IS_SUPERSEDED.get()
 }
@@ -126,7 +123,6 @@ pub fn is_superseded() -> bool {
 /// Returns whether a connection that must close may still start a request, because this worker was only just
 /// superseded.
 #[inline]
-#[doc(hidden)]
 pub fn is_in_grace_period() -> bool {
     IS_IN_GRACE_PERIOD.get()
 }
@@ -159,7 +155,7 @@ pub struct PhaseWatch(usize);
 impl PhaseWatch {
     /// Returns the key to pass to [`wake`].
     #[inline]
-    pub fn key(&self) -> usize {
+    pub(crate) fn key(&self) -> usize {
         self.0
     }
 }
@@ -172,7 +168,7 @@ pub fn phase_watchers() -> usize {
 
 /// Wakes the task registered under `key`.
 #[inline]
-pub fn wake(key: usize) {
+pub(crate) fn wake(key: usize) {
     WATCHERS.with_borrow(|watchers| {
         if let Some(Watcher { waker, .. }) = watchers.get(key) {
             waker.wake_by_ref();

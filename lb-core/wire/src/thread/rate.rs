@@ -36,7 +36,6 @@ impl Rate {
 
     /// Returns the rate at `millis` without rounding, in thousandths of an event per second.
     #[inline]
-    #[doc(hidden)]
     pub fn thousandths(&self, millis: u64) -> u64 {
         let second = millis / 1000;
         let elapsed = millis % 1000;
@@ -51,8 +50,7 @@ impl Rate {
     }
 
     /// Returns the time of the last event, in seconds since process start.
-    #[doc(hidden)]
-    pub fn last_second(&self) -> u64 {
+    fn last_second(&self) -> u64 {
         self.second.get()
     }
 
@@ -78,7 +76,6 @@ impl Rate {
 impl<T> PerThread<T> {
     /// Returns the number of events that all threads counted in the second before `millis`. Rounds only the
     /// total, because rounding each thread's rate would lose up to one event per thread.
-    #[doc(hidden)]
     pub fn rate(&self, millis: u64, select: impl Fn(&T) -> &Rate) -> u64 {
         self.sum(|value| select(value).thousandths(millis)) / 1000
     }

@@ -30,7 +30,7 @@ impl RateLimit {
 
     /// Copies the current limit from `previous` if a reload did not change the configured limit. This
     /// preserves a value set through the runtime API.
-    pub fn inherit(&self, previous: &Self) {
+    fn inherit(&self, previous: &Self) {
         if self.configured == previous.configured {
             self.set_max(previous.max());
         }
@@ -43,7 +43,6 @@ impl RateLimit {
     }
 
     /// Returns the limit in the configuration.
-    #[doc(hidden)]
     pub fn configured(&self) -> u32 {
         self.configured
     }
@@ -60,7 +59,6 @@ impl RateLimit {
 
     /// Returns the percentage of the events in the second before `millis` that `subset` did not count, rounded
     /// down. Returns 0 if there were no events.
-    #[doc(hidden)]
     pub fn percent_outside(&self, subset: &Self, millis: u64) -> u64 {
         // Rounding the two rates to whole events first would distort the ratio at low rates.
         let all = self.rate.sum(|rate| rate.thousandths(millis));

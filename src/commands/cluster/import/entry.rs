@@ -17,7 +17,7 @@ impl Entry {
     }
 
     /// Returns the word at `index`, or an empty string.
-    pub(super) fn word(&self, index: usize) -> &str {
+    fn word(&self, index: usize) -> &str {
         self.words.get(index).map_or("", String::as_str)
     }
 

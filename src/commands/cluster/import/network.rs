@@ -9,7 +9,7 @@ use std::net::IpAddr;
 #[derive(Clone)]
 pub(super) struct Vip {
     pub(super) ip: IpAddr,
-    pub(super) prefix: Option<u8>,
+    prefix: Option<u8>,
     pub(super) interface: Option<String>,
     pub(super) label: Option<String>,
 }

@@ -106,7 +106,7 @@ impl WorldWrapper for Collector<'_> {
 
 /// Bundles `config` with its files from the directory `source`. Also returns the paths that a push cannot carry.
 /// Errors are left to the nodes, which may have files that this machine lacks.
-pub(crate) fn collect(
+pub(super) fn collect(
     config: Vec<u8>,
     source: &Path,
     node: &Stored,

@@ -31,7 +31,7 @@ use submit::{Request, submit};
 /// The node answers only after any validation that is in progress.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(330);
 
-pub(crate) const USAGE: &str = "\
+pub(super) const USAGE: &str = "\
 Usage: lb cluster push [OPTIONS] FILE
 
 Validates FILE on all nodes, replaces their configuration files with it and reloads them. All nodes roll back
@@ -57,7 +57,7 @@ const PUSHES_DISABLED: &str = "This lb does not accept pushes. Add 'shared-confi
                                'cluster' section, and reload.";
 
 /// Outcome of a configuration push, with the text to print.
-pub(crate) enum PushOutcome {
+enum PushOutcome {
     /// All reachable nodes run the new configuration.
     Done(String),
     /// The push was rejected or rolled back; all nodes run their previous configuration.

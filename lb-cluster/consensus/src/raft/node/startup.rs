@@ -35,11 +35,9 @@ use tokio::net::{TcpListener, UdpSocket};
 const QUARANTINE_FACTOR: f64 = 1.2;
 
 /// Creates the task that passes the requests of other nodes to the service.
-#[doc(hidden)]
 pub type Listen = Box<dyn FnOnce(ListenerConfig, Service) -> BoxFuture<'static, ()> + Send>;
 
 /// Listens on the cluster port, also for the other Raft instances in `registry`.
-#[doc(hidden)]
 pub fn listen_on(
     tcp: std::net::TcpListener,
     udp: Option<std::net::UdpSocket>,
@@ -62,7 +60,6 @@ pub fn listen_on(
 }
 
 /// Shares the port of the Raft instance that owns `registry`.
-#[doc(hidden)]
 pub fn listen_on_shared_port(registry: ServiceRegistry<Service>) -> Listen {
     Box::new(|config, service| {
         Box::pin(registry.answer(config.caller, config.roster, config.counters, service))
@@ -74,7 +71,6 @@ impl Node {
     /// lease that this node acknowledged before it restarted.
     ///
     /// The future is boxed so that openraft's generic code is compiled in this crate only.
-    #[doc(hidden)]
     pub fn join(
         setup: NodeSetup,
         replica: Arc<Replica>,

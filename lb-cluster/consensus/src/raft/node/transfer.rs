@@ -33,7 +33,6 @@ impl Node {
     /// the disks by waiting until these nodes have written a new log entry.
     ///
     /// Returns false if this node is not the leader. The caller must apply a timeout.
-    #[doc(hidden)]
     pub async fn confirm_electable(&self, successor: NodeId) -> bool {
         if !self.test_disks(successor).await {
             return false;
@@ -163,7 +162,6 @@ impl Node {
     }
 
     /// Returns whether this node is postponing its own campaign so that an election delayed by a slow disk can finish.
-    #[doc(hidden)]
     pub fn awaits_election(&self) -> bool {
         self.round.is_running()
     }

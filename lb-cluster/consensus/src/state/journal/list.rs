@@ -65,14 +65,12 @@ impl Journal {
     }
 
     /// Returns the hash of the file content to which the latest stored edit of `list` was made.
-    #[doc(hidden)]
     pub fn latest_base(&self, list: &str) -> Option<u64> {
         let position = self.index.latest_of_list(list)?;
         self.entries.get(&position).map(|entry| entry.base)
     }
 
     /// Returns whether the journal would drop `edit` as redundant.
-    #[doc(hidden)]
     pub fn skips(&self, list: &str, edit: &PatternEdit, base: u64) -> bool {
         self.admit_edit(list, edit, base) == Admission::Skip
     }

@@ -268,7 +268,6 @@ impl Journal {
     }
 
     /// Returns the log index of the latest change, or 0 if there is none.
-    #[doc(hidden)]
     pub fn last_index(&self) -> u64 {
         let entry = self.entries.last_key_value().map_or(0, |(position, _)| position.index);
         entry.max(self.tombstones.back().map_or(0, |tombstone| tombstone.index))

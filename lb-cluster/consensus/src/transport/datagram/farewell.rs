@@ -17,7 +17,7 @@ const MAX_PEERS: usize = 22;
 
 /// Identifier of one run of a Raft node: the SHA-256 hash of its [`RunSecret`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RunId([u8; 32]);
+pub(crate) struct RunId([u8; 32]);
 
 /// Random value that stays on its machine until the run has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

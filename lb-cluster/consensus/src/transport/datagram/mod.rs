@@ -16,7 +16,8 @@ mod server;
 pub(crate) use client::{Client, Grant};
 pub use farewell::Farewell;
 pub(crate) use farewell::{RunId, RunSecret};
-pub use port::{Endpoint, Port, Received};
+pub use port::Port;
+pub(crate) use port::{Endpoint, Received};
 pub(crate) use server::Request;
 
 /// Response to a request, or the reason for refusing it.

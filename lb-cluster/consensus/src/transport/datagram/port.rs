@@ -24,7 +24,7 @@ const QUEUE_CAPACITY: usize = 64;
 const RECEIVE_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Message for the handler of an [`Endpoint`].
-pub enum Received {
+pub(crate) enum Received {
     Request(Request),
     /// The peer process with this ID has died, and its machine serves no VIP.
     Farewell(RunId),
@@ -76,7 +76,7 @@ impl Port {
 }
 
 /// Datagram client and server of one Raft instance.
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     pub(crate) address: SocketAddr,
     pub(crate) secret: RunSecret,
     port: Port,

@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 pub(super) const REPLAY_WINDOW: usize = 64;
 
 /// Authenticated request that has not been received before.
-pub struct Request {
+pub(crate) struct Request {
     pub(crate) peer: Member,
     /// The run of `peer` that sent the request.
     pub(crate) run: RunId,

@@ -8,24 +8,24 @@ use serde::de::DeserializeOwned;
 use std::time::Duration;
 
 /// Timeout for a request to another node.
-pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Recipient of a push request: this node or a peer.
-pub(crate) enum Endpoint {
+pub(super) enum Endpoint {
     Local,
     Remote(Box<Line>),
 }
 
 /// Push recipients with their node names.
-pub(crate) type Endpoints = Vec<(String, Endpoint)>;
+pub(super) type Endpoints = Vec<(String, Endpoint)>;
 
 /// Returns an endpoint for each non-witness voter, sorted by name.
-pub(crate) fn voter_endpoints(node: &Node, me: &str) -> Endpoints {
+pub(super) fn voter_endpoints(node: &Node, me: &str) -> Endpoints {
     endpoints(node, me, false)
 }
 
 /// Returns an endpoint for each witness, sorted by name.
-pub(crate) fn witness_endpoints(node: &Node, me: &str) -> Endpoints {
+pub(super) fn witness_endpoints(node: &Node, me: &str) -> Endpoints {
     endpoints(node, me, true)
 }
 
@@ -46,7 +46,7 @@ fn endpoints(node: &Node, me: &str, is_witness: bool) -> Endpoints {
     endpoints
 }
 
-pub(crate) async fn send_request(
+pub(super) async fn send_request(
     files: &Files,
     me: &str,
     endpoint: &mut Endpoint,

@@ -99,7 +99,6 @@ impl ConfigFile {
     }
 
     /// Returns the content of `name` from before the edits on this node.
-    #[doc(hidden)]
     pub fn base(&self, name: &str) -> Content {
         let content = self
             .installed_files()
@@ -110,7 +109,6 @@ impl ConfigFile {
     }
 
     /// Returns the list `name` as it was loaded, or nothing if it is unknown or too large.
-    #[doc(hidden)]
     pub fn loaded_list(&self, name: &str) -> Option<Vec<u8>> {
         if !self.loaded.lists.contains(name) {
             return None;
@@ -119,7 +117,6 @@ impl ConfigFile {
     }
 
     /// Returns the encoded differences of the lists and certificates from their [bases](Self::base).
-    #[doc(hidden)]
     pub fn local_edits(&self) -> Vec<u8> {
         let mut edits = LocalEdits { lists: self.loaded.lists.clone(), ..LocalEdits::default() };
         let mut remaining = MAX_REPORTED_SIZE;

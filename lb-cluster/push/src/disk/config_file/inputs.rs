@@ -38,7 +38,6 @@ impl ConfigFile {
     }
 
     /// Returns whether the undo record of version `number` lists a change to a file.
-    #[doc(hidden)]
     pub fn has_changes(&self, number: u64) -> bool {
         let records = self.undo_records(&[number]).unwrap_or_default();
         records.iter().any(|record| !record.undo.changes.is_empty())
@@ -49,7 +48,6 @@ impl ConfigFile {
     ///
     /// An empty `versions` selects the installed version, for the rollback of a failed trial. Its undo record is read
     /// from the data directory, because the archive has none for versions from `lb cluster store`.
-    #[doc(hidden)]
     pub fn displaced_commands(&self, versions: &[u64]) -> Result<Vec<u8>, String> {
         let mut records = self.undo_records(versions).unwrap_or_default();
         if versions.is_empty()

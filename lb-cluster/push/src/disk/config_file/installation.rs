@@ -17,12 +17,11 @@ impl ConfigFile {
     ///
     /// # Errors
     /// Fails on an I/O error, leaving the file unchanged.
-    pub fn install(&self, number: u64, text: &[u8]) -> Result<(), String> {
+    pub(super) fn install(&self, number: u64, text: &[u8]) -> Result<(), String> {
         self.install_with(number, text, &InstallOptions::default()).map(drop)
     }
 
     /// Like [`Self::install`], but takes `options` and returns what it has written.
-    #[doc(hidden)]
     pub fn install_with(
         &self,
         number: u64,

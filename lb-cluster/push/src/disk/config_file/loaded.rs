@@ -18,7 +18,6 @@ const MAX_SIZE: u64 = 64 << 20;
 const MAX_REPORTED_LINES: usize = 10_000;
 
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct LoadedFile {
     pub content: Arc<[u8]>,
     pub modified: Option<SystemTime>,

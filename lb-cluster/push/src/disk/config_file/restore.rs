@@ -20,7 +20,6 @@ impl ConfigFile {
     }
 
     /// Like [`Self::restore`], and returns what it has written.
-    #[doc(hidden)]
     pub fn restore_files(&self) -> Result<Written, String> {
         let Some(install_record) = self.install_record()? else {
             return Err("no pushed version is installed".to_owned());

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Hashes of a configuration, each with its dependencies. A new worker inherits them as JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Hashes {
+pub(crate) struct Hashes {
     /// The sections that no proxy names, such as `global`.
     global: u64,
     /// Each proxy's hashes, at the positions below. A frontend and a backend with the same name share one entry.
@@ -29,7 +29,7 @@ const FORWARDING: usize = 1;
 const TIMEOUTS: usize = 2;
 
 impl Hashes {
-    pub(crate) fn new(plan: &Plan) -> Self {
+    pub(super) fn new(plan: &Plan) -> Self {
         let index = DependencyIndex::new(plan);
         let tls_files = pinned::hash(&plan.store.file_hashes());
         let mut proxies: BTreeMap<String, [u64; 3]> = BTreeMap::new();
@@ -79,7 +79,7 @@ fn only_refuses(rule: &Rule) -> bool {
 
 /// The sections that a change has touched, by name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct ChangeScope {
+pub(crate) struct ChangeScope {
     is_global: bool,
     /// The sections whose own lines or files have changed.
     pub(super) changed: BTreeSet<String>,
@@ -92,7 +92,7 @@ pub struct ChangeScope {
 }
 
 impl ChangeScope {
-    pub(crate) fn between(before: &Hashes, plan: &Plan) -> Self {
+    pub(super) fn between(before: &Hashes, plan: &Plan) -> Self {
         let after = Hashes::new(plan);
         let changed = |position: usize| -> BTreeSet<String> {
             let differs = |(name, hashes): &(&String, &[u64; 3])| {

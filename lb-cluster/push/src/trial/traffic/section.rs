@@ -21,7 +21,7 @@ const MAX_SILENCE: f64 = 10.0;
 /// A section before the change. A new worker inherits it as JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct SectionBaseline {
+pub(crate) struct SectionBaseline {
     pub(super) tally: Tally,
     /// The time that `tally` covers.
     pub(super) time: Duration,

@@ -23,7 +23,7 @@ const MAX_NAMES: usize = 5;
 /// The sections that had traffic before a change, by a description such as `backend web`. A new worker inherits it as
 /// JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct History(BTreeMap<String, SectionBaseline>);
+pub(crate) struct History(BTreeMap<String, SectionBaseline>);
 
 struct Section<'a> {
     name: &'a str,
@@ -106,7 +106,7 @@ pub(super) struct Sections {
     /// The monitors by section description. The flag is true if the section's own lines have changed.
     monitors: BTreeMap<String, (SectionMonitor, bool)>,
     last_added: Instant,
-    pub(super) requests: usize,
+    requests: usize,
 }
 
 impl Sections {

@@ -22,7 +22,7 @@ const MAX_NOTES: usize = 20;
 
 /// The traffic before a change. Nodes exchange it with postcard, and a new worker inherits it as JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Baseline {
+pub(crate) struct Baseline {
     /// The latest samples of each frontend.
     samples: BTreeMap<String, Vec<Sample>>,
     pub(super) frontends: BTreeSet<String>,
@@ -44,7 +44,7 @@ impl Baseline {
 
     /// Adds another node's samples for the frontends that had hardly any traffic on this node. They are the baseline
     /// if a virtual IP (VIP) moves here during the trial.
-    pub fn supplement(&mut self, other: Self) {
+    pub(crate) fn supplement(&mut self, other: Self) {
         self.frontends.extend(other.frontends);
         self.backends.extend(other.backends);
         for (frontend, theirs) in other.samples {

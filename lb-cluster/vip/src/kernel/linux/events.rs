@@ -20,13 +20,13 @@ const CHANGE_NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Linux {
     /// Returns the descriptors that become readable when [`Self::take_events`] has kernel events to return.
-    pub fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+    pub(crate) fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let sockets = self.interfaces.iter().flat_map(|interface| &interface.conflict_sockets);
         [self.route_events.as_fd(), self.filter_events.as_fd()].into_iter().chain(sockets.map(AsFd::as_fd))
     }
 
     /// Returns the kernel events since the last call.
-    pub fn take_events(&mut self) -> KernelEvents {
+    pub(crate) fn take_events(&mut self) -> KernelEvents {
         let mut changes = KernelEvents::default();
         self.read_nftables_events(&mut changes);
         self.read_route_events(&mut changes);

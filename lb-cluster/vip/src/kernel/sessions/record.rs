@@ -88,7 +88,6 @@ pub(super) enum Refusal {
 
 impl Backlog {
     /// Returns whether this comes from the frozen sockets of a planned move, whose record has exact positions.
-    #[doc(hidden)]
     pub fn is_from_planned_move(&self) -> bool {
         self.timestamp.is_some()
     }
@@ -153,7 +152,7 @@ impl Record {
     }
 
     /// Returns whether both peers have sent their FIN.
-    pub fn is_closed(&self) -> bool {
+    fn is_closed(&self) -> bool {
         self.positions.iter().all(|position| position.is_closed)
     }
 

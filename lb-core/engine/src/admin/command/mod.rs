@@ -115,7 +115,7 @@ impl Call<'_> {
     }
 
     /// Returns the numeric ID of the proxy that `word`, a name or `#ID`, denotes.
-    pub(super) fn proxy_id(&self, word: &str) -> Option<u32> {
+    fn proxy_id(&self, word: &str) -> Option<u32> {
         let frontend = self.plan.frontend_named(&ids::frontend_name(self.plan, word));
         let backend =
             || self.plan.backends.find(&ids::backend_name(self.plan, word)).map(|backend| backend.id);

@@ -10,16 +10,15 @@ use tokio::io::AsyncReadExt;
 
 /// A command with its client's rights. The words are never joined into a line, so they need no escaping.
 #[derive(Clone, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Invocation {
-    pub words: Vec<String>,
-    pub payload: Option<String>,
+    pub(crate) words: Vec<String>,
+    pub(crate) payload: Option<String>,
     #[serde(with = "LevelEncoding")]
-    pub level: Level,
-    pub may_write_cluster: bool,
-    pub is_expert: bool,
-    pub is_experimental: bool,
-    pub by: Requester,
+    pub(crate) level: Level,
+    pub(crate) may_write_cluster: bool,
+    pub(crate) is_expert: bool,
+    pub(crate) is_experimental: bool,
+    pub(crate) by: Requester,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -30,9 +29,8 @@ enum LevelEncoding {
     Admin,
 }
 
-#[doc(hidden)]
 impl Invocation {
-    pub fn new(words: Vec<String>, level: Level) -> Self {
+    pub(crate) fn new(words: Vec<String>, level: Level) -> Self {
         Self {
             words,
             payload: None,
@@ -48,7 +46,7 @@ impl Invocation {
     ///
     /// # Errors
     /// Returns the output of a command that has failed.
-    pub async fn run(self, context: &Context) -> Result<String, String> {
+    pub(crate) async fn run(self, context: &Context) -> Result<String, String> {
         context.active_plan.plan().tuning.install();
         let mut session = Session::new(
             ClientInfo { level: self.level, may_write_cluster: self.may_write_cluster, by: self.by },

@@ -26,29 +26,29 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Target and limits of one check.
 pub(crate) struct CheckTarget<'a> {
-    pub(crate) server: &'a Arc<Server>,
+    pub(super) server: &'a Arc<Server>,
     /// Address to check instead of the server's address.
-    pub(crate) address: Option<&'a ServerAddress>,
+    pub(super) address: Option<&'a ServerAddress>,
     /// Port to check instead of the server's port.
-    pub(crate) port: Option<u16>,
+    pub(super) port: Option<u16>,
     /// PROXY protocol header configured on the `server` line.
-    pub(crate) proxy_header: Option<Style>,
+    pub(super) proxy_header: Option<Style>,
     /// Whether this is a health check rather than an agent check.
-    pub(crate) is_health_check: bool,
+    pub(super) is_health_check: bool,
     /// The backend's timeouts.
-    pub(crate) timeouts: &'a Timeouts,
+    pub(super) timeouts: &'a Timeouts,
     /// The backend's `http-reuse` policy.
     pub(crate) reuse: HttpReuse,
     /// The check interval, which also limits the connect time.
-    pub(crate) inter: Duration,
+    pub(super) inter: Duration,
     /// Maximum number of response bytes to buffer.
-    pub(crate) bufsize: usize,
+    pub(super) bufsize: usize,
     /// Maximum number of headers in an HTTP response (`tune.http.maxhdr`).
-    pub(crate) max_headers: usize,
+    pub(super) max_headers: usize,
     /// `option accept-unsafe-violations-in-http-response`.
-    pub(crate) accepts_violations: bool,
+    pub(super) accepts_violations: bool,
     /// Context for evaluating expressions.
-    pub(crate) exchange: Option<Box<Exchange>>,
+    pub(super) exchange: Option<Box<Exchange>>,
 }
 
 /// State of a check in progress.
@@ -81,7 +81,7 @@ struct RunningCheck<'a> {
 
 /// Runs one health check. The callback `on_report` receives the result before the connection is closed, and
 /// returns the result to report.
-pub(crate) async fn run(
+pub(super) async fn run(
     script: &Script,
     mut target: CheckTarget<'_>,
     on_report: impl FnOnce(Report) -> Report,

@@ -41,18 +41,17 @@ impl Offered {
     }
 
     /// Wraps the descriptors that `Engine::offer_sockets` returned in the previous worker, in their original order.
-    #[doc(hidden)]
     pub fn from_predecessor(fds: Vec<OwnedFd>) -> Self {
         Self { sockets: Vec::new(), predecessor: Some(Offer::parse(fds)) }
     }
 
     /// Returns the number of sockets.
-    pub fn len(&self) -> usize {
+    fn len(&self) -> usize {
         self.sockets.len()
     }
 
     /// Returns true if no sockets were received.
-    pub fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.sockets.is_empty()
     }
 

@@ -125,7 +125,7 @@ impl Family {
     }
 
     /// Returns the Prometheus metric type.
-    pub(super) fn kind(self) -> proto::MetricType {
+    fn kind(self) -> proto::MetricType {
         match self {
             Self::Process(metric) if metric.counter => proto::MetricType::COUNTER,
             Self::Column(_, metric) if metric.counter => proto::MetricType::COUNTER,

@@ -40,7 +40,7 @@ pub(crate) fn file_path(section: &Section) -> String {
 
 /// Keeps an order's records in DNS until it is dropped.
 #[derive(Default)]
-pub(crate) struct Claim(Rc<()>);
+pub(super) struct Claim(Rc<()>);
 
 struct Entry {
     record: Txt,
@@ -113,12 +113,12 @@ impl Ledger {
         self.entries.borrow().is_empty()
     }
 
-    pub(crate) fn node_may_order(&self) -> bool {
+    pub(super) fn node_may_order(&self) -> bool {
         self.host.may_order_certificates()
     }
 
     /// Removes unclaimed records without waiting for the next interval.
-    pub(crate) fn wake(&self) {
+    pub(super) fn wake(&self) {
         self.wakeup.notify_one();
     }
 
@@ -196,7 +196,7 @@ impl Ledger {
     }
 
     /// Adds `record` to DNS for as long as `claim` exists. Other nodes leave it there until `reserved_until`.
-    pub(crate) async fn publish(
+    pub(super) async fn publish(
         &self,
         provider: &Arc<Provider>,
         record: &Txt,

@@ -42,7 +42,7 @@ impl Provider {
     }
 
     /// Returns the record that publishes `value` for `domain`.
-    pub(crate) async fn locate(&self, domain: &str, value: &str) -> Result<Txt, String> {
+    pub(super) async fn locate(&self, domain: &str, value: &str) -> Result<Txt, String> {
         let mut name = parse_name(&format!("_acme-challenge.{domain}."))?;
         for _ in 0..=MAX_ALIASES {
             // Follow a CNAME, unless the wildcard name has the same target. A wildcard CNAME does not delegate the

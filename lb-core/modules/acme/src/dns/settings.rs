@@ -81,13 +81,11 @@ impl Provider {
 }
 
 /// Returns the paths of all TSIG keys and hooks, which must not leave this node.
-#[doc(hidden)]
 pub fn private_files(config: &Config) -> Vec<String> {
     config.acmes.iter().flat_map(|acme| [KEY, HOOK].map(|word| path(config, acme, word))).flatten().collect()
 }
 
 /// Returns a message for each unusable TSIG key or hook. The caller must not have dropped its privileges.
-#[doc(hidden)]
 pub fn check_files(config: &Config) -> Vec<String> {
     let check = |acme: &Acme, keyword: &str| {
         let path = path(config, acme, keyword)?;

@@ -77,7 +77,7 @@ pub(super) struct SocketState {
     /// Whether bytes have arrived since the last immediate ACK.
     pub(super) needs_ack: bool,
     /// Number of live [`Socket`] handles. After a request, Pingora keeps its handle only if it pools the connection.
-    pub(super) sockets: u32,
+    sockets: u32,
     reader: Option<Waker>,
 }
 

@@ -52,7 +52,7 @@ impl ControlStreams {
         quic.send_stream(id).set_priority(1).is_ok()
     }
 
-    pub(crate) fn send_goaway(&mut self, first_rejected: StreamId) {
+    pub(super) fn send_goaway(&mut self, first_rejected: StreamId) {
         write_goaway(first_rejected.into(), &mut self.unsent);
     }
 

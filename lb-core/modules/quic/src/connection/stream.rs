@@ -24,7 +24,7 @@ pub(super) enum Stage {
 }
 
 pub(super) struct Stream {
-    pub(super) id: StreamId,
+    id: StreamId,
     pub(super) stage: Stage,
     pub(super) parser: RequestStream,
     max_fields_size: usize,

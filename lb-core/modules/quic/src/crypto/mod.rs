@@ -8,6 +8,6 @@ mod suite;
 mod token;
 
 pub(crate) use reset::ResetKey;
-pub use reset::set_cluster_key;
+pub(crate) use reset::set_cluster_key;
 pub(crate) use session::{ClientTls, OutcomeSlot, Tls};
 pub(crate) use token::Secret;

@@ -25,7 +25,7 @@ thread_local! {
 }
 
 /// Sets the secret from which the nodes of a cluster derive the reset tokens of connections to their VIPs.
-pub fn set_cluster_key(key: [u8; 32]) {
+pub(crate) fn set_cluster_key(key: [u8; 32]) {
     *CLUSTER_KEY.write() = Some(key);
 }
 

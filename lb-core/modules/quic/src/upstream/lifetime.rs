@@ -16,7 +16,7 @@ const LINGER_TIME: Duration = Duration::from_secs(2);
 const MAX_PING_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(super) struct Lifetime {
-    pub(super) server: Arc<Server>,
+    server: Arc<Server>,
     /// While the connection counts as idle: since when, and its number of requests at that time.
     idle: Option<(Instant, u64)>,
     /// Number of ACK frames received.

@@ -18,7 +18,7 @@ impl Health {
     }
 
     /// Sets the counter of a server that has not been checked yet (`init-state`).
-    pub fn assume(&mut self, state: InitState) {
+    pub(crate) fn assume(&mut self, state: InitState) {
         self.value = match state {
             InitState::FullyUp => self.top(),
             InitState::Up | InitState::Unset => self.rise,

@@ -2,11 +2,10 @@
 
 mod health;
 pub mod observe;
-#[doc(hidden)]
 pub mod pace;
 mod status;
 
 pub use health::Health;
-pub use observe::Event;
+pub(crate) use observe::Event;
 pub use pace::Pace;
 pub use status::{Outcome, Report, Status};

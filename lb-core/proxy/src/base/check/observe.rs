@@ -5,8 +5,7 @@ use haproxy_cfg_parser::model::Observe;
 
 /// Outcome of a connection or request to a server, observed in live traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // `text` describes each variant
-pub enum Event {
+pub(crate) enum Event {
     Connected,
     NotConnected,
     GoodResponse,
@@ -20,7 +19,7 @@ pub enum Event {
 
 impl Event {
     /// Returns the event's description for log messages.
-    pub fn text(self) -> &'static str {
+    pub(crate) fn text(self) -> &'static str {
         match self {
             Self::Connected => "L4 successful connection",
             Self::NotConnected => "L4 unsuccessful connection",
@@ -35,7 +34,7 @@ impl Event {
     }
 
     /// Returns whether the event is an error at `layer`, or `None` if that layer ignores it.
-    pub fn is_error(self, layer: Observe) -> Option<bool> {
+    pub(crate) fn is_error(self, layer: Observe) -> Option<bool> {
         match (self, layer) {
             (Self::NotConnected, _) => Some(true),
             (Self::Connected, Observe::Layer4) | (Self::GoodResponse, Observe::Layer7) => Some(false),
@@ -47,7 +46,7 @@ impl Event {
 
 /// Action taken after too many consecutive errors (manual 5.2 "on-error").
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Reaction {
+pub(crate) enum Reaction {
     /// Runs the next check sooner (`fastinter`).
     CheckSoon,
     /// Counts as one failed check (`fail-check`).
@@ -63,7 +62,7 @@ impl Reaction {
     /// Prepares this `on-error` action, which the caller completes by simulating one failed check. For
     /// example, `mark-down` lowers the rise/fall counter so that this failure marks the server down. Returns
     /// `false` if the caller should not simulate a failure.
-    pub fn prepare(self, health: &mut Health) -> bool {
+    pub(crate) fn prepare(self, health: &mut Health) -> bool {
         match self {
             Self::CheckSoon => return false,
             Self::FailCheck => {}

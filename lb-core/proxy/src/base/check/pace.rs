@@ -23,20 +23,20 @@ pub struct Pace {
 
 impl Pace {
     /// Returns the intervals for health checks.
-    pub fn of_health(options: &CheckOptions) -> Self {
+    pub(crate) fn of_health(options: &CheckOptions) -> Self {
         let inter = options.inter.unwrap_or(DEFAULT_INTERVAL);
         Self { inter, fast: options.fastinter.unwrap_or(inter), down: options.downinter.unwrap_or(inter) }
     }
 
     /// Returns the intervals for agent checks.
-    pub fn of_agent(options: &CheckOptions) -> Self {
+    pub(crate) fn of_agent(options: &CheckOptions) -> Self {
         let inter = options.agent.inter.or(options.inter).unwrap_or(DEFAULT_INTERVAL);
         Self { inter, fast: inter, down: inter }
     }
 
     /// Returns the time to the next check: `inter` when fully up, `downinter` when fully down,
     /// otherwise `fastinter`.
-    pub fn interval(&self, health: &Health, down: bool) -> Duration {
+    pub(crate) fn interval(&self, health: &Health, down: bool) -> Duration {
         if health.is_full() {
             self.inter
         } else if down && health.value() == 0 {

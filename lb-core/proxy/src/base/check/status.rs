@@ -23,7 +23,6 @@ pub enum Outcome {
 /// Detailed result of a check. The numeric values are those that `show servers state` prints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-#[allow(missing_docs)] // `text` describes each variant
 pub enum Status {
     Unknown = 0,
     #[default]
@@ -134,7 +133,7 @@ impl Status {
     }
 
     /// Parses a status name as used in the configuration, such as `L7OK`.
-    pub fn named(name: &str) -> Option<Self> {
+    pub(crate) fn named(name: &str) -> Option<Self> {
         const NAMED: [Status; 11] = [
             Status::L4Ok,
             Status::L4Timeout,
@@ -169,7 +168,7 @@ pub struct Report {
 }
 
 /// Maximum length of a report's description, in bytes.
-pub const MAX_INFO_LEN: usize = 127;
+const MAX_INFO_LEN: usize = 127;
 
 impl Report {
     /// Creates a report without a protocol code.
@@ -186,7 +185,7 @@ impl Report {
     }
 
     /// Formats the report for logs: `, reason: TEXT, code: N, info: "TEXT", check duration: Nms`.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         use std::fmt::Write;
         let mut out = format!(", reason: {}", self.status.text());
         if self.status.has_code() {

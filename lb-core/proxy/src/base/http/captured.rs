@@ -34,7 +34,13 @@ pub struct Capture {
 
 impl Capture {
     /// Captures a message received just now from client `src` on the given listener.
-    pub fn new(bytes: &[u8], size: usize, position: usize, src: Option<SocketAddr>, listener: u32) -> Self {
+    pub(crate) fn new(
+        bytes: &[u8],
+        size: usize,
+        position: usize,
+        src: Option<SocketAddr>,
+        listener: u32,
+    ) -> Self {
         Self {
             event: process::live().captured.fetch_add(1, Ordering::Relaxed),
             at: SystemTime::now(),
@@ -55,7 +61,7 @@ pub struct Captured(Mutex<Option<Arc<Capture>>>);
 
 impl Captured {
     /// Stores a capture, replacing the previous one.
-    pub fn put(&self, capture: Capture) {
+    pub(crate) fn put(&self, capture: Capture) {
         *self.0.lock() = Some(Arc::new(capture));
     }
 

@@ -8,17 +8,16 @@ pub struct Cases(HashMap<Box<[u8]>, Box<[u8]>>);
 
 impl Cases {
     /// Builds the map from header names written in the desired case, such as `Content-Length`.
-    pub fn new<'n>(names: impl Iterator<Item = &'n [u8]>) -> Self {
+    pub(crate) fn new<'n>(names: impl Iterator<Item = &'n [u8]>) -> Self {
         Self(names.map(|name| (name.to_ascii_lowercase().into(), name.into())).collect())
     }
 
     /// Returns whether no adjustments are configured.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Adjusts the header names in a serialised head, skipping the start line.
-    #[doc(hidden)]
     pub fn apply(&self, head: &mut [u8]) {
         let mut offset = next_line(head, 0);
         while let Some(line) = head.get_mut(offset..)

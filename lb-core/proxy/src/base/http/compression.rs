@@ -22,7 +22,7 @@ pub enum Algorithm {
 
 impl Algorithm {
     /// Returns the `Content-Encoding` token, or `None` for `identity`.
-    pub fn token(self) -> Option<&'static str> {
+    fn token(self) -> Option<&'static str> {
         match self {
             Self::Identity => None,
             Self::Gzip => Some("gzip"),
@@ -32,7 +32,6 @@ impl Algorithm {
 }
 
 /// A content coding that lb can produce.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Coding {
     /// An algorithm that HAProxy also has.
@@ -75,9 +74,7 @@ impl Coding {
 /// Settings from a section's `compression` directives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Compression {
-    #[doc(hidden)]
     pub requests: MessageSettings,
-    #[doc(hidden)]
     pub responses: MessageSettings,
     /// The `compression direction` setting, as `(compress requests, compress responses)`.
     direction: Option<(bool, bool)>,
@@ -86,7 +83,6 @@ pub struct Compression {
 }
 
 /// Compression settings for either requests or responses.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MessageSettings {
     /// The configured compression algorithms, in configuration order.
@@ -135,14 +131,13 @@ impl Compression {
     }
 
     /// Returns the `compression direction` setting as `(compress requests, compress responses)`.
-    #[doc(hidden)]
     pub fn direction(&self) -> (bool, bool) {
         self.direction.unwrap_or((false, true))
     }
 
     /// Returns the configured algorithm that the client prefers according to `Accept-Encoding`. Ignores `br`
     /// and `zstd`, which HAProxy does not have.
-    pub fn choose(&self, request: &Headers) -> Option<Algorithm> {
+    fn choose(&self, request: &Headers) -> Option<Algorithm> {
         match self.negotiate(request, |coding| matches!(coding, Coding::Classic(_)))? {
             Coding::Classic(algorithm) => Some(algorithm),
             Coding::Brotli | Coding::Zstd => None,
@@ -155,7 +150,6 @@ impl Compression {
     /// On a tie, `br` and `zstd` win, in configuration order. Other ties go to the coding that the client
     /// lists first, as in HAProxy. That rule alone would never select `br` or `zstd`, because browsers list
     /// `gzip` first.
-    #[doc(hidden)]
     pub fn negotiate(&self, request: &Headers, is_allowed: fn(Coding) -> bool) -> Option<Coding> {
         if request.first_of(HeaderId::UserAgent).is_some_and(has_broken_compression) {
             return None;

@@ -7,7 +7,7 @@ use std::fmt;
 
 /// The fault in a request or response that made lb respond with an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ErrorReason {
+pub(crate) enum ErrorReason {
     InvalidRequest(Defect),
     InvalidResponse(Defect),
     /// A TLS handshake arrived on a cleartext listener.

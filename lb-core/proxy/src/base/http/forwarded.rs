@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The value of a `for` or `by` parameter without its port, which RFC 7239 calls a node name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Name<'a> {
+pub(crate) enum Name<'a> {
     /// An IPv4 or IPv6 address.
     Ip(IpAddr),
     /// The `unknown` identifier.
@@ -16,7 +16,7 @@ pub enum Name<'a> {
 
 /// The port in a `for` or `by` parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Port<'a> {
+pub(crate) enum Port<'a> {
     /// A port number, never 0.
     Number(u16),
     /// An obfuscated port, starting with `_`.
@@ -29,11 +29,11 @@ pub struct Element<'a> {
     /// The `proto` parameter.
     pub proto: Option<&'a [u8]>,
     /// The `host` parameter.
-    pub host: Option<&'a [u8]>,
+    pub(crate) host: Option<&'a [u8]>,
     /// The `for` parameter.
-    pub client: Option<&'a [u8]>,
+    pub(crate) client: Option<&'a [u8]>,
     /// The `by` parameter.
-    pub proxy: Option<&'a [u8]>,
+    pub(crate) proxy: Option<&'a [u8]>,
 }
 
 /// Parser that returns a value and the remaining input.
@@ -41,7 +41,7 @@ type ValueParser = fn(&[u8]) -> Option<(&[u8], &[u8])>;
 
 /// Parses the value of a `Forwarded` header. Returns `None` if it is malformed. Once all four parameters
 /// (`proto`, `host`, `for` and `by`) have been read, the remaining input is ignored.
-pub fn element(mut text: &[u8]) -> Option<Element<'_>> {
+pub(crate) fn element(mut text: &[u8]) -> Option<Element<'_>> {
     let mut element = Element::default();
     loop {
         let split = text.iter().position(|byte| *byte == b'=')?;
@@ -73,7 +73,7 @@ pub fn element(mut text: &[u8]) -> Option<Element<'_>> {
 
 /// Parses a node identifier (RFC 7239 section 6) and returns its name, its optional port and the remaining
 /// input. A colon after the name must be followed by a port.
-pub fn node(text: &[u8]) -> Option<(Name<'_>, Option<Port<'_>>, &[u8])> {
+pub(crate) fn node(text: &[u8]) -> Option<(Name<'_>, Option<Port<'_>>, &[u8])> {
     let (name, rest) = node_name(text)?;
     let Some(port) = rest.strip_prefix(b":") else { return Some((name, None, rest)) };
     let (port, rest) = node_port(port)?;
@@ -81,7 +81,7 @@ pub fn node(text: &[u8]) -> Option<(Name<'_>, Option<Port<'_>>, &[u8])> {
 }
 
 /// Parses a node name without a port and returns it with the remaining input.
-pub fn node_name(text: &[u8]) -> Option<(Name<'_>, &[u8])> {
+pub(crate) fn node_name(text: &[u8]) -> Option<(Name<'_>, &[u8])> {
     if text.first() == Some(&b'[') {
         let (address, rest) = bracketed_ipv6(text)?;
         return Some((Name::Ip(address.into()), rest));
@@ -98,7 +98,7 @@ pub fn node_name(text: &[u8]) -> Option<(Name<'_>, &[u8])> {
 }
 
 /// Parses a node port and returns it with the remaining input.
-pub fn node_port(text: &[u8]) -> Option<(Port<'_>, &[u8])> {
+pub(crate) fn node_port(text: &[u8]) -> Option<(Port<'_>, &[u8])> {
     if let Some((name, rest)) = obfuscated(text) {
         return Some((Port::Hidden(name), rest));
     }
@@ -108,12 +108,12 @@ pub fn node_port(text: &[u8]) -> Option<(Port<'_>, &[u8])> {
 
 /// Returns whether `text` is a host with an optional port. Like HAProxy 3.2, accepts letters,
 /// digits and dots in names, but no hyphen.
-pub fn is_host(text: &[u8]) -> bool {
+pub(crate) fn is_host(text: &[u8]) -> bool {
     host(text).is_some_and(|(_, rest)| rest.is_empty())
 }
 
 /// Returns whether `byte` is allowed in an obfuscated identifier.
-pub fn is_hidden(byte: u8) -> bool {
+pub(crate) fn is_hidden(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-')
 }
 

@@ -15,7 +15,6 @@ thread_local! {
 
 /// An HTTP/2 server connection with its I/O state.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct H2Io {
     pub connection: Shared,
     /// Bytes of an incomplete frame.

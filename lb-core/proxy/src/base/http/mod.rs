@@ -4,7 +4,6 @@ pub mod captured;
 pub mod case;
 pub mod compression;
 pub(crate) mod connection_auth;
-#[doc(hidden)]
 pub mod error_reason;
 pub mod forwarded;
 pub mod h2_io;

@@ -59,7 +59,6 @@ impl Gate {
 
 /// Registration of a task to be woken when a frontend's state changes. Dropping it deregisters the task.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct GateWatch {
     /// The allocation's address identifies this registration.
     waker: Arc<Waker>,

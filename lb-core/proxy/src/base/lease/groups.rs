@@ -21,7 +21,7 @@ impl Default for ListenLeases {
 
 impl ListenLeases {
     /// Creates one lease per VIP group, or a single lease if there are no groups.
-    pub fn new(groups: impl IntoIterator<Item = Vec<IpAddr>>) -> Self {
+    pub(crate) fn new(groups: impl IntoIterator<Item = Vec<IpAddr>>) -> Self {
         let mut leases: Vec<_> = groups.into_iter().map(|ips| (ips, ListenLease::default())).collect();
         if leases.is_empty() {
             leases.push((Vec::new(), ListenLease::default()));
@@ -47,7 +47,6 @@ impl ListenLeases {
 
     /// Waits until this node gains or loses the lease of any VIP group. Returns each group's lease term
     /// number, or `None` for a lease that is not granted. `seen` is the result of the previous call.
-    #[doc(hidden)]
     pub async fn terms_changed(&self, seen: &[Option<u64>]) -> Vec<Option<u64>> {
         let seen = seen.iter().copied().chain(std::iter::repeat(None));
         wait_any(self.all().zip(seen).map(|(lease, seen)| lease.wait_for_term_change(seen))).await;
@@ -56,7 +55,6 @@ impl ListenLeases {
 }
 
 /// Waits until any of the futures completes.
-#[doc(hidden)]
 pub async fn wait_any(waits: impl Iterator<Item = impl Future>) {
     let mut waits: Vec<_> = waits.map(Box::pin).collect();
     poll_fn(|cx| {

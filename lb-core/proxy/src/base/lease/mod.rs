@@ -14,10 +14,8 @@
 //!
 //! `admit` undoes the first two steps.
 
-#[doc(hidden)]
 pub mod failover;
 mod filter;
-#[doc(hidden)]
 pub mod filter_agent;
 mod gate;
 mod groups;
@@ -28,13 +26,10 @@ mod sources;
 mod term;
 mod wildcard;
 
-#[doc(hidden)]
 pub use gate::GateWatch;
 pub use gate::{FrontendState, Gate};
 pub use groups::ListenLeases;
-#[doc(hidden)]
 pub use groups::wait_any;
-#[doc(hidden)]
 pub use probe::PROBE_TIMEOUT;
 pub use probe::Probe;
 pub(crate) use sources::Sources;
@@ -145,14 +140,12 @@ impl ListenLease {
     }
 
     /// Grants the lease of the anycast addresses, which every node holds at once.
-    #[doc(hidden)]
     pub fn grant_anycast(&self, until: Instant) {
         self.0.is_anycast.store(true, Ordering::Relaxed);
         self.grant(until);
     }
 
     /// Makes the traffic threads report their connections to `failover`. Call this before they start.
-    #[doc(hidden)]
     pub fn set_failover(&self, failover: Arc<Failover>) {
         self.0.failover.get_or_init(|| failover);
     }
@@ -163,19 +156,16 @@ impl ListenLease {
     }
 
     /// Sets whether unknown connections to the VIPs must not be reset, because they may belong to a paused node.
-    #[doc(hidden)]
     pub fn set_sparing(&self, is_sparing: bool) {
         self.0.is_sparing.store(is_sparing, Ordering::Release);
     }
 
     /// Returns whether unknown connections to the VIPs must not be reset.
-    #[doc(hidden)]
     pub fn is_sparing(&self) -> bool {
         self.0.is_sparing.load(Ordering::Acquire)
     }
 
     /// Returns whether this is the lease of the anycast addresses.
-    #[doc(hidden)]
     pub fn is_anycast(&self) -> bool {
         self.0.is_anycast.load(Ordering::Relaxed)
     }
@@ -205,7 +195,6 @@ impl ListenLease {
     ///
     /// # Errors
     /// Fails if the descriptor cannot be duplicated.
-    #[doc(hidden)]
     pub fn listen_on_grant(&self, socket: &Socket, backlog: i32) -> io::Result<Arc<Socket>> {
         let duplicate = Arc::new(socket.try_clone()?);
         let mut waiting = self.0.waiting.lock();
@@ -329,7 +318,6 @@ impl ListenLease {
 
     /// Records a QUIC socket that serves this lease's VIPs, until `socket` is dropped. After a handover, the new
     /// holder relays that socket's packets.
-    #[doc(hidden)]
     pub fn register_quic_socket(&self, socket: &Arc<QuicSocket>) {
         let mut sockets = self.0.quic_sockets.lock();
         sockets.retain(|socket| socket.strong_count() > 0);
@@ -337,14 +325,12 @@ impl ListenLease {
     }
 
     /// Returns the registered QUIC sockets.
-    #[doc(hidden)]
     pub fn quic_sockets(&self) -> Vec<QuicSocket> {
         let sockets = self.0.quic_sockets.lock();
         sockets.iter().filter_map(|socket| Some(*socket.upgrade()?)).collect()
     }
 
     /// Returns true if both handles refer to the same lease.
-    #[doc(hidden)]
     pub fn ptr_eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -381,7 +367,6 @@ impl ListenLease {
     }
 
     /// Returns the number of listeners and backends that currently cannot serve this lease's VIPs.
-    #[doc(hidden)]
     pub fn failures(&self) -> u8 {
         self.0.probe_failures.load(Ordering::Relaxed).try_into().unwrap_or(u8::MAX)
     }
@@ -393,7 +378,6 @@ impl ListenLease {
     }
 
     /// Waits until a listener self-test (a local test connection) is requested or the lease is granted.
-    #[doc(hidden)]
     pub async fn probe_due(&self) {
         tokio::select! {
             () = self.0.probe_requested.notified() => {}
@@ -403,21 +387,18 @@ impl ListenLease {
 
     /// Records that a listener fails its self-test (a local test connection), until the returned guard is
     /// dropped.
-    #[doc(hidden)]
     pub fn report_failure(&self) -> FailureGuard {
         self.0.probe_failures.fetch_add(1, Ordering::Relaxed);
         FailureGuard(self.clone())
     }
 
     /// Records that this node has yet to reach one of a listener's backends, until the returned guard is dropped.
-    #[doc(hidden)]
     pub fn report_unverified(&self) -> UnverifiedGuard {
         self.0.unverified_listeners.fetch_add(1, Ordering::Relaxed);
         UnverifiedGuard(self.clone())
     }
 
     /// Returns whether this node has yet to reach a backend of this lease's VIPs.
-    #[doc(hidden)]
     pub fn has_unverified_backend(&self) -> bool {
         self.0.unverified_listeners.load(Ordering::Relaxed) > 0
     }
@@ -431,7 +412,6 @@ impl ListenLease {
 
     /// Like [`Self::pause_socket`], but leaves the socket alone if the lease has been granted in the meantime. Returns
     /// whether it stopped the socket.
-    #[doc(hidden)]
     pub fn pause_unless_granted(&self, socket: &Socket) -> bool {
         let _guard = self.0.sockets.lock();
         let must_stop = !self.is_granted();
@@ -517,7 +497,6 @@ impl ListenLease {
 /// Guard that, until it is dropped, records that a listener on the lease's VIPs fails its self-test (a
 /// local test connection).
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct FailureGuard(ListenLease);
 
 impl Drop for FailureGuard {
@@ -528,7 +507,6 @@ impl Drop for FailureGuard {
 
 /// The guard that [`ListenLease::report_unverified`] returns.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct UnverifiedGuard(ListenLease);
 
 impl Drop for UnverifiedGuard {
@@ -538,7 +516,6 @@ impl Drop for UnverifiedGuard {
 }
 
 /// Stops listening on a socket, resetting connections that have not been accepted yet.
-#[doc(hidden)]
 pub fn stop_listening(socket: &Socket) {
     // Shutting down a non-listening socket would mark it as closed for reading, which later
     // accepted connections would inherit.

@@ -9,7 +9,6 @@ use tokio::time::timeout;
 
 /// How long a listener may take to accept this node's own test connection. After that, the node checks
 /// whether its traffic threads are stuck.
-#[doc(hidden)]
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Opens self-test connections to one listener and recognises them when they are accepted.
@@ -22,7 +21,7 @@ pub struct Probe {
 
 impl Probe {
     /// Creates a probe for the listener at `at`.
-    pub fn new(at: SocketAddr) -> Self {
+    pub(crate) fn new(at: SocketAddr) -> Self {
         Self { at, port: AtomicU16::new(0) }
     }
 
@@ -40,7 +39,6 @@ impl Probe {
             && destination.is_some_and(|destination| destination.ip() == source.ip())
     }
 
-    #[doc(hidden)]
     pub async fn connect(&self) -> io::Result<TcpStream> {
         let socket = if self.at.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         socket.bind((self.at.ip(), 0).into())?;
@@ -57,7 +55,6 @@ impl Probe {
 
     /// Stops treating connections from source port `port` as self-test probes, since a real client may
     /// reuse the port.
-    #[doc(hidden)]
     pub fn forget(&self, port: u16) {
         // A later probe may have stored its own port, which must stay.
         let _ = self.port.compare_exchange(port, 0, Ordering::AcqRel, Ordering::Relaxed);

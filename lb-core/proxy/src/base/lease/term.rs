@@ -33,7 +33,6 @@ impl LeaseTerm {
 
     /// Like [`Self::of`], for a TCP connection that the next holder must reset if this node dies or loses the
     /// lease. If this returns `None`, the caller must close the connection.
-    #[doc(hidden)]
     pub fn of_tcp(lease: &ListenLease, endpoints: Option<(SocketAddr, SocketAddr)>) -> Option<Self> {
         let mut term = Self::of(lease);
         if let Some((failover, endpoints)) = lease.failover().zip(endpoints) {
@@ -60,7 +59,7 @@ impl LeaseTerm {
     /// Returns true if the VIP is being drained for a handover, so that the connection holding this guard
     /// should close early.
     #[inline]
-    pub fn is_draining(&self) -> bool {
+    pub(crate) fn is_draining(&self) -> bool {
         self.lease.is_draining()
     }
 }
@@ -88,7 +87,7 @@ pub struct Covered {
 
 impl Covered {
     /// Creates a set of VIPs that all use the same lease.
-    pub fn new(ips: impl IntoIterator<Item = IpAddr>, lease: &ListenLease) -> Self {
+    fn new(ips: impl IntoIterator<Item = IpAddr>, lease: &ListenLease) -> Self {
         Self::sorted(ips.into_iter().map(|ip| (ip, lease.clone())).collect(), lease.clone())
     }
 
@@ -105,7 +104,7 @@ impl Covered {
     }
 
     /// Returns the first VIP's listen lease, which permits this node to accept connections to that VIP.
-    pub fn first_lease(&self) -> &ListenLease {
+    fn first_lease(&self) -> &ListenLease {
         &self.lease
     }
 
@@ -115,7 +114,6 @@ impl Covered {
     }
 
     /// Returns the distinct leases of the VIPs.
-    #[doc(hidden)]
     pub fn distinct_leases(&self) -> Vec<ListenLease> {
         let mut leases: Vec<ListenLease> = Vec::new();
         for (_, lease) in &*self.ips {
@@ -131,7 +129,6 @@ impl Covered {
     ///
     /// # Errors
     /// Fails if the descriptor cannot be duplicated.
-    #[doc(hidden)]
     pub fn register_socket(&self, socket: BorrowedFd<'_>) -> io::Result<Arc<SharedSocket>> {
         let socket = Arc::new(SharedSocket::new(socket.try_clone_to_owned()?));
         for lease in self.distinct_leases() {

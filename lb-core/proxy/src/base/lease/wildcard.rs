@@ -8,7 +8,6 @@ use std::os::fd::OwnedFd;
 
 /// A wildcard listening socket. It may accept connections to several VIPs, each with a different lease.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Socket {
     socket: socket2::Socket,
     /// The VIPs on which new connections are currently blocked.

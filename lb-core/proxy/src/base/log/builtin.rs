@@ -6,7 +6,7 @@ use haproxy_cfg_parser::tables::format;
 
 /// A built-in format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Builtin {
+pub(crate) enum Builtin {
     /// Format of `option httplog`.
     Http,
     /// Format of `option httpslog`.
@@ -27,7 +27,7 @@ pub enum Builtin {
 
 impl Builtin {
     /// Returns the format string.
-    pub fn text(self) -> &'static str {
+    fn text(self) -> &'static str {
         match self {
             Self::Http => named("HAPROXY_HTTP_LOG_FMT"),
             Self::Https => named("HAPROXY_HTTPS_LOG_FMT"),
@@ -41,7 +41,7 @@ impl Builtin {
     }
 
     /// Returns the parsed format.
-    pub fn format(self) -> LogFormat {
+    pub(crate) fn format(self) -> LogFormat {
         LogFormat { parts: parts(self.text()), text: self.text().to_owned() }
     }
 }

@@ -68,7 +68,7 @@ impl RingBuffer {
 impl Ring {
     /// Creates the built-in and configured rings, reusing each previous ring whose settings are
     /// unchanged.
-    pub fn all(sections: &[model::Ring], previous: &[Arc<Self>]) -> Vec<Arc<Self>> {
+    pub(crate) fn all(sections: &[model::Ring], previous: &[Arc<Self>]) -> Vec<Arc<Self>> {
         let built_in = BUILT_IN.map(|(name, description)| model::Ring {
             name: name.into(),
             description: Some(description.into()),
@@ -114,8 +114,7 @@ impl Ring {
 
     /// Appends a newline-terminated message, truncated to `maxlen`. Evicts the oldest messages to
     /// make room.
-    #[doc(hidden)]
-    pub fn push(&self, message: &[u8]) {
+    pub(crate) fn push(&self, message: &[u8]) {
         let text = message.strip_suffix(b"\n").unwrap_or(message);
         let text = text.get(..self.max_message_len).unwrap_or(text);
 
@@ -161,7 +160,7 @@ impl Ring {
     }
 
     /// Waits for messages past an offset, then returns them like [`Self::from`].
-    pub async fn next(&self, offset: u64) -> (Vec<u8>, u64) {
+    async fn next(&self, offset: u64) -> (Vec<u8>, u64) {
         self.arrival(offset).await;
         self.from(offset)
     }
@@ -183,7 +182,6 @@ impl Ring {
 }
 
 /// Publishes an event for external tools on the `dpapi` ring (`show events dpapi`).
-#[doc(hidden)]
 pub fn publish_event(rings: &[Arc<Ring>], text: &str) {
     let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%S%.6f+00:00");
     if let Some(ring) = rings.iter().find(|ring| ring.name == EVENTS_RING) {

@@ -68,7 +68,6 @@ struct FileRecord {
 }
 
 /// The results that one compilation has derived from ACL and map files.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct ListCache {
     /// Whether the plan will carry no traffic, so that its files need only be checked.

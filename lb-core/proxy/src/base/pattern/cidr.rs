@@ -17,7 +17,7 @@ pub struct Networks {
 impl Networks {
     /// Parses patterns of the form `address`, `address/bits` or `address/mask`. Also accepts host
     /// names and octal numbers if `resolve` is set.
-    pub fn parse(patterns: &[&str], resolve: bool) -> Result<Self, String> {
+    pub(super) fn parse(patterns: &[&str], resolve: bool) -> Result<Self, String> {
         let hosts = Hosts::resolve(patterns, resolve)?;
         Ok(Self::new(patterns, &hosts))
     }
@@ -54,7 +54,7 @@ impl Networks {
     /// address that embeds an IPv4 address (mapped, compatible or 6to4) is also matched against the
     /// IPv4 networks.
     #[inline]
-    pub fn contains(&self, address: IpAddr) -> bool {
+    pub(super) fn contains(&self, address: IpAddr) -> bool {
         match address {
             IpAddr::V4(address) => {
                 self.contains_v4(address.into())

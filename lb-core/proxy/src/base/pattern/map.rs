@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// A map from patterns of one match method to values. Clones are cheap and copy-on-write.
 #[derive(Clone, Debug)]
-pub struct Map {
+pub(crate) struct Map {
     index: Index<Value>,
     /// Whether values are templates filled with the capture groups of the key's regex (`regm`).
     expands_groups: bool,
@@ -55,7 +55,7 @@ impl Map {
     ///
     /// # Errors
     /// Fails if the match method does not support maps.
-    pub fn new(matcher: &str) -> Result<Self, String> {
+    pub(crate) fn new(matcher: &str) -> Result<Self, String> {
         let index = Index::new(matcher, false);
         let index = index.ok_or_else(|| format!("unknown matching method '{matcher}'"))?;
         Ok(Self { index, expands_groups: matcher == "regm", last_id: 0 })
@@ -65,7 +65,7 @@ impl Map {
     ///
     /// # Errors
     /// Fails if the key is not a valid pattern for the match method.
-    pub fn insert(&mut self, key: &[u8], value: Sample<'static>) -> Result<(), String> {
+    pub(crate) fn insert(&mut self, key: &[u8], value: Sample<'static>) -> Result<(), String> {
         self.last_id += 1;
         self.index.put(&raw::text(key).into(), self.last_id, value.into())
     }
@@ -105,7 +105,7 @@ impl Map {
     ///
     /// # Errors
     /// Fails if the text is not a valid value of that type.
-    pub fn read(text: &[u8], output: Type) -> Result<Sample<'static>, String> {
+    pub(crate) fn read(text: &[u8], output: Type) -> Result<Sample<'static>, String> {
         let shown = || String::from_utf8_lossy(text).into_owned();
         match output {
             Type::Int => {
@@ -121,7 +121,7 @@ impl Map {
 
     /// Returns the value of the key that matches the sample.
     #[inline]
-    pub fn find<'a>(&'a self, sample: &Sample<'a>) -> Result<Option<Sample<'a>>, MatchError> {
+    pub(super) fn find<'a>(&'a self, sample: &Sample<'a>) -> Result<Option<Sample<'a>>, MatchError> {
         if !self.expands_groups {
             return Ok(self.index.find(sample)?.map(|(_, value)| value.sample()));
         }

@@ -13,11 +13,11 @@ use std::borrow::Cow;
 
 /// Flags of an `acl` line that affect how patterns are parsed.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Options {
+pub(crate) struct Options {
     /// Whether matching is case-insensitive (`-i`).
-    pub ignore_case: bool,
+    pub(crate) ignore_case: bool,
     /// Whether host names in address patterns are resolved. Cleared by `-n`.
-    pub resolve: bool,
+    pub(crate) resolve: bool,
 }
 
 /// Match method of `req.ssl_ver`: integer patterns written as `major.minor`. Not selectable with
@@ -125,7 +125,7 @@ pub enum Matcher {
 impl Matcher {
     /// Compiles patterns for the named match method. The error names the invalid pattern and the
     /// cause.
-    pub fn compile(name: &str, patterns: &[&str], options: Options) -> Result<Self, String> {
+    pub(crate) fn compile(name: &str, patterns: &[&str], options: Options) -> Result<Self, String> {
         if name == DOTTED {
             return Ok(Self::Int(parse_versions(patterns)?));
         }
@@ -136,7 +136,7 @@ impl Matcher {
 
     /// Returns whether the sample matches any pattern.
     #[inline]
-    pub fn matches(&self, sample: Sample<'_>) -> Result<bool, MatchError> {
+    pub(crate) fn matches(&self, sample: Sample<'_>) -> Result<bool, MatchError> {
         Ok(match self {
             Self::Found => true,
             Self::Bool => sample.to_int().is_some_and(|value| value != 0),

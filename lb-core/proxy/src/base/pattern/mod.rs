@@ -19,14 +19,12 @@ pub(crate) mod versions;
 pub(crate) mod view;
 mod words;
 
-#[doc(hidden)]
 pub use cache::ListCache;
-#[doc(hidden)]
 pub use cidr::OFFLINE_RESOLVER;
 pub(crate) use cidr::embedded_ipv4;
 pub(crate) use content_hash::ContentHash;
 pub(crate) use file::ListFile;
-pub use map::Map;
+pub(crate) use map::Map;
 pub use matcher::Matcher;
 pub use reference::{ListObserver, Reference, References};
 pub use regex::{Groups, MatchError, Pattern};

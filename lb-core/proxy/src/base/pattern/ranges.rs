@@ -6,7 +6,7 @@ pub struct Ranges<T>(Box<[(T, T)]>);
 
 impl<T: Copy + Ord> Ranges<T> {
     /// Builds the union of closed ranges given in any order. A range with `low > high` is empty.
-    pub fn new(mut ranges: Vec<(T, T)>) -> Self {
+    pub(super) fn new(mut ranges: Vec<(T, T)>) -> Self {
         ranges.retain(|(low, high)| low <= high);
         ranges.sort_unstable();
         let mut merged: Vec<(T, T)> = Vec::with_capacity(ranges.len());
@@ -21,13 +21,13 @@ impl<T: Copy + Ord> Ranges<T> {
 
     /// Returns whether any range contains the value.
     #[inline]
-    pub fn contains(&self, value: T) -> bool {
+    pub(super) fn contains(&self, value: T) -> bool {
         let after = self.0.partition_point(|(low, _)| *low <= value);
         after > 0 && self.0.get(after - 1).is_some_and(|(_, high)| value <= *high)
     }
 
     /// Returns whether the set has no ranges.
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }

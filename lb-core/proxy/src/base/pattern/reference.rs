@@ -77,12 +77,10 @@ impl fmt::Debug for Reference {
 }
 
 /// A function that records a change to a list's current version. It must not access the list.
-#[doc(hidden)]
 pub type ListObserver = dyn Fn(ListEvent) + Send + Sync;
 
 impl Reference {
     /// Reports all further changes to `observer`, until it is dropped.
-    #[doc(hidden)]
     pub fn observe(&self, observer: Weak<ListObserver>) {
         self.versions().record_events();
         let mut observers = self.observers.lock();
@@ -91,7 +89,7 @@ impl Reference {
     }
 
     /// Creates an empty list. `title` is the sample expression of the `acl` line.
-    pub fn new(file: Option<&str>, title: &str, place: model::Place) -> Self {
+    pub(super) fn new(file: Option<&str>, title: &str, place: model::Place) -> Self {
         let empty: LoadVersions = Box::new(VersionsLock::default);
         Self {
             file: file.map(str::to_owned),
@@ -124,7 +122,7 @@ impl Reference {
         self.id.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn fixed_id(&self) -> Option<u32> {
+    fn fixed_id(&self) -> Option<u32> {
         self.fixed_id.get().copied()
     }
 
@@ -144,7 +142,6 @@ impl Reference {
 
     /// Returns the name by which a `Change` refers to the list: its file name, `#u<id>` with `-u` or without a
     /// position, or else `#<position>`. Clusters store these names, so their meaning must never change.
-    #[doc(hidden)]
     pub fn stored_name(&self) -> String {
         if let Some(file) = &self.file {
             return file.clone();
@@ -265,7 +262,6 @@ impl Reference {
     }
 
     /// Returns whether the runtime API has modified the list.
-    #[doc(hidden)]
     pub fn is_edited(&self) -> bool {
         self.edited.load(Ordering::Relaxed)
     }
@@ -298,13 +294,11 @@ impl Reference {
     }
 
     /// Returns the keys and values of the configured entries. [`Self::versions`] must not be locked.
-    #[doc(hidden)]
     pub fn loaded(&self) -> &Arc<[Line]> {
         self.loaded.get_or_init(|| self.configured().lines().into())
     }
 
     /// Returns the keys that differ from the configured entries, with their values. A deleted key has none.
-    #[doc(hidden)]
     pub fn runtime_edits(&self) -> BTreeMap<String, Values> {
         if !self.is_edited() {
             return BTreeMap::new();
@@ -315,8 +309,7 @@ impl Reference {
 
     /// Returns the values that identify this pattern list across reloads: its file name, the sample
     /// expression of its `acl` line (for inline patterns), and the hash of its content as first loaded.
-    #[doc(hidden)]
-    pub fn origin(&self) -> (Option<&str>, &str, u64) {
+    pub(crate) fn origin(&self) -> (Option<&str>, &str, u64) {
         (self.file.as_deref(), &self.title, self.content_hash.load(Ordering::Relaxed))
     }
 
@@ -455,7 +448,7 @@ impl References {
     /// Returns the list that holds an `acl` line's inline patterns, creating it on first use. One line may be
     /// compiled several times, for example for request rules and for response rules. All those copies share
     /// the list.
-    pub fn line(&self, title: &str, place: &model::Place, patterns: &[String]) -> Arc<Reference> {
+    pub(crate) fn line(&self, title: &str, place: &model::Place, patterns: &[String]) -> Arc<Reference> {
         self.inline_list(title, place, patterns, false)
     }
 
@@ -526,7 +519,7 @@ impl References {
 
     /// Assigns IDs to the pattern lists without `-u`, in order of first use in the configuration, and
     /// returns all lists in the order of their IDs.
-    pub fn finish(&self) -> Vec<Arc<Reference>> {
+    pub(crate) fn finish(&self) -> Vec<Arc<Reference>> {
         let mut all = self.all.lock().clone();
         all.sort_by(|one, other| one.place.cmp(&other.place));
         let fixed = self.fixed_ids.lock();

@@ -72,7 +72,7 @@ impl Pattern {
 
     /// Returns whether the regex matches anywhere in the text.
     #[inline]
-    pub fn is_match(&self, text: &[u8]) -> Result<bool, MatchError> {
+    pub(crate) fn is_match(&self, text: &[u8]) -> Result<bool, MatchError> {
         match self.quick()?.is_match(text) {
             Ok(is_match) => Ok(is_match),
             Err(_) => Ok(self.search_thoroughly(text, 0)?.is_some()),
@@ -88,7 +88,12 @@ impl Pattern {
     ///
     /// In the template, `\0` to `\9` insert capture groups and `\xNN` inserts a byte. A backslash before any
     /// other character inserts that character.
-    pub fn replace(&self, text: &[u8], template: &[u8], all: bool) -> Result<Option<Vec<u8>>, MatchError> {
+    pub(crate) fn replace(
+        &self,
+        text: &[u8],
+        template: &[u8],
+        all: bool,
+    ) -> Result<Option<Vec<u8>>, MatchError> {
         let started = all.then(Instant::now);
         let mut out = Vec::new();
         let mut copied_until = 0;
@@ -117,7 +122,7 @@ impl Pattern {
     }
 
     /// Expands `template` using the capture groups (`\1`) of the first match. Returns `None` if nothing matches.
-    pub fn compose(&self, text: &[u8], template: &[u8]) -> Result<Option<Vec<u8>>, MatchError> {
+    pub(crate) fn compose(&self, text: &[u8], template: &[u8]) -> Result<Option<Vec<u8>>, MatchError> {
         let Some(groups) = self.search(text, 0)? else { return Ok(None) };
         let mut out = Vec::with_capacity(text.len() + template.len());
         expand(template, text, &groups, &mut out);

@@ -42,7 +42,7 @@ pub struct Exact {
 
 impl Exact {
     /// Builds the set from its patterns.
-    pub fn new(patterns: Vec<Vec<u8>>, ignore_case: bool) -> Self {
+    pub(super) fn new(patterns: Vec<Vec<u8>>, ignore_case: bool) -> Self {
         let longest = patterns.iter().map(Vec::len).max().unwrap_or(0);
         let mut patterns: Vec<Box<[u8]>> = patterns.into_iter().map(Vec::into_boxed_slice).collect();
         if patterns.len() <= MAX_LINEAR_SCAN {
@@ -58,7 +58,7 @@ impl Exact {
 
     /// Returns whether the text equals any pattern.
     #[inline]
-    pub fn contains(&self, text: &[u8]) -> bool {
+    pub(super) fn contains(&self, text: &[u8]) -> bool {
         if self.many.is_empty() {
             return self.few.iter().any(|pattern| {
                 if self.ignore_case { pattern.eq_ignore_ascii_case(text) } else { **pattern == *text }
@@ -87,7 +87,7 @@ pub struct Prefixes {
 
 impl Prefixes {
     /// Builds the set without redundant patterns. For example, `/api/v1` is dropped if `/api` is present.
-    pub fn new(mut patterns: Vec<Vec<u8>>, ignore_case: bool) -> Self {
+    pub(super) fn new(mut patterns: Vec<Vec<u8>>, ignore_case: bool) -> Self {
         if ignore_case {
             for pattern in &mut patterns {
                 pattern.make_ascii_lowercase();
@@ -105,13 +105,13 @@ impl Prefixes {
     }
 
     /// Returns the length of the longest prefix.
-    pub fn longest(&self) -> usize {
+    pub(super) fn longest(&self) -> usize {
         self.longest
     }
 
     /// Returns whether the text starts with any of the prefixes.
     #[inline]
-    pub fn any_prefix_of(&self, text: &[u8]) -> bool {
+    pub(super) fn any_prefix_of(&self, text: &[u8]) -> bool {
         if let [only] = &*self.sorted {
             let Some(start) = text.get(..only.len()) else { return false };
             return if self.ignore_case { start.eq_ignore_ascii_case(only) } else { *start == **only };
@@ -136,7 +136,7 @@ pub struct Substrings {
 
 impl Substrings {
     /// Builds the set. Fails if the patterns exceed the limits of the Aho-Corasick automaton.
-    pub fn new(patterns: &[&str], ignore_case: bool) -> Result<Self, String> {
+    pub(super) fn new(patterns: &[&str], ignore_case: bool) -> Result<Self, String> {
         if !ignore_case && let [only] = patterns {
             return Ok(Self {
                 one: Some(memchr::memmem::Finder::new(&*raw::bytes(only)).into_owned()),
@@ -152,7 +152,7 @@ impl Substrings {
 
     /// Returns whether the text contains any of the substrings.
     #[inline]
-    pub fn any_in(&self, text: &[u8]) -> bool {
+    pub(super) fn any_in(&self, text: &[u8]) -> bool {
         match (&self.one, &self.many) {
             (Some(one), _) => one.find(text).is_some(),
             (None, Some(many)) => many.is_match(text),

@@ -35,7 +35,6 @@ pub struct Versions {
 }
 
 /// A change to the current version of a list.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListEvent {
     Added,
@@ -100,7 +99,7 @@ impl Versions {
     }
 
     /// Returns the number of entries across all versions.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.entries.values().map(|entries| entries.count()).sum()
     }
 
@@ -115,7 +114,6 @@ impl Versions {
     }
 
     /// Iterates over the entries of `version`, starting at the entry ID `first`.
-    #[doc(hidden)]
     pub fn starting_at(&self, version: u32, first: u64) -> impl Iterator<Item = &Entry> {
         self.entries.get(&version).into_iter().flat_map(move |entries| entries.starting_at(first))
     }
@@ -175,7 +173,6 @@ impl Versions {
     }
 
     /// Returns the first entry of the current version that has the key.
-    #[doc(hidden)]
     pub fn first_with_key(&self, key: &str) -> Option<&Entry> {
         self.entry(self.nth(key, 0)?)
     }
@@ -206,7 +203,7 @@ impl Versions {
 
     /// Loads initial entries into the current version. The entries are not recorded as pending changes, so
     /// this must be called before any lookup structure is compiled from the list.
-    pub fn fill(&mut self, entries: impl IntoIterator<Item = (String, Option<String>)>) {
+    pub(super) fn fill(&mut self, entries: impl IntoIterator<Item = (String, Option<String>)>) {
         let entries = entries.into_iter().map(|(key, value)| {
             self.last_id += 1;
             Entry { id: self.last_id, key: key.into(), value: value.map(Arc::from) }
@@ -292,7 +289,6 @@ impl Versions {
     ///
     /// # Errors
     /// Fails if no entry matches, or if `version` is the current one.
-    #[doc(hidden)]
     pub fn edit_prepared(&mut self, version: u32, key: &str, value: Option<&str>) -> Result<(), String> {
         let entries = match self.entries.get_mut(&version) {
             Some(entries) if version != self.current && entries.has(key) => entries,
@@ -357,7 +353,7 @@ impl Versions {
 
     /// Converts an entry ID such as `#0x1f` to `(key, n)`: the entry is the `n`th with that key in the
     /// current version, counting from 0. Unlike an ID, this pair is valid on every cluster node.
-    pub fn ordinal(&self, id: &str) -> Option<(String, u32)> {
+    pub(crate) fn ordinal(&self, id: &str) -> Option<(String, u32)> {
         let id = parse_id(id)?;
         let entries = self.current_entries()?;
         let key = &entries.get(id)?.key;
@@ -373,7 +369,7 @@ impl Versions {
     ///
     /// # Errors
     /// Fails if there is no such entry.
-    pub fn set_nth(&mut self, key: &str, nth: u32, value: &str) -> Result<(), String> {
+    pub(crate) fn set_nth(&mut self, key: &str, nth: u32, value: &str) -> Result<(), String> {
         let id = self.nth(key, nth).ok_or("entry not found.")?;
         self.set_values(&[id], value)
     }
@@ -382,14 +378,14 @@ impl Versions {
     ///
     /// # Errors
     /// Fails if there is no such entry.
-    pub fn delete_nth(&mut self, key: &str, nth: u32) -> Result<(), String> {
+    pub(crate) fn delete_nth(&mut self, key: &str, nth: u32) -> Result<(), String> {
         let id = self.nth(key, nth).ok_or("Key not found.")?;
         let taken = self.entries.get_mut(&self.current).and_then(|entries| entries.remove(id));
         self.record_removals(taken.into_iter().collect())
     }
 
     /// Sets the current and latest version numbers, keeping only the current version's entries.
-    pub fn renumber(&mut self, current: u32, next: u32) {
+    pub(crate) fn renumber(&mut self, current: u32, next: u32) {
         let kept = self.entries.remove(&self.current);
         self.entries.clear();
         if let Some(entries) = kept {

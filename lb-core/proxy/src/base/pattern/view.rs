@@ -231,7 +231,7 @@ impl AclView {
     ///
     /// # Errors
     /// Fails if a pattern is invalid.
-    pub fn new(
+    pub(crate) fn new(
         references: Vec<Arc<Reference>>,
         matcher: &'static str,
         options: matcher::Options,

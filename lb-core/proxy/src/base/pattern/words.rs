@@ -13,14 +13,14 @@ pub struct Words {
 
 impl Words {
     /// Builds the set, trimming leading and trailing delimiters from each pattern.
-    pub fn new(patterns: &[&str], delimiters: &'static [u8], ignore_case: bool) -> Self {
+    pub(super) fn new(patterns: &[&str], delimiters: &'static [u8], ignore_case: bool) -> Self {
         let words = patterns.iter().map(|pattern| trim(&raw::bytes(pattern), delimiters).into()).collect();
         Self { words, delimiters, ignore_case }
     }
 
     /// Returns whether any pattern occurs in the text, bounded by delimiters or the ends of the
     /// text.
-    pub fn any_in(&self, text: &[u8]) -> bool {
+    pub(super) fn any_in(&self, text: &[u8]) -> bool {
         self.words.iter().any(|word| self.is_in(word, text))
     }
 
@@ -40,8 +40,7 @@ impl Words {
     }
 }
 
-#[doc(hidden)]
-pub fn trim<'a>(mut word: &'a [u8], delimiters: &[u8]) -> &'a [u8] {
+pub(super) fn trim<'a>(mut word: &'a [u8], delimiters: &[u8]) -> &'a [u8] {
     while let [first, rest @ ..] = word
         && delimiters.contains(first)
     {

@@ -11,7 +11,6 @@ const DIGEST_LEN: usize = 43;
 
 /// Returns whether `name` is an absolute DNS name and `value` a SHA-256 digest in base64url. Neither then has
 /// characters that are special to a shell.
-#[doc(hidden)]
 pub fn is_challenge_record(name: &str, value: &str) -> bool {
     let is_word = |text: &str| {
         !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))

@@ -10,9 +10,7 @@ mod files;
 mod hook;
 mod socket;
 
-#[doc(hidden)]
 pub use hook::is_challenge_record;
-#[doc(hidden)]
 pub use socket::socket_resource;
 
 use crate::base::task::run_blocking;
@@ -34,7 +32,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Limit on the size of a file, in bytes.
-pub(crate) const MAX_SIZE: u64 = 4 << 20;
+const MAX_SIZE: u64 = 4 << 20;
 /// Interval at which a running hook is polled for its exit.
 const HOOK_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -44,7 +42,6 @@ static MONITOR: OnceLock<Mutex<Channel<Request, Reply>>> = OnceLock::new();
 static IS_MONITOR: AtomicBool = AtomicBool::new(false);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum Operation {
     Read,
     /// Writes a file that must not exist yet.
@@ -98,19 +95,16 @@ pub fn connect(socket: UnixStream) {
 }
 
 /// Returns whether this process is a worker, which may be unable to access files itself.
-#[doc(hidden)]
 pub fn has_monitor() -> bool {
     MONITOR.get().is_some()
 }
 
 /// Returns whether this process serves a worker, and so compiles configurations only to validate them.
-#[doc(hidden)]
 pub fn is_monitor() -> bool {
     IS_MONITOR.load(Relaxed)
 }
 
 /// Reads a file. If this process cannot read it, requests it from the privileged master process.
-#[doc(hidden)]
 pub async fn read(path: &str) -> io::Result<Vec<u8>> {
     let path = path.to_owned();
     let read = move || {
@@ -127,7 +121,6 @@ pub async fn read(path: &str) -> io::Result<Vec<u8>> {
 }
 
 /// Opens a regular file for reading, through the monitor if this process is a worker. The call blocks.
-#[doc(hidden)]
 pub fn open(path: &Path) -> io::Result<File> {
     let open_directly =
         || OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path).and_then(files::regular);
@@ -141,14 +134,12 @@ pub fn open(path: &Path) -> io::Result<File> {
 }
 
 /// Returns the body of a [`socket_resource`], which the monitor requests. Fails without a monitor.
-#[doc(hidden)]
 pub async fn get(resource: String) -> io::Result<Vec<u8>> {
     let monitor = MONITOR.get().ok_or(io::ErrorKind::Unsupported)?;
     run_blocking(move || call(monitor, Operation::Get, &resource, &[])).await?
 }
 
 /// Writes a file atomically and durably, with mode 0600.
-#[doc(hidden)]
 pub async fn write(operation: Operation, path: &str, content: Vec<u8>) -> io::Result<()> {
     let path = path.to_owned();
     let write = move || match MONITOR.get() {
@@ -161,7 +152,6 @@ pub async fn write(operation: Operation, path: &str, content: Vec<u8>) -> io::Re
 /// Runs the program of `dns-hook` with the space-separated `arguments`, in the monitor if there is one.
 ///
 /// Hooks run one at a time. A hook that has started continues if the future is dropped.
-#[doc(hidden)]
 pub async fn run_hook(path: &str, arguments: String) -> io::Result<()> {
     // The monitor has a single slot for the hooks of the whole process.
     static HOOK_LOCK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());

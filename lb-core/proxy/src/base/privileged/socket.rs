@@ -17,7 +17,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the string that identifies a `GET` of `target` from the Unix socket at `path`. The worker sends this string,
 /// and the monitor performs the request only if its own configuration grants the same one.
-#[doc(hidden)]
 pub fn socket_resource(path: &str, target: &str) -> String {
     format!("{target} {path}")
 }

@@ -7,6 +7,7 @@ pub(crate) mod printf;
 pub(crate) mod value;
 
 pub use encoding::unhex;
-pub use number::{parse_address, parse_int};
+pub use number::parse_address;
+pub(crate) use number::parse_int;
 pub use place::{Needs, Place};
 pub use value::{Sample, Type};

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Parses an optional sign and digits, saturating on overflow. Ignores trailing text and returns 0
 /// if there are no digits.
-pub fn parse_int(text: &[u8]) -> i64 {
+pub(crate) fn parse_int(text: &[u8]) -> i64 {
     let (negative, digits) = match text.split_first() {
         Some((b'-', rest)) => (true, rest),
         Some((b'+', rest)) => (false, rest),

@@ -32,7 +32,7 @@ impl Place {
 
     /// Describes where the expression is evaluated, such as "http-response header rule", for error
     /// messages.
-    pub fn describe(self) -> &'static str {
+    pub(crate) fn describe(self) -> &'static str {
         match self {
             Self::TcpConnection => "frontend tcp-request connection rule",
             Self::TcpSession => "frontend tcp-request session rule",

@@ -227,8 +227,7 @@ fn until_nul(bytes: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
 }
 
 /// Encodes bytes as uppercase hexadecimal.
-#[doc(hidden)]
-pub fn hex(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn hex(bytes: &[u8]) -> Vec<u8> {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     bytes.iter().flat_map(|byte| [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]).collect()
 }

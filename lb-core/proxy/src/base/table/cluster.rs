@@ -79,31 +79,26 @@ impl Tables {
     }
 
     /// Returns whether [`Self::encode_batch`] may have anything to encode. Takes no lock.
-    #[doc(hidden)]
     pub fn has_updates(&self) -> bool {
         self.cluster_tables().any(|table| table.has_changes())
     }
 
     /// Raises the clock that stamps overwrites to `micros` since the Unix epoch. Takes no lock.
-    #[doc(hidden)]
     pub fn raise_clock(&self, micros: u64) {
         self.clock.raise_to(Stamp(micros));
     }
 
     /// Returns the time of the clock that stamps overwrites. Takes no lock.
-    #[doc(hidden)]
     pub fn clock_time(&self) -> u64 {
         self.clock.now().0
     }
 
     /// Returns a message that carries only the sender's `time`.
-    #[doc(hidden)]
     pub fn clock_message(time: u64) -> Vec<u8> {
         record::header(Stamp(time))
     }
 
     /// Returns the sender's time in a message, or `None` if the message is malformed.
-    #[doc(hidden)]
     pub fn time_of_message(message: &[u8]) -> Option<u64> {
         Message::parse(message).map(|message| message.time.0)
     }
@@ -123,7 +118,6 @@ impl Tables {
     }
 
     /// Returns the next message of a full sync, or `None` once it is complete.
-    #[doc(hidden)]
     pub fn encode_sync(&self, sync: &mut FullSync) -> Option<Vec<u8>> {
         loop {
             let table = self.cluster_tables().nth(sync.table)?;
@@ -142,14 +136,12 @@ impl Tables {
 
     /// Merges a message that the node with the ID `sender` has sent to this node, whose ID is `me`.
     /// Returns `None` if the message is malformed. Unknown tables are ignored, because configurations may differ.
-    #[doc(hidden)]
     pub fn merge_message(&self, me: u64, sender: u64, bytes: &[u8]) -> Option<()> {
         self.merge_with_delay(me, sender, bytes, |time| self.clock.delay_since(time))
     }
 
     /// Like [`Self::merge_message`], while the nodes' clocks may still differ. The message's time then does not show a
     /// delay.
-    #[doc(hidden)]
     pub fn merge_early_message(&self, me: u64, sender: u64, bytes: &[u8]) -> Option<()> {
         self.merge_with_delay(me, sender, bytes, |_| 0)
     }
@@ -186,7 +178,6 @@ impl Tables {
     }
 
     /// Stops counting the open connections (`conn_cur`) of the node with this ID.
-    #[doc(hidden)]
     pub fn discount_connections(&self, node: u64) {
         for table in self.cluster_tables() {
             let Some(cell) = table.layout.cell(Data::ConnCur, 0) else { continue };

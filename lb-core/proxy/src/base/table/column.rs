@@ -13,7 +13,6 @@ use haproxy_cfg_parser::model::Stored;
 
 /// A data type that a stick table can `store`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // each variant is named after its `store` keyword
 pub enum Data {
     ServerId,
     Gpt0,
@@ -132,7 +131,6 @@ impl Data {
     }
 
     /// Returns whether the data type is an array.
-    #[doc(hidden)]
     pub fn is_array(self) -> bool {
         matches!(self, Self::Gpt | Self::Gpc | Self::GpcRate)
     }
@@ -187,7 +185,7 @@ pub struct Cell {
 pub struct Layout {
     columns: [Option<Column>; DATA_TYPE_COUNT],
     /// Size of an entry in 32-bit words, excluding the counts that it stores for other cluster nodes.
-    pub words: usize,
+    pub(super) words: usize,
     /// Layout of the per-node areas of a stick-table entry. In a table that is replicated across the
     /// cluster, each entry stores every node's counts separately.
     pub(super) blocks: NodeBlocks,
@@ -202,7 +200,7 @@ impl Layout {
     /// Computes the entry layout for the data types in `store`. `stores_servers` adds `server_id` and
     /// `server_key`. `is_clustered` is set for a table that is replicated across the cluster, and adds space for
     /// per-node counts and replication state.
-    pub fn new(store: &[Stored], stores_servers: bool, is_clustered: bool) -> Self {
+    pub(super) fn new(store: &[Stored], stores_servers: bool, is_clustered: bool) -> Self {
         let mut layout = Self {
             columns: [None; DATA_TYPE_COUNT],
             words: 0,
@@ -385,7 +383,7 @@ impl Cell {
 
     /// Reads the value at time `now`, summed over all nodes in a cluster table.
     #[inline]
-    pub fn read(self, words: &[u32], now: u32) -> u64 {
+    pub(super) fn read(self, words: &[u32], now: u32) -> u64 {
         if self.is_summed() { self.sum(words, now) } else { self.read_unsummed(words, now) }
     }
 
@@ -441,7 +439,7 @@ impl Cell {
 
     /// Adds to the value, wrapping on overflow as HAProxy does.
     #[inline]
-    pub fn add(self, words: &mut [u32], now: u32, amount: u64) {
+    pub(super) fn add(self, words: &mut [u32], now: u32, amount: u64) {
         if self.format != StorageFormat::Rate {
             let value = self.read_unsummed(words, now).wrapping_add(amount);
             self.set(words, now, value);
@@ -451,7 +449,7 @@ impl Cell {
     }
 
     /// Overwrites the value.
-    pub fn set(self, words: &mut [u32], now: u32, value: u64) {
+    pub(super) fn set(self, words: &mut [u32], now: u32, value: u64) {
         let rest = words.get_mut(self.offset..).unwrap_or_default();
         match (self.format, rest) {
             (StorageFormat::Number | StorageFormat::Name, [word, ..]) => *word = value as u32,

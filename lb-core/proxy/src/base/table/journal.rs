@@ -81,7 +81,6 @@ impl Table {
     }
 
     /// Returns the entries changed locally since the previous call.
-    #[doc(hidden)]
     pub fn changes(&self) -> Vec<Arc<Entry>> {
         let Some(journal) = &self.journal else { return Vec::new() };
         let changed = {

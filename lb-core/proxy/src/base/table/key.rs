@@ -72,7 +72,7 @@ pub fn parse(table: &StickTable, text: &str) -> Option<Key> {
 }
 
 /// Converts a key back into a sample.
-pub fn sample(kind: KeyType, key: &[u8]) -> Sample<'_> {
+pub(crate) fn sample(kind: KeyType, key: &[u8]) -> Sample<'_> {
     match (kind, key) {
         (KeyType::String, text) => Sample::str(text),
         (KeyType::Ip, [a, b, c, d]) => Sample::Ip(Ipv4Addr::new(*a, *b, *c, *d).into()),

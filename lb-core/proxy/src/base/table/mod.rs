@@ -19,7 +19,6 @@ mod tests;
 mod tracker;
 mod transfer;
 mod values;
-#[doc(hidden)]
 pub mod wire;
 
 pub use all::Tables;
@@ -28,11 +27,8 @@ pub use cluster::{FullSync, MAX_OTHER_NODES as MOST_NODES};
 pub use column::{Cell, Column, Data, Layout};
 pub use key::Key;
 pub(crate) use key::sample as key_sample;
-#[doc(hidden)]
 pub use key::{of_sample, sample_type};
-#[doc(hidden)]
 pub use key::{parse as parse_key, write as write_key};
-#[doc(hidden)]
 pub use tracker::Hold;
 pub use tracker::{Event, Tracked, Tracker};
 
@@ -98,13 +94,13 @@ pub struct Table {
 
 /// How the rest of the configuration uses a table.
 #[derive(Default)]
-pub(crate) struct Usage<'b> {
+struct Usage<'b> {
     /// Whether `stick` rules record the selected server in this table's entries.
-    pub(crate) stores_servers: bool,
+    stores_servers: bool,
     /// Notifies the replication task of changes; `None` if the table is not replicated.
-    pub(crate) notify: Option<&'b Arc<watch::Sender<()>>>,
+    notify: Option<&'b Arc<watch::Sender<()>>>,
     /// The `shards` setting of the table's `peers` section.
-    pub(crate) shards: i32,
+    shards: i32,
     /// The clock that orders overwrites in a cluster table.
     clock: Arc<StampClock>,
 }
@@ -139,7 +135,6 @@ impl Entry {
     }
 
     /// Returns whether the entry has been removed from the table.
-    #[doc(hidden)]
     pub fn is_removed(&self) -> bool {
         self.removed.load(Relaxed)
     }
@@ -160,7 +155,6 @@ impl Entry {
     }
 
     /// Runs `work` while the entry is locked, so that a test can imitate a preempted thread.
-    #[doc(hidden)]
     pub fn while_locked<T>(&self, work: impl FnOnce() -> T) -> T {
         let _words = self.words();
         work()
@@ -191,11 +185,7 @@ impl Timestamp {
 impl Table {
     /// Returns the stick table to use after a reload. Reuses the previous table, `previous`, if `spec` and
     /// `usage` are unchanged. Otherwise creates a new table and copies the compatible data from `previous`.
-    pub(crate) fn reuse_or_migrate(
-        spec: &StickTable,
-        usage: &Usage<'_>,
-        previous: Option<&Arc<Self>>,
-    ) -> Arc<Self> {
+    fn reuse_or_migrate(spec: &StickTable, usage: &Usage<'_>, previous: Option<&Arc<Self>>) -> Arc<Self> {
         let &Usage { stores_servers, notify, shards, ref clock } = usage;
         let shards = Shards::new(spec, shards);
         let is_unchanged = |old: &&Arc<Self>| {
@@ -221,7 +211,7 @@ impl Table {
     }
 
     /// Creates an empty table.
-    pub fn new(spec: StickTable, stores_servers: bool) -> Self {
+    fn new(spec: StickTable, stores_servers: bool) -> Self {
         let partitions = if spec.size > MAX_SMALL_TABLE_SIZE { PARTITIONS } else { 1 };
         Self {
             layout: Layout::new(&spec.store, stores_servers, spec.cluster),
@@ -244,7 +234,7 @@ impl Table {
     }
 
     /// Makes `other` also receive this table's updates from peers (`write-to`).
-    pub(crate) fn set_write_to(&self, other: Arc<Self>) {
+    fn set_write_to(&self, other: Arc<Self>) {
         self.write_to.store(Some(other));
     }
 
@@ -302,7 +292,6 @@ impl Table {
     }
 
     /// Returns whether a `nopurge` table has refused a key, and is still over nine tenths full.
-    #[doc(hidden)]
     pub fn is_overflowing(&self) -> bool {
         if !self.spec.nopurge || !self.has_refused.load(Relaxed) {
             return false;
@@ -504,7 +493,6 @@ impl Table {
     }
 
     /// Returns the unexpired entries of a partition, or `None` if the index is out of range.
-    #[doc(hidden)]
     pub fn partition_entries(&self, index: usize) -> Option<Vec<Arc<Entry>>> {
         let now = Timestamp::now();
         let mut entries = self.partitions.get(index)?.lock().entries();

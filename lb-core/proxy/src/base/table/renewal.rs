@@ -15,7 +15,6 @@ const SCANNING: u64 = u64::MAX;
 
 impl Tables {
     /// Starts the renewals that are due on the blocking pool, and returns the time until the next call. Takes no lock.
-    #[doc(hidden)]
     pub fn start_renewals(&self) -> Duration {
         let mut pause = Duration::MAX;
         for table in self.all().iter().filter(|table| table.needs_renewals()) {

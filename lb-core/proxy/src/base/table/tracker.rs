@@ -98,7 +98,7 @@ impl Tracker {
     }
 
     /// Counts events in the tracked entry.
-    pub fn count(&self, events: &[(Event, u64)]) {
+    pub(crate) fn count(&self, events: &[(Event, u64)]) {
         let is_counted = |(event, _): &(Event, u64)| self.table.layout.counts(*event);
         if self.table.journal.is_none() && !events.iter().any(is_counted) {
             return;
@@ -121,7 +121,6 @@ impl Drop for Tracker {
 }
 
 /// RAII guard that keeps a stick table entry from expiring, without counting a connection.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Hold {
     pub table: Arc<Table>,
@@ -164,7 +163,7 @@ struct RefusedKey {
 impl Tracked {
     /// Returns the tracker of a sticky counter, if it is in use.
     #[inline]
-    pub fn get(&self, number: usize) -> Option<&Tracker> {
+    pub(crate) fn get(&self, number: usize) -> Option<&Tracker> {
         match self.0.get(number)? {
             Slot::Tracking(tracker) => Some(tracker),
             Slot::Vacant(_) => None,
@@ -172,7 +171,7 @@ impl Tracked {
     }
 
     /// Assigns a tracker to a sticky counter, unless the counter is already in use.
-    pub fn set(&mut self, number: usize, tracker: Tracker) {
+    pub(crate) fn set(&mut self, number: usize, tracker: Tracker) {
         self.fill(number, Slot::Tracking(tracker));
     }
 
@@ -218,13 +217,13 @@ impl Tracked {
 
     /// Returns the highest sticky counter number in use, plus one.
     #[inline]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
     /// Returns whether no sticky counter is in use.
     #[inline]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }

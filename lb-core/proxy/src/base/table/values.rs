@@ -90,7 +90,7 @@ impl Table {
     }
 
     /// Counts one event and marks the entry as used.
-    pub fn count_one(&self, entry: &Arc<Entry>, event: Event) {
+    pub(crate) fn count_one(&self, entry: &Arc<Entry>, event: Event) {
         self.count(entry, &[(event, 1)], Timestamp::now());
     }
 

@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// Writes `value` as a variable-length integer of HAProxy's peers protocol. A value below 240 takes one
 /// byte. For larger values, the first byte carries 4 bits and each following byte 7.
-#[doc(hidden)]
 pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     if value < 0xf0 {
         out.push(value as u8);
@@ -24,7 +23,6 @@ pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
 }
 
 /// Reads a varint and advances `bytes`. Returns `None` if it is truncated or too long.
-#[doc(hidden)]
 pub fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
     let (first, mut rest) = bytes.split_first()?;
     let mut value = u64::from(*first);
@@ -48,14 +46,13 @@ pub fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
 }
 
 /// Reads `length` bytes and advances `bytes`.
-pub(crate) fn take_bytes<'a>(bytes: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
+fn take_bytes<'a>(bytes: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
     let (taken, rest) = bytes.split_at_checked(length)?;
     *bytes = rest;
     Some(taken)
 }
 
 /// Reads a big-endian `u32` and advances `bytes`.
-#[doc(hidden)]
 pub fn take_u32(bytes: &mut &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(take_bytes(bytes, 4)?.try_into().ok()?))
 }
@@ -65,7 +62,6 @@ const KEY_TYPES: [(u64, KeyType); 5] =
     [(2, KeyType::Integer), (4, KeyType::Ip), (5, KeyType::Ipv6), (6, KeyType::String), (7, KeyType::Binary)];
 
 /// Size of the dictionary of strings that a peer can refer to by ID.
-#[doc(hidden)]
 pub const DICTIONARY_SIZE: usize = 128;
 
 /// Maximum number of elements in an array such as `gpc`.
@@ -81,7 +77,6 @@ pub(super) struct RemoteColumn {
 
 /// A table definition received from a peer.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Definition {
     /// The peer's ID for the table.
     pub id: u64,
@@ -179,14 +174,12 @@ impl RemoteColumn {
 impl Table {
     /// Returns the table's name in the peers protocol. It starts with a slash if the table is
     /// declared in a `peers` section.
-    #[doc(hidden)]
     pub fn wire_name(&self) -> &str {
         self.spec.name.find('/').and_then(|at| self.spec.name.get(at..)).unwrap_or(&self.spec.name)
     }
 
     /// Encodes a table definition for the peers protocol. `id` is the number by which this peer identifies
     /// the table.
-    #[doc(hidden)]
     pub fn encode_definition(&self, id: u64, out: &mut Vec<u8>) {
         let name = self.wire_name();
         put_varint(out, id);
@@ -232,7 +225,6 @@ impl Table {
     }
 
     /// Encodes an entry's key and values.
-    #[doc(hidden)]
     pub fn encode_entry(&self, entry: &Entry, out: &mut Vec<u8>) {
         self.encode_locked_entry(entry, &entry.words(), out);
     }
@@ -282,7 +274,6 @@ impl Table {
 
     /// Applies a peer's entry update. `ttl_millis` is the entry's remaining lifetime in milliseconds, and
     /// `strings` the peer's string dictionary. Returns `None` if the update is malformed.
-    #[doc(hidden)]
     pub fn apply_peer_update(
         self: &Arc<Self>,
         definition: &Definition,
@@ -304,7 +295,6 @@ impl Table {
 
     /// Applies an update that a replaced worker could not send to the peers, and queues it for them. An existing entry
     /// keeps its values, which may be more recent. Returns `None` if the update is malformed.
-    #[doc(hidden)]
     pub fn adopt_peer_update(
         &self,
         definition: &Definition,

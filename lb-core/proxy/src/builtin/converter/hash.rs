@@ -1,7 +1,7 @@
 //! Non-cryptographic hash converters. The results match HAProxy's exactly, because server selection
 //! depends on them.
 
-pub use crate::base::hash::{avalanche, djb2, sdbm, wt6};
+pub(crate) use crate::base::hash::{avalanche, djb2, sdbm, wt6};
 use crate::base::sample::{Sample, Type};
 use crate::model::sample::converter::{Built, ConverterSpec, convert, with};
 use crate::model::sample::fetch::Args;

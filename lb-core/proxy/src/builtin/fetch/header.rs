@@ -36,7 +36,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("res.hdrs", Type::Str, Response, |_, _| block(Side::Response)),
 ];
 
-pub(crate) fn side(args: &Args<'_>) -> Side {
+fn side(args: &Args<'_>) -> Side {
     side_at(args.place)
 }
 
@@ -46,7 +46,7 @@ pub(super) fn side_at(place: Place) -> Side {
     if place.is_response() { Side::Response } else { Side::Request }
 }
 
-pub(crate) fn text(value: &[u8]) -> Option<Sample<'_>> {
+fn text(value: &[u8]) -> Option<Sample<'_>> {
     Some(Sample::str(value))
 }
 

@@ -47,7 +47,7 @@ fn count(field: Field) -> Built {
 impl Context<'_> {
     /// Returns true if the configuration uses a fetch that reads the client socket's `TCP_INFO`, such as
     /// `fc_rtt`.
-    pub fn uses_tcp_info(&self) -> bool {
+    pub(crate) fn uses_tcp_info(&self) -> bool {
         self.uses(|name| ROWS.iter().any(|row| row.name == name))
     }
 }

@@ -23,7 +23,6 @@ pub(super) const ROWS: &[FetchSpec] = &[
 ];
 
 /// Generates a random version 4 UUID (RFC 9562 5.4).
-#[doc(hidden)]
 pub fn uuid4() -> String {
     uuid(fastrand::u128(..), 4)
 }

@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// The reason why a server or backend cannot be deleted at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum DeleteBlocker {
     /// Deletion stays blocked until the operator intervenes.
     Permanent(&'static str),
@@ -40,7 +39,6 @@ pub(crate) fn check_unreferenced(plan: &Plan, server: &Server) -> Result<(), Del
 ///
 /// # Errors
 /// Returns the condition that prevents deletion.
-#[doc(hidden)]
 pub fn removable(plan: &Plan, server: &Server) -> Result<(), DeleteBlocker> {
     check_unreferenced(plan, server)?;
     if !server.in_maintenance() {
@@ -72,7 +70,6 @@ pub(crate) fn delete_server(plan: &Plan, backend: &Backend, name: &str) -> Resul
 
 /// Deletes servers that service discovery had added. Removes them all in a single update of the backend's
 /// server list.
-#[doc(hidden)]
 pub fn delete_servers(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
     if servers.is_empty() {
         return;

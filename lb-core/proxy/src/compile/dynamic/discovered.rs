@@ -26,7 +26,6 @@ use std::sync::atomic::Ordering::Relaxed;
 const PLACEHOLDER_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 1);
 
 /// Adds discovered servers, which receive traffic at once. Returns one result per server.
-#[doc(hidden)]
 pub fn add_discovered(
     plan: &Plan,
     backend: &Backend,
@@ -98,7 +97,6 @@ fn default_server<'a>(config: &'a Config, backend: &str) -> Option<&'a ServerLin
 }
 
 /// Returns whether a server or a `discover` line of `backend` has a `tier` or `zone` option.
-#[doc(hidden)]
 pub fn configures_tiers(plan: &Plan, backend: &Backend) -> bool {
     backend.servers.load().iter().any(|server| is_tiered(&server.config))
         || backend.discoveries.iter().any(|discovery| {

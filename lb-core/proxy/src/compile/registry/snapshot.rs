@@ -34,8 +34,8 @@ pub(crate) struct Snapshot {
 /// A setting that the runtime API can override.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Tunable<T> {
-    pub(crate) configured: T,
-    pub(crate) current: T,
+    configured: T,
+    current: T,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ struct BackendRecord {
 impl<T: PartialEq> Tunable<T> {
     /// Returns the value that the new `plan` must use, given that its file has the value `configured`. If the runtime
     /// value is kept, records `setting` as inherited, so that a cluster does not apply its stored command again.
-    pub(crate) fn resolve(self, configured: T, plan: &Plan, setting: Option<Setting>) -> T {
+    fn resolve(self, configured: T, plan: &Plan, setting: Option<Setting>) -> T {
         if self.configured != configured || !keeps_changes(&plan.config) {
             return configured;
         }

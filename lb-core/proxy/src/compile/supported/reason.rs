@@ -21,7 +21,7 @@ pub(super) struct Reason {
 }
 
 /// Fallback for a keyword that no entry of `REASONS` matches.
-pub(super) const UNKNOWN: Reason = Reason { subject: "Other", text: "lb has no equivalent" };
+const UNKNOWN: Reason = Reason { subject: "Other", text: "lb has no equivalent" };
 
 /// Reason for rejecting a `server` option in a `ring`, `peers` or `resolvers` section.
 pub(super) const INTERNAL_SERVER: Reason = Reason {

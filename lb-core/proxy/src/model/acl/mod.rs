@@ -20,7 +20,7 @@ pub use selector::Selector;
 pub use test::Acl;
 
 /// Returns whether the match method (`-m NAME`) or ACL flag is implemented.
-pub fn supports(name: &str) -> bool {
+pub(crate) fn supports(name: &str) -> bool {
     crate::base::pattern::matcher::MATCHER_SPECS.iter().any(|row| row.name == name)
         || matches!(name, "-i" | "-f" | "-m" | "-n" | "-M" | "-u" | "--" | "-F")
 }

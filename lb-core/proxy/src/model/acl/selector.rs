@@ -123,7 +123,7 @@ fn keyed_lines(acl: &Lines) -> impl Iterator<Item = (&LookupKey, &Arc<Acl>)> {
 
 /// Caches the prefilter's result during one pass over a rule list.
 #[derive(Debug, Default)]
-pub struct Walk {
+pub(crate) struct Walk {
     /// Positions of the rules whose conditions may be true, in ascending order. `None` means that they must
     /// be looked up on the next use.
     candidates: Option<SmallVec<[u32; 16]>>,
@@ -133,7 +133,7 @@ impl Walk {
     /// Discards the cached list of conditions that may be true. Call this whenever sample values may have
     /// changed.
     #[inline]
-    pub fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         self.candidates = None;
     }
 }
@@ -148,7 +148,7 @@ impl fmt::Debug for Selector {
 impl Selector {
     /// Builds a prefilter for a rule list. `conditions` yields each rule's condition, in rule order. Returns
     /// `None` if the prefilter would save no work.
-    pub fn new<'a>(conditions: impl Iterator<Item = Option<&'a Condition>>) -> Option<Box<Self>> {
+    pub(crate) fn new<'a>(conditions: impl Iterator<Item = Option<&'a Condition>>) -> Option<Box<Self>> {
         let mut required: Vec<RequiredAcls<'_>> =
             conditions.map(|condition| condition.and_then(Condition::required_acls)).collect();
         if required.len() < MIN_GROUP_SIZE {
@@ -172,7 +172,7 @@ impl Selector {
 
     /// Returns the position of the first rule, at or after `from`, whose condition may be true for
     /// `exchange`.
-    pub fn next(&self, from: usize, walk: &mut Walk, exchange: &Exchange) -> Option<usize> {
+    fn next(&self, from: usize, walk: &mut Walk, exchange: &Exchange) -> Option<usize> {
         let candidates = walk.candidates.get_or_insert_with(|| self.find(exchange));
         let next_in = |positions: &[u32]| {
             let first = positions.partition_point(|position| (*position as usize) < from);
@@ -198,7 +198,7 @@ impl Selector {
 /// Returns the position of the next rule to evaluate in a list of `length` rules, starting at `from`. If
 /// there is a `selector`, it skips rules whose conditions cannot be true.
 #[inline]
-pub fn next(
+pub(crate) fn next(
     selector: Option<&Selector>,
     from: usize,
     length: usize,

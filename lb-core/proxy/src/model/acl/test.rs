@@ -98,7 +98,7 @@ fn case_sensitive_files(test: &AclTest, context: &Context<'_>) -> usize {
 impl Acl {
     /// Compiles an ACL. `place` is where it is evaluated, such as in `http-response` rules. On failure,
     /// records the errors in `context` and returns `None`.
-    pub fn compile(test: &AclTest, context: &mut Context<'_>, place: Place) -> Option<Self> {
+    pub(super) fn compile(test: &AclTest, context: &mut Context<'_>, place: Place) -> Option<Self> {
         let expr = Expr::compile_lenient(&test.expr, context, place)?;
         let Some(method) = match_method(test, expr.output()) else {
             context.error(
@@ -144,7 +144,7 @@ impl Acl {
 
     /// Returns whether any value of the sample matches a pattern.
     #[inline]
-    pub fn holds(&self, exchange: &Exchange) -> bool {
+    pub(super) fn holds(&self, exchange: &Exchange) -> bool {
         self.evaluate(exchange, &mut |_| {})
     }
 

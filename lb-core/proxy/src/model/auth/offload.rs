@@ -29,8 +29,7 @@ static THREADS: LazyLock<Semaphore> = LazyLock::new(|| {
 
 /// The implicit rules that a section's expressions need, and that no ruleset has taken yet.
 #[derive(Default)]
-#[doc(hidden)]
-pub struct HashRules {
+pub(crate) struct HashRules {
     pub(crate) pending: Vec<HashRule>,
     /// The userlists that each named ACL reads. An ACL is compiled only at its first use.
     userlists_by_acl: HashMap<String, Vec<Arc<Users>>>,

@@ -24,8 +24,9 @@ mod table;
 
 pub(crate) use ewma::PeakEwma;
 pub(crate) use failures::Failures;
+pub use key::KeyFn;
+pub(crate) use key::key_of;
 pub(crate) use key::log_key_of;
-pub use key::{KeyFn, key_of};
 pub(crate) use snapshot::Effects;
 
 use crate::base::balance::ring::Scheme;
@@ -94,7 +95,7 @@ pub(crate) enum Scope<'a> {
 
 /// Result of selecting a server.
 #[derive(Debug)]
-pub enum Choice {
+pub(crate) enum Choice {
     /// The selected server.
     Server(Arc<Server>),
     /// All eligible servers are at their connection limit, so the request must wait in the
@@ -152,13 +153,13 @@ impl Balance {
         Ok(Self(Arc::new(balancer)))
     }
 
-    pub(crate) fn downgrade(&self) -> Weak<Balancer> {
+    pub(super) fn downgrade(&self) -> Weak<Balancer> {
         Arc::downgrade(&self.0)
     }
 
     /// Selects one of the backend's `servers` for a request, using `avoid` only as a last resort. Returns `None` if no
     /// server has capacity.
-    pub fn pick(
+    fn pick(
         &self,
         servers: &[Arc<Server>],
         exchange: &Exchange,
@@ -172,7 +173,7 @@ impl Balance {
 
     /// Hashes the request's key. Returns `None` if the algorithm is not hash-based or the request
     /// lacks the key.
-    pub fn hash(&self, exchange: &Exchange) -> Option<u32> {
+    pub(crate) fn hash(&self, exchange: &Exchange) -> Option<u32> {
         match &self.0.algorithm {
             Algorithm::Hash { key, placement } if placement.is_ketama => {
                 key.hash_like_nginx(exchange, &placement.function)
@@ -184,7 +185,7 @@ impl Balance {
 
     /// Like [`Balance::pick`], but takes the hash as a closure, and its result distinguishes "all servers
     /// are full" from "no server is available".
-    pub fn choose(
+    pub(super) fn choose(
         &self,
         servers: &[Arc<Server>],
         hash: impl Fn() -> Option<u32>,
@@ -227,7 +228,6 @@ impl Balance {
     }
 
     /// Returns the current division of the traffic, if the backend has tiers, zones or a panic threshold.
-    #[doc(hidden)]
     pub fn layout(&self, servers: &[Arc<Server>]) -> Option<Layout> {
         Layout::new(servers, &self.0.policy)
     }
@@ -326,13 +326,11 @@ impl Balance {
     }
 
     /// Returns the weight of `server`, reduced by any slow start.
-    #[doc(hidden)]
     pub fn effective_weight(&self, server: &Server) -> u32 {
         self.weight_in_steps(server).div_ceil(STEPS)
     }
 
     /// Returns the total weight of the servers that receive traffic, reduced by any slow starts.
-    #[doc(hidden)]
     pub fn total_effective_weight(&self, servers: &[Arc<Server>]) -> u32 {
         let (_, _, total) = self.weigh_servers_in_use(servers, |server| self.weight_in_steps(server));
         total.div_ceil(STEPS)

@@ -39,22 +39,22 @@ fn has_successor() -> bool {
 
 /// Request and server counts included in the log message for a server state change.
 #[derive(Clone, Copy, Debug)]
-pub struct Moved {
+pub(crate) struct Moved {
     /// Number of queued requests moved to or from this server.
-    pub requests: u32,
+    pub(crate) requests: u32,
     /// Number of active and backup servers in use before the change.
-    pub before: (u32, u32),
+    pub(crate) before: (u32, u32),
 }
 
 impl Announcer {
     /// Returns whether `option log-health-checks` is set, in which case state change messages omit
     /// the reason.
-    pub fn logs_checks(&self) -> bool {
+    pub(super) fn logs_checks(&self) -> bool {
         self.log_checks
     }
 
     /// Returns the number of usable active and backup servers.
-    pub fn in_use(&self) -> (u32, u32) {
+    pub(crate) fn in_use(&self) -> (u32, u32) {
         let Some(servers) = self.servers.upgrade() else { return (0, 0) };
         let servers = servers.load();
         if let Some(usable) = servers.first().and_then(|server| server.pool.usable_servers(&self.servers)) {
@@ -75,7 +75,7 @@ impl Announcer {
 
     /// Returns the total weight of the usable active servers, or of the usable backups if that is
     /// zero.
-    pub fn weight(&self) -> u32 {
+    fn weight(&self) -> u32 {
         let Some(servers) = self.servers.upgrade() else { return 0 };
         let servers = servers.load();
         let mut active_weight = 0;

@@ -28,18 +28,17 @@ const POLL_INTERVAL: Backoff = Backoff::new(Duration::from_millis(1), Duration::
 #[derive(Debug)]
 pub struct External {
     /// `external-check command`.
-    pub command: String,
+    pub(crate) command: String,
     /// `external-check path`: the program's `PATH`.
-    pub path: String,
+    pub(crate) path: String,
     /// Whether the program inherits lb's environment (`external-check preserve-env`).
-    pub preserve_env: bool,
+    pub(crate) preserve_env: bool,
     /// The first address that the proxy listens on, and its port.
-    pub listens: Option<(String, String)>,
+    pub(crate) listens: Option<(String, String)>,
 }
 
 impl External {
     /// Runs the program once. Exit code 0 means that the server is healthy.
-    #[doc(hidden)]
     pub async fn run(&self, server: &Arc<Server>, backend: &Backend, inter: Duration) -> Report {
         let started = Instant::now();
         let timeouts = &backend.timeouts;

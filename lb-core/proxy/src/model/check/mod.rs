@@ -11,26 +11,22 @@ mod announce;
 mod external;
 mod policy;
 mod probe;
-#[doc(hidden)]
 pub mod script;
-#[doc(hidden)]
 pub mod status_text;
 mod target;
 #[cfg(test)]
 mod tests;
 
-pub use announce::{Announcer, Moved};
+pub use announce::Announcer;
+pub(crate) use announce::Moved;
 pub use external::External;
 pub use policy::{CheckContext, ProbePolicy, Unconditional};
 pub(crate) use probe::CheckLog;
-#[doc(hidden)]
 pub use probe::DEFAULT_RISE;
 pub(crate) use probe::ProbeRecord;
 pub use probe::{Last, Observed, Probe, Wake};
 pub use script::Script;
-#[doc(hidden)]
 pub use status_text::status_text;
-#[doc(hidden)]
 pub use target::CheckTarget;
 
 use crate::model::exchange::{Exchange, Session, Times};
@@ -108,12 +104,11 @@ pub struct Settings {
     pub max_spread: Option<Duration>,
     /// Dummy frontend and listener. Evaluating a sample expression requires them, but a health check has no
     /// client connection.
-    pub side: (Arc<Frontend>, Arc<Listener>),
+    pub(crate) side: (Arc<Frontend>, Arc<Listener>),
 }
 
 impl Settings {
     /// Creates a dummy request context, in which a check can evaluate sample expressions without a client.
-    #[doc(hidden)]
     pub fn exchange(&self) -> Box<Exchange> {
         let (frontend, listener) = &self.side;
         let now = Instant::now();

@@ -48,7 +48,6 @@ pub trait ProbePolicy: Send + Sync {
     }
 
     /// Returns whether this node's own checks have yet to find a server up that may be up for other nodes.
-    #[doc(hidden)]
     fn is_unverified(&self, _server: &Server) -> bool {
         false
     }

@@ -26,7 +26,6 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
 /// Default values of `rise` and `fall`.
-#[doc(hidden)]
 pub const DEFAULT_RISE: u32 = 2;
 const DEFAULT_FALL: u32 = 3;
 /// Default `error-limit`: the number of consecutive errors that triggers `on-error`.
@@ -59,7 +58,6 @@ pub struct Probe {
     /// Failure detected in live traffic (`observe`) that the check task has not processed yet.
     pending_failure: Mutex<Option<Report>>,
     /// Wakes the check task.
-    #[doc(hidden)]
     pub wakeup: Notify,
     /// The progress of the first check, which runs at once because no earlier result is valid.
     first_check: AtomicU8,
@@ -127,13 +125,13 @@ pub struct Last {
 
 impl Probe {
     /// Creates the health check state, or returns `None` if health checks are not configured.
-    pub fn of_health(options: &CheckOptions) -> Option<Self> {
+    pub(crate) fn of_health(options: &CheckOptions) -> Option<Self> {
         let health = Health::new(options.rise.unwrap_or(DEFAULT_RISE), options.fall.unwrap_or(DEFAULT_FALL));
         options.enabled.then(|| Self::new(false, Pace::of_health(options), health))
     }
 
     /// Creates the agent check state, or returns `None` if agent checks are not configured.
-    pub fn of_agent(options: &CheckOptions) -> Option<Self> {
+    pub(crate) fn of_agent(options: &CheckOptions) -> Option<Self> {
         options.agent.enabled.then(|| Self::new(true, Pace::of_agent(options), Health::new(1, 1)))
     }
 
@@ -168,7 +166,6 @@ impl Probe {
     }
 
     /// Returns the time since the last result in this process.
-    #[doc(hidden)]
     pub fn age(&self) -> Option<Duration> {
         if self.last_result_at.load(Relaxed) == 0 {
             return None;
@@ -205,7 +202,6 @@ impl Probe {
     }
 
     /// Returns whether the request `wake`, such as "check now", is pending for the check task, and clears it.
-    #[doc(hidden)]
     pub fn take_wake_request(&self, wake: Wake) -> bool {
         let bit = wake as u8;
         let pending = self.wake_requests.fetch_and(!bit, Relaxed);
@@ -241,13 +237,11 @@ impl Probe {
     }
 
     /// Sets whether results are shared with other nodes.
-    #[doc(hidden)]
     pub fn set_shared(&self, shared: bool) {
         self.is_shared.store(shared, Relaxed);
     }
 
     /// Takes the failure detected in live traffic (`observe`), if one is waiting to be processed.
-    #[doc(hidden)]
     pub fn take_observed(&self) -> Option<Report> {
         self.pending_failure.lock().take()
     }
@@ -266,18 +260,15 @@ impl Probe {
     }
 
     /// Returns when the next check is due.
-    #[doc(hidden)]
     pub fn due(&self) -> Option<Instant> {
         *self.due.lock()
     }
 
-    #[doc(hidden)]
     pub fn set_due(&self, due: Instant) {
         *self.due.lock() = Some(due);
     }
 
     /// Locks the runtime changes to the check's destination.
-    #[doc(hidden)]
     pub fn target(&self) -> MutexGuard<'_, CheckTarget> {
         self.target.lock()
     }
@@ -360,7 +351,6 @@ pub struct Observed {
 
 /// A check result that is logged and published when this value is dropped. The caller changes the server's state first,
 /// so that anyone who reacts to the log line already sees the new state.
-#[doc(hidden)]
 pub struct CheckLog<'a> {
     server: &'a Server,
     report: &'a Report,
@@ -395,7 +385,6 @@ impl Server {
     }
 
     /// Like [`Self::note`], but returns the log line instead of writing it.
-    #[doc(hidden)]
     pub fn record_check<'a>(&'a self, probe: &Probe, report: &'a Report) -> Option<CheckLog<'a>> {
         if report.status.outcome() == Outcome::Neutral {
             probe.lock().report = report.clone();
@@ -414,7 +403,7 @@ impl Server {
 
     /// Returns the server state that the check result `report` implies, or `None` for no change. The result
     /// must already have been recorded with [`Self::note`].
-    pub fn conclusion(&self, probe: &Probe, report: &Report) -> Option<Operational> {
+    fn conclusion(&self, probe: &Probe, report: &Report) -> Option<Operational> {
         let allows_up = |probe: Option<&Probe>| probe.is_none_or(Probe::allows_up);
         let both_probes_allow_up = || allows_up(self.check.as_deref()) && allows_up(self.agent.as_deref());
         match report.status.outcome() {
@@ -438,7 +427,6 @@ impl Server {
 
     /// Like [`Self::adopt`]. `check` is the pending log line of this node's own result, which is written after the
     /// state has changed.
-    #[doc(hidden)]
     pub fn adopt_after_check(
         self: &Arc<Self>,
         probe: &Probe,
@@ -467,7 +455,7 @@ impl Server {
     /// Records a success or error from live traffic, for passive health checking (`observe`). It is cheap
     /// when unused: without `observe` or a cluster, it only reads two fields.
     #[inline]
-    pub fn observe(self: &Arc<Self>, event: Event) {
+    pub(crate) fn observe(self: &Arc<Self>, event: Event) {
         if let Some(probe) = &self.check
             && probe.is_shared.load(Relaxed)
         {

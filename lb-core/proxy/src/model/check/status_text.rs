@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering::Relaxed;
 const MAX_CHAIN: usize = 64;
 
 /// Returns the check-related part of a server's status, such as `UP`, `DOWN 1/2` or `no check`.
-#[doc(hidden)]
 pub fn status_text(server: &Server) -> String {
     // The checks belong to the last server of a tracking chain.
     let tracked = std::iter::successors(server.tracked(), |leader| leader.tracked()).take(MAX_CHAIN).last();

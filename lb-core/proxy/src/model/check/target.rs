@@ -5,7 +5,6 @@ use std::net::IpAddr;
 
 /// New destination and `agent-send` string of a check. `None` keeps the current setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)] // The fields mirror the `set server` keywords.
 pub struct CheckTarget {
     pub ip: Option<IpAddr>,
     pub port: Option<u16>,

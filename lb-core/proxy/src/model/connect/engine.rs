@@ -12,24 +12,19 @@ use std::sync::Arc;
 /// Forwards the requests of a backend. lb still selects the server, connects, and applies timeouts and retries.
 pub trait Engine: Debug + Send + Sync {
     /// Returns the status with which to reject a request that the engine cannot forward.
-    #[doc(hidden)]
     fn refusal(&self, request: &Request) -> Option<u16>;
 
     /// Returns whether the engine runs an application's hooks, which may refuse any request.
-    #[doc(hidden)]
     fn has_hooks(&self) -> bool;
 
     /// Starts a request on a connection that is new, or that lb has kept for this client.
-    #[doc(hidden)]
     fn open(self: Arc<Self>, io: Io, is_http2: bool, request: &EngineRequest<'_>) -> Box<dyn Carrier>;
 
     /// Starts a request on a connection of the engine's pool.
-    #[doc(hidden)]
     fn reuse(self: Arc<Self>, request: &EngineRequest<'_>) -> Option<Box<dyn Carrier>>;
 }
 
 /// A request for an [`Engine`], with the conditions under which it may share a connection.
-#[doc(hidden)]
 pub struct EngineRequest<'a> {
     pub exchange: &'a Exchange,
     pub server: &'a Arc<Server>,
@@ -54,7 +49,6 @@ pub struct EngineRequest<'a> {
 
 /// The properties in which two requests to one [`Server`] must agree to share a connection. TLS settings are not among
 /// them, because changing those replaces the `Server`.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionClass {
     /// The encoded PROXY header, addresses, and SNI or pool name.

@@ -7,12 +7,12 @@ use lb_wire::net::{Fault, Io};
 
 /// Reason why the last connection attempt failed.
 #[derive(Debug)]
-pub struct ConnectFailure {
+pub(crate) struct ConnectFailure {
     /// HAProxy's error code and message. `None` if the connection was refused or timed out, for
     /// which HAProxy reports no error.
-    pub fault: Option<&'static Fault>,
+    pub(crate) fault: Option<&'static Fault>,
     /// `Some` if the TLS handshake failed, with the TLS library's error if there is one.
-    pub tls: Option<Option<LibraryError>>,
+    pub(crate) tls: Option<Option<LibraryError>>,
 }
 
 impl ConnectFailure {
@@ -67,7 +67,6 @@ fn socks_fault(failure: &SocksFailure) -> Option<&'static Fault> {
 
 /// Why a connection could not be opened.
 #[derive(Debug)]
-#[doc(hidden)]
 pub enum OpenError {
     /// The transport connection failed.
     Connection(ConnectError),

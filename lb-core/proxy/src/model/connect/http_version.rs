@@ -12,25 +12,22 @@ use std::sync::Arc;
 pub struct HttpVersions {
     /// `true` for HTTP/2, `false` for HTTP/1. `None` negotiates by ALPN, or uses HTTP/1 without
     /// TLS.
-    pub protocol: Option<bool>,
+    pub(crate) protocol: Option<bool>,
     /// HTTP version for WebSocket requests: `true` for HTTP/2.
-    pub websockets: Option<bool>,
+    pub(crate) websockets: Option<bool>,
     /// HTTP version for HTTP health checks: `true` for HTTP/2.
     pub checks: Option<bool>,
     /// ALPN protocols for WebSocket requests, which override `alpn`.
     pub(crate) offered: Option<Protocols>,
     /// Whether any connection to the server may use another protocol than HTTP/1.
-    pub may_share: bool,
+    pub(crate) may_share: bool,
     /// Limits of HTTP/2 connections (`tune.h2.be.*`, `max-reuse`).
     pub limits: h2::Limits,
     /// The protocol that replaces HTTP for traffic (`proto fcgi`).
-    #[doc(hidden)]
     pub gateway: Option<Arc<dyn Gateway>>,
     /// The protocol that replaces HTTP for health checks.
-    #[doc(hidden)]
     pub check_gateway: Option<Arc<dyn Gateway>>,
     /// The connections to a server with a QUIC address.
-    #[doc(hidden)]
     pub quic: Option<Arc<dyn Dialer>>,
 }
 

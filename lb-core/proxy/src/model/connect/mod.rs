@@ -11,17 +11,13 @@ pub(crate) mod reversed;
 mod source;
 pub(crate) mod transport;
 
-#[doc(hidden)]
 pub use dialer::{Dialer, Dialing, ReuseTerms};
-#[doc(hidden)]
 pub use engine::{ConnectionClass, Engine, EngineRequest};
-pub use failure::ConnectFailure;
-#[doc(hidden)]
+pub(crate) use failure::ConnectFailure;
 pub use failure::OpenError;
-#[doc(hidden)]
 pub use gateway::Gateway;
 pub use http_version::HttpVersions;
-pub use offers::Offers;
-pub use reversed::{Attachment, ReverseConnections};
-pub use source::Source;
+pub(crate) use offers::Offers;
+pub(crate) use reversed::{Attachment, ReverseConnections};
+pub(crate) use source::Source;
 pub use transport::TransportOptions;

@@ -18,7 +18,7 @@ pub(crate) struct Offer {
 
 /// HTTP/2 connections to one server that other threads may take over while they are idle.
 #[derive(Debug, Default)]
-pub struct Offers(Mutex<Vec<Offer>>);
+pub(crate) struct Offers(Mutex<Vec<Offer>>);
 
 impl Offers {
     /// Opens a stream on a connection to `to` whose reuse key is `key`. If `key` is `None`, any reuse key matches. The

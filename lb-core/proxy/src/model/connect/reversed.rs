@@ -17,11 +17,11 @@ use std::time::{Duration, Instant};
 /// Result of an `attach-srv` rule, which turns an accepted connection into a connection to `server` (reverse
 /// HTTP).
 #[derive(Clone, Debug)]
-pub struct Attachment {
+pub(crate) struct Attachment {
     /// Server that the connection is attached to.
-    pub server: Arc<Server>,
+    pub(crate) server: Arc<Server>,
     /// Name that requests must match to use the connection, if the `server` line requires one.
-    pub name: Option<Box<[u8]>>,
+    pub(crate) name: Option<Box<[u8]>>,
 }
 
 /// An HTTP/2 connection that a server opened to lb, and its name from `attach-srv`.
@@ -34,7 +34,7 @@ struct ReverseConnection {
 /// The connections that one reverse HTTP server has opened to lb. Any thread can send requests over them,
 /// regardless of which thread does their I/O.
 #[derive(Debug, Default)]
-pub struct ReverseConnections(Mutex<Vec<ReverseConnection>>);
+pub(crate) struct ReverseConnections(Mutex<Vec<ReverseConnection>>);
 
 impl ReverseConnections {
     fn lock(&self) -> MutexGuard<'_, Vec<ReverseConnection>> {

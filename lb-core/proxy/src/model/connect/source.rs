@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// A compiled `source` setting.
 #[derive(Debug, Default)]
-pub struct Source {
+pub(crate) struct Source {
     /// Local address to bind. `None` lets the kernel choose.
     address: Option<SocketAddr>,
     ports: Option<Ports>,
@@ -33,7 +33,7 @@ impl Source {
     ///
     /// # Errors
     /// Returns a message if the setting is unsupported or invalid.
-    pub fn new(source: &model::Source) -> Result<Self, String> {
+    pub(crate) fn new(source: &model::Source) -> Result<Self, String> {
         let Address::Inet { host, ports: (low, high), .. } = &source.address else {
             return Err(Refusal::SourceAddress.to_string());
         };
@@ -54,7 +54,7 @@ impl Source {
     }
 
     /// Returns whether the setting requires root privileges (`usesrc` or `interface`).
-    pub fn is_privileged(&self) -> bool {
+    pub(crate) fn is_privileged(&self) -> bool {
         self.usesrc.is_some() || self.interface.is_some()
     }
 
@@ -79,7 +79,7 @@ impl Source {
 
     /// Returns the source address, port range and interface for a new server connection. `exchange` is `None`
     /// for a health check.
-    pub(crate) fn origin(&self, exchange: Option<&Exchange>) -> Origin<'_> {
+    pub(super) fn origin(&self, exchange: Option<&Exchange>) -> Origin<'_> {
         let foreign = match (&self.usesrc, exchange) {
             (Some(usesrc), Some(exchange)) => usesrc.address(exchange),
             _ => None,

@@ -20,34 +20,30 @@ const TLS_OFF: u8 = 2;
 #[derive(Debug, Default)]
 pub struct TransportOptions {
     /// `source`: the local address to connect from.
-    pub source: Source,
+    pub(crate) source: Source,
     /// `socks4`: the proxy to go through.
     pub socks: Option<ServerAddress>,
     /// `check-via-socks4`: whether health checks also use the SOCKS4 proxy.
     pub checks_via_socks: bool,
     /// `tcp-ut`: maximum time that sent data may remain unacknowledged.
-    pub user_timeout: Option<Duration>,
+    pub(crate) user_timeout: Option<Duration>,
     /// `tfo`: whether to use TCP Fast Open.
-    pub fast_open: bool,
+    pub(crate) fast_open: bool,
     /// TLS connector for traffic or health checks.
     pub tls: Option<Arc<Connector>>,
     /// `pool-conn-name`: expression that names pooled connections, instead of the SNI.
-    pub pool_name: Option<Expr>,
+    pub(crate) pool_name: Option<Expr>,
     /// HTTP version settings.
     pub http_versions: HttpVersions,
     /// Rarely used socket options.
-    #[doc(hidden)]
     pub socket: Option<Box<lb_wire::net::SocketOptions>>,
     /// `idle-ping`: interval of the PING frames on idle HTTP/2 connections.
-    #[doc(hidden)]
     pub idle_ping: Option<Duration>,
     /// `strict-maxconn`: whether idle connections count against `maxconn`.
-    #[doc(hidden)]
     pub has_strict_maxconn: bool,
     /// The effect of `set server ssl`, or zero without that command. It cannot be stored in the connector, which all
     /// servers of a template share.
-    #[doc(hidden)]
-    pub tls_override: AtomicU8,
+    pub(crate) tls_override: AtomicU8,
 }
 
 impl TransportOptions {
@@ -58,7 +54,6 @@ impl TransportOptions {
     }
 
     /// Returns the current `ssl` setting as server state files encode it, or `None` if the server has no connector.
-    #[doc(hidden)]
     #[inline]
     pub fn ssl_state_code(&self) -> Option<i8> {
         let connector = self.tls.as_ref()?;
@@ -100,7 +95,6 @@ impl TransportOptions {
 
     /// Returns the connection parameters for a health check of the address `to`. If `via_socks` is set, the
     /// check goes via the SOCKS4 proxy.
-    #[doc(hidden)]
     pub fn check_route(&self, to: ServerAddress, via_socks: bool) -> Route<'_> {
         let via = if via_socks { self.socks.as_ref() } else { None };
         // Health checks do not use TCP Fast Open.

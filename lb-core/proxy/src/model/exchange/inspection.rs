@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// The state of the content rules of an HTTP exchange. A TCP session keeps it in [`Peeked`](super::Peeked).
 #[derive(Debug, Default)]
-pub struct Inspection {
+pub(crate) struct Inspection {
     /// Whether content rules are running and can wait.
     is_open: bool,
     /// Whether the rules' view of the body can still grow.

@@ -1,6 +1,6 @@
 //! State of one HTTP request and its response, as used by rules, logs and statistics.
 //!
-//! An [`Exchange`] holds no socket. The exchange loop in [`crate::http`] drives it, and rules and
+//! An [`Exchange`] holds no socket. The exchange loop in `serve::http` drives it, and rules and
 //! logs only read and modify it, so they can be tested without I/O.
 
 mod captures;
@@ -49,7 +49,7 @@ pub struct Session {
     pub src: Option<SocketAddr>,
     /// Destination address, possibly overridden by a PROXY header or rules. `None` for a Unix
     /// socket.
-    pub dst: Option<SocketAddr>,
+    pub(crate) dst: Option<SocketAddr>,
     /// Source and destination of the connection itself (`fc_src`, `fc_dst`). Only `tcp-request connection`
     /// rules change them.
     pub ends: (Option<SocketAddr>, Option<SocketAddr>),
@@ -57,45 +57,42 @@ pub struct Session {
     pub listener: Arc<Listener>,
     /// Client socket, for sample fetches that query the kernel, such as `fc_rtt`. Only set for a TCP socket,
     /// and only if the frontend uses such a fetch.
-    pub socket: Weak<TcpStream>,
+    pub(crate) socket: Weak<TcpStream>,
     /// HTTP version forced by a `switch-mode` rule: `true` for HTTP/2, `false` for HTTP/1.
-    pub protocol: Option<bool>,
+    pub(crate) protocol: Option<bool>,
     /// Wall-clock time of the accept, for logs.
-    pub accepted_at: SystemTime,
+    pub(crate) accepted_at: SystemTime,
     /// Monotonic time of the accept, for timers.
-    pub accepted: Instant,
+    pub(crate) accepted: Instant,
     /// Variables of scope `sess`.
     pub vars: Vars,
     /// Whether a PROXY protocol or NetScaler header must come first, as set by `tcp-request connection`
     /// rules.
-    pub expects: Expects,
+    pub(crate) expects: Expects,
     /// Received PROXY protocol header.
-    pub proxied: Option<Box<Header>>,
+    pub(crate) proxied: Option<Box<Header>>,
     /// TLS session information. `None` for a cleartext connection.
     pub tls: Option<Arc<SessionInfo>>,
     /// Error from the PROXY header or the TLS handshake.
-    pub fault: Option<&'static Fault>,
+    pub(crate) fault: Option<&'static Fault>,
     /// Last rule that terminated a connection or session ruleset.
-    pub last_rule: Option<RulePlace>,
+    pub(crate) last_rule: Option<RulePlace>,
     /// Number of requests on this connection, including the current one.
-    pub requests: u64,
+    pub(crate) requests: u64,
     /// Stick counters tracked by connection and session rules.
-    pub tracked: Option<Arc<Tracked>>,
+    pub(crate) tracked: Option<Arc<Tracked>>,
     /// The client's HTTP/2 connection, from which sample fetches read stream and glitch counts. `None` for
     /// other protocols.
     pub shared: Option<h2::Shared>,
     /// Reverse HTTP server that this connection will be attached to (`attach-srv`).
-    pub attached: Option<Box<Attachment>>,
+    pub(crate) attached: Option<Box<Attachment>>,
     /// ID of the HTTP/2 stream that this copy of the session belongs to, or 0 for other protocols.
-    #[doc(hidden)]
     pub stream_id: u32,
     /// Milliseconds from the accept to the end of the PROXY header and the TLS handshake.
-    #[doc(hidden)]
-    pub handshake_millis: u32,
+    pub(crate) handshake_millis: u32,
     /// Whether this node has taken the connection over from another node (`option session-failover`). That node has
     /// already counted the connection in the stick tables.
-    #[doc(hidden)]
-    pub is_resumed: bool,
+    pub(crate) is_resumed: bool,
 }
 
 impl Session {
@@ -136,26 +133,25 @@ impl Session {
 
 /// The headers that a client must send before its payload, as set by `tcp-request connection` rules.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Expects {
+pub(crate) struct Expects {
     /// Whether a PROXY protocol header is expected (`tcp-request connection expect-proxy`).
-    pub proxy: bool,
+    pub(crate) proxy: bool,
     /// Whether a NetScaler client IP header is expected (`tcp-request connection expect-netscaler-cip`).
-    pub netscaler: bool,
+    pub(crate) netscaler: bool,
 }
 
 /// Per-exchange overrides from `set-timeout` and `set-retries` rules. `None` selects the proxy's
 /// setting.
 #[derive(Clone, Copy, Debug, Default)]
-#[allow(missing_docs)] // each field overrides the timeout of the same name
 pub struct Limits {
-    pub client: Option<Duration>,
-    pub server: Option<Duration>,
-    pub tunnel: Option<Duration>,
-    pub connect: Option<Duration>,
-    pub queue: Option<Duration>,
+    pub(crate) client: Option<Duration>,
+    pub(crate) server: Option<Duration>,
+    pub(crate) tunnel: Option<Duration>,
+    pub(crate) connect: Option<Duration>,
+    pub(crate) queue: Option<Duration>,
     pub tarpit: Option<Duration>,
     /// Maximum number of connection retries.
-    pub retries: Option<u32>,
+    pub(crate) retries: Option<u32>,
 }
 
 /// First character of the termination state (manual 8.5): the event that ended the exchange.
@@ -221,10 +217,10 @@ pub struct Termination {
     pub phase: Phase,
     /// State of the request's persistence cookie, as the third character of HAProxy's termination state:
     /// one of `N I D V E O U -`.
-    pub request_cookie: u8,
+    pub(crate) request_cookie: u8,
     /// What was done to the persistence cookie in the response, as the fourth character of HAProxy's
     /// termination state: one of `N I P R U D -`.
-    pub response_cookie: u8,
+    pub(crate) response_cookie: u8,
 }
 
 impl Default for Termination {
@@ -237,9 +233,9 @@ impl Default for Termination {
 #[derive(Debug)]
 pub struct Lookup {
     /// Variable in which `do-resolve` stores the resolved IP address.
-    pub variable: VarKey,
+    pub(crate) variable: VarKey,
     /// Receiver for the resolved address. Fails if the name does not resolve.
-    pub address: oneshot::Receiver<IpAddr>,
+    pub(crate) address: oneshot::Receiver<IpAddr>,
 }
 
 impl Exchange {
@@ -257,51 +253,41 @@ impl Exchange {
 #[derive(Clone, Debug, Default)]
 pub struct ServerConnection {
     /// Whether the connection was used by an earlier exchange.
-    pub reused: bool,
+    pub(crate) reused: bool,
     /// Round-trip time in microseconds. Only collected if the configuration uses it (`bc_rtt`).
-    pub rtt: Option<u32>,
+    pub(crate) rtt: Option<u32>,
     /// Variance of the round-trip time, in microseconds.
-    pub rtt_variance: Option<u32>,
+    pub(crate) rtt_variance: Option<u32>,
     /// TLS session information. Only collected if the configuration uses it (`ssl_bc`,
     /// `ssl_s_der`).
-    pub tls: Option<Arc<SessionInfo>>,
+    pub(crate) tls: Option<Arc<SessionInfo>>,
     /// The server's HTTP/2 connection, from which sample fetches read stream and glitch counts. `None` for
     /// other protocols.
     pub shared: Option<h2::Shared>,
     /// Reason why the last connection attempt failed.
-    pub unopened: Option<Arc<ConnectFailure>>,
+    pub(crate) unopened: Option<Arc<ConnectFailure>>,
     /// ID of the HTTP/2 stream that carries the request, or 0 for other protocols.
-    #[doc(hidden)]
     pub stream_id: u32,
     /// Status of the server's response before any rule changed it, or 0 without a response.
-    #[doc(hidden)]
     pub status: u16,
     /// Whether NTLM or Negotiate may have authenticated the connection. Only set if the exchange has filters.
-    #[doc(hidden)]
     pub is_authenticated: bool,
     /// Whether `engine pingora` has forwarded the request over HTTP/2.
-    #[doc(hidden)]
-    pub is_engine_http2: bool,
+    pub(crate) is_engine_http2: bool,
     /// Number of bytes that filters added to the request body; negative after compression.
-    #[doc(hidden)]
     pub request_growth: i64,
     /// Number of bytes that filters added to the response body; negative after compression.
-    #[doc(hidden)]
     pub response_growth: i64,
     /// Microseconds from the connection until the request's body was sent.
-    #[doc(hidden)]
-    pub upload_micros: u64,
+    pub(crate) upload_micros: u64,
     /// Whether the exchange counts among those for which the server must act next.
-    #[doc(hidden)]
-    pub is_awaited: bool,
+    pub(crate) is_awaited: bool,
     /// Whether the connection has become a tunnel.
-    #[doc(hidden)]
-    pub is_tunnel: bool,
+    pub(crate) is_tunnel: bool,
     /// Whether the client has given up, and the loss has been counted although the request continues.
     pub(crate) is_abandoned: bool,
     /// A loss that neither the status nor the termination state shows, such as a failed gRPC call.
-    #[doc(hidden)]
-    pub delivery: Option<Delivery>,
+    pub(crate) delivery: Option<Delivery>,
 }
 
 /// A request and its response in flight.
@@ -323,8 +309,7 @@ pub struct Exchange {
     pub backend: Option<Arc<Backend>>,
     /// The HTTP backend that a TCP frontend has selected, which switches the connection to HTTP. Set only while the
     /// frontend processes the connection's first request.
-    #[doc(hidden)]
-    pub upgrade_backend: Option<Arc<Backend>>,
+    pub(crate) upgrade_backend: Option<Arc<Backend>>,
     /// The server, once chosen.
     pub server: Option<Arc<Server>>,
     /// Name of the internal service that responds instead of a server, as logged (`<STATS>`).
@@ -334,8 +319,7 @@ pub struct Exchange {
     /// Stick counters tracked by this exchange's rules; see [`Self::tracker`].
     pub tracked: Tracked,
     /// Filter states and any suspended operation. `None` for most exchanges.
-    #[doc(hidden)]
-    pub filters: Option<Box<Chain>>,
+    pub(crate) filters: Option<Box<Chain>>,
     /// Stick-table keys under which the chosen server will be stored.
     pub sticky: Vec<(Arc<Table>, Key)>,
     /// Captured request headers, indexed by the frontend's capture slot (`capture request header`,
@@ -352,8 +336,7 @@ pub struct Exchange {
     /// Termination state, as logged.
     pub termination: Termination,
     /// The fault in the request or the response, if there is one (`txn.error_reason`).
-    #[doc(hidden)]
-    pub error_reason: Option<ErrorReason>,
+    pub(crate) error_reason: Option<ErrorReason>,
     /// Set while the request is bound to fail, because a rule could not be evaluated.
     pub(crate) failure: OnceLock<Box<failure::Failure>>,
     /// Bytes read from the client, head included (`%U`).
@@ -377,7 +360,7 @@ pub struct Exchange {
     pub persist: Persist,
     /// Timeout and retry overrides set by rules.
     pub limits: Limits,
-    /// Lazily generated unique ID (`unique-id-format`); see [`crate::log::unique_id`].
+    /// Lazily generated unique ID (`unique-id-format`); see `log::unique_id`.
     pub unique_id: OnceLock<Vec<u8>>,
     /// Local and remote address of the server connection (`%bi`, `bc_dst`). Only collected if the
     /// configuration uses them.
@@ -396,8 +379,7 @@ pub struct Exchange {
     /// `mode http`.
     pub peeked: Option<Box<Peeked>>,
     /// The state of content rules in `mode http`.
-    #[doc(hidden)]
-    pub inspection: Inspection,
+    pub(crate) inspection: Inspection,
     /// Records whether `on-marked-down` or `on-marked-up` shut down this exchange's server connection.
     pub severed: Option<Arc<KillStatus>>,
     /// Packet mark and TOS from `set-fc-mark` and `set-fc-tos` rules, waiting to be applied to the client
@@ -429,9 +411,8 @@ pub struct Exchange {
 
 /// Buffers of a finished [`Exchange`], kept for reuse by the next one. The large fields are boxed so that
 /// they are cheap to move.
-#[doc(hidden)]
 #[derive(Debug, Default)]
-pub struct Parts {
+pub(crate) struct Parts {
     pub(crate) request: Box<Request>,
     pub(crate) response: Box<Response>,
     pub(crate) request_body: Vec<u8>,
@@ -553,7 +534,7 @@ impl Exchange {
 
     /// Returns the rarely used settings of the selected backend.
     #[inline]
-    pub(crate) fn backend_extras(&self) -> Option<&crate::model::proxy::Extras> {
+    pub(super) fn backend_extras(&self) -> Option<&crate::model::proxy::Extras> {
         self.backend.as_ref()?.extras.as_deref()
     }
 
@@ -605,7 +586,7 @@ impl Exchange {
 
     /// Records the two statuses of an `errorfile` response. `error` is the status of the error, such as 503.
     /// `page` is the status written in the file, which may differ.
-    pub(crate) fn record_error_page(&self, page: u16, error: u16) {
+    pub(super) fn record_error_page(&self, page: u16, error: u16) {
         let statuses = if page == error { 0 } else { u32::from(error) << 16 | u32::from(page) };
         self.stand_in.store(statuses, Relaxed);
     }

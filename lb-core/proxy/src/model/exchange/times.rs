@@ -11,13 +11,13 @@ use std::time::{Duration, Instant, SystemTime};
 pub struct Times {
     /// Wall-clock start time of the exchange. The first exchange on a connection starts when the connection
     /// is accepted. Each later one starts when the previous one ends.
-    pub began_at: SystemTime,
+    pub(crate) began_at: SystemTime,
     /// Monotonic start time of the exchange.
     pub began: Instant,
     /// Idle time before the first byte (`%Ti`).
-    pub idle: Duration,
+    pub(crate) idle: Duration,
     /// Time at which the first byte of the request arrived.
-    pub first_byte: Instant,
+    pub(crate) first_byte: Instant,
     /// Time at which the request head was complete.
     pub request: Option<Instant>,
     /// Time at which the request left the queue.

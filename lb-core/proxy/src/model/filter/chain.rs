@@ -24,7 +24,7 @@ use std::time::Instant;
 
 /// The filters of one exchange, in the order in which they run.
 #[derive(Default)]
-pub struct Chain {
+pub(crate) struct Chain {
     slots: SmallVec<[Slot; 3]>,
     /// Whether a `filter-sequence` line applies, so that the order of `slots` is not the order of the calls.
     is_sequenced: bool,
@@ -194,7 +194,7 @@ impl Exchange {
 
     /// Returns the IDs of the filters that have a state, in the order of their calls for `side`. Callbacks
     /// without a direction go to all filters.
-    pub(crate) fn active_filters(&self, side: Option<Side>) -> FilterIds {
+    pub(super) fn active_filters(&self, side: Option<Side>) -> FilterIds {
         let Some(chain) = &self.filters else { return FilterIds::new() };
         let mut ids = chain.slots.iter().filter(|slot| slot.state.is_some()).map(|slot| slot.id).collect();
         if let Some(side) = side

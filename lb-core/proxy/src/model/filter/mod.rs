@@ -25,8 +25,7 @@ mod suspend;
 mod tests;
 mod trailers;
 
-#[doc(hidden)]
-pub use chain::Chain;
+pub(crate) use chain::Chain;
 pub(crate) use deferred::ResponseCheck;
 pub(crate) use pipeline::Pipeline;
 pub(crate) use trailers::TrailerFilter;
@@ -60,7 +59,6 @@ pub trait FilterState: Any + Send + Sync {
     }
 
     /// Reports that `filter-sequence` disables this filter's callbacks for `side`. Called once, after `attach`.
-    #[doc(hidden)]
     fn on_omitted(&mut self, side: Side) {}
 
     /// Reports that the exchange has reached a processing stage.
@@ -88,7 +86,6 @@ pub trait FilterState: Any + Send + Sync {
 
     /// Returns whether the filter cannot use a 304 response to the validators that it added to the request. lb then
     /// repeats the request, which must have no body, without validators. Called before [`Self::on_server`].
-    #[doc(hidden)]
     fn needs_full_response(&mut self, exchange: &mut Exchange) -> bool {
         false
     }
@@ -121,7 +118,6 @@ pub trait FilterState: Any + Send + Sync {
 
     /// Returns whether the filter is ready to process data that it has held back. If so, [`Self::on_data`] is called
     /// with an empty chunk.
-    #[doc(hidden)]
     fn is_held_data_due(&mut self, cx: &mut Context<'_>, side: Side) -> bool {
         false
     }
@@ -133,7 +129,6 @@ pub trait FilterState: Any + Send + Sync {
 
     /// Like [`Self::on_data`], for a filter that may wait. After `Pending`, it is called again with the same chunk.
     /// At [`Boundary::End`], the filter may edit `trailers`, which holds lines in HTTP/1 syntax.
-    #[doc(hidden)]
     fn poll_data(
         &mut self,
         cx: &mut Context<'_>,
@@ -240,7 +235,6 @@ pub enum Access {
     /// The filter may also replace the data, so lb removes `Content-Length` and sends the body chunked.
     Rewrite,
     /// The filter may replace the data, and itself guarantees that the total length stays the same.
-    #[doc(hidden)]
     Edit,
 }
 

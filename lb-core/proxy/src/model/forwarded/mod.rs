@@ -61,7 +61,7 @@ struct Node {
 
 impl Forwarded {
     /// Compiles the option. On error, records a diagnostic in `context` and returns `None`.
-    pub fn compile(option: &model::Forwarded, context: &mut Context<'_>) -> Option<Self> {
+    pub(crate) fn compile(option: &model::Forwarded, context: &mut Context<'_>) -> Option<Self> {
         let host = Value::compile(option.host.as_ref(), context).ok()?;
         let proxy = Value::compile(option.by.as_ref(), context).ok()?;
         let proxy_port = Value::compile(option.by_port.as_ref(), context).ok()?;
@@ -76,7 +76,7 @@ impl Forwarded {
     }
 
     /// Writes the header's value for a request.
-    pub fn write(&self, exchange: &Exchange, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, exchange: &Exchange, out: &mut Vec<u8>) {
         if self.proto {
             let is_encrypted = exchange.session.tls.is_some();
             out.extend_from_slice(if is_encrypted { b"proto=https" } else { b"proto=http" });
@@ -180,7 +180,7 @@ fn write_port(text: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Writes an address as a node name, with brackets for IPv6.
-pub fn write_address(address: IpAddr, out: &mut Vec<u8>) {
+pub(crate) fn write_address(address: IpAddr, out: &mut Vec<u8>) {
     // Writing to a vector cannot fail.
     let _ = match address {
         IpAddr::V4(address) => write!(out, "{address}"),
@@ -190,7 +190,7 @@ pub fn write_address(address: IpAddr, out: &mut Vec<u8>) {
 
 /// Writes `text` as an RFC 7239 obfuscated identifier (`_text`). Returns `false` and writes nothing if
 /// `text` is empty or has invalid characters.
-pub fn write_hidden(text: &[u8], out: &mut Vec<u8>) -> bool {
+pub(crate) fn write_hidden(text: &[u8], out: &mut Vec<u8>) -> bool {
     let is_valid = !text.is_empty() && text.iter().all(|byte| is_hidden(*byte));
     if is_valid {
         out.push(b'_');

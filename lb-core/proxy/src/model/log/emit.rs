@@ -11,7 +11,7 @@ use std::time::Instant;
 /// `option dontlog-normal`, `option log-separate-errors` and `http-request set-log-level`.
 /// Overwrites `buffer`.
 #[inline]
-pub fn emit(exchange: &Exchange, now: Instant, buffer: &mut Vec<u8>) {
+pub(crate) fn emit(exchange: &Exchange, now: Instant, buffer: &mut Vec<u8>) {
     let frontend = &exchange.frontend;
     let (Some(logger), Some(format)) = (&frontend.log.logger, &frontend.log.format) else { return };
     let Some(level) = level(exchange) else { return };
@@ -80,7 +80,7 @@ pub(crate) fn emit_for_rule(step: Step, profile: Option<&Profile>, exchange: &Ex
 }
 
 /// Logs a connection that failed before becoming a session, using `error-log-format` if set.
-pub fn refused(exchange: &Exchange, reason: &str, now: Instant) {
+pub(crate) fn refused(exchange: &Exchange, reason: &str, now: Instant) {
     let frontend = &exchange.frontend;
     let level = if frontend.options.log_separate_errors { LEVEL_ERR } else { LEVEL_INFO };
     let line = Line { exchange, now, step: Step::ERROR, level, profile: None };
@@ -162,7 +162,6 @@ impl Line<'_> {
 
 /// Returns whether the exchange ended abnormally (HAProxy manual 4.2, `option dontlog-normal`).
 #[inline]
-#[doc(hidden)]
 pub fn has_failed(exchange: &Exchange) -> bool {
     let cause = exchange.termination.cause;
     exchange.redispatched

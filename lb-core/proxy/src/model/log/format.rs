@@ -107,12 +107,16 @@ impl Format {
     /// failure, records the errors in `context` and returns `None`.
     ///
     /// Values are rendered as in a log line for [`Place::Log`], and as in an HTTP message otherwise.
-    pub fn compile(format: &model::LogFormat, context: &mut Context<'_>, place: Place) -> Option<Self> {
+    pub(crate) fn compile(
+        format: &model::LogFormat,
+        context: &mut Context<'_>,
+        place: Place,
+    ) -> Option<Self> {
         let style = if place == Place::Log { Style::Log } else { Style::Message };
         Self::styled(format, context, place, style)
     }
 
-    /// Like [`Self::compile`], but with an explicit style.
+    /// Like `Self::compile`, but with an explicit style.
     pub fn styled(
         format: &model::LogFormat,
         context: &mut Context<'_>,

@@ -52,7 +52,6 @@ pub fn resolve(proxy: &Proxy, global: &Global) -> Vec<LogTarget> {
 
 /// Replaces the first `log global` among `logs` with the targets of the `global` section, and skips later
 /// ones. As in HAProxy, a repeated address remains a separate target.
-#[doc(hidden)]
 pub fn resolve_targets(logs: &[LogTarget], global: &Global) -> Vec<LogTarget> {
     let mut targets = Vec::new();
     let mut has_globals = false;
@@ -69,7 +68,6 @@ pub fn resolve_targets(logs: &[LogTarget], global: &Global) -> Vec<LogTarget> {
 }
 
 /// Builds the process-wide logger from the targets in the `global` section.
-#[doc(hidden)]
 pub fn process_logger(plan: &Plan) -> Option<Logger> {
     let mut context = Context::new(&plan.config, None);
     context.rings.clone_from(&plan.rings);
@@ -306,7 +304,6 @@ impl Logger {
     }
 
     /// Sends a message that a `log-forward` section received. `write_header` writes its header for each target.
-    #[doc(hidden)]
     pub fn relay(&self, level: u8, message: &[u8], write_header: impl Fn(RelayedHeader, &mut Vec<u8>)) {
         for output in &self.outputs {
             if !output.accepts(level) {

@@ -20,38 +20,31 @@ mod tests;
 mod timers;
 mod unique_id;
 
-#[doc(hidden)]
 pub use backend::ServerQueue;
-#[doc(hidden)]
 pub use emit::has_failed;
-pub use emit::{emit, refused};
+pub(crate) use emit::{emit, refused};
 pub(crate) use emit::{emit_for_rule, lacks_valid_request};
 pub use format::{Format, Style};
-#[doc(hidden)]
 pub use logger::RelayedHeader;
 pub use logger::{Identity, Logger, resolve};
-#[doc(hidden)]
 pub use logger::{process_logger, resolve_targets};
 pub use outlet::Outlet;
 pub(crate) use step::{Profile, Step, Steps};
 pub(crate) use target::OpenTargets;
 pub(crate) use timers::Timers;
-pub use unique_id::unique_id;
+pub(crate) use unique_id::unique_id;
 
 /// Returns whether a log-format alias, given without its `%`, is implemented.
-pub fn supports(alias: &str) -> bool {
+fn supports(alias: &str) -> bool {
     alias == "o" || alias::find(alias).is_some()
 }
 
 /// Syslog severity names, indexed by level (RFC 5424 6.2.1).
 pub const LEVELS: [&str; 8] = ["emerg", "alert", "crit", "err", "warning", "notice", "info", "debug"];
 
-pub(crate) const LEVEL_EMERG: u8 = 0;
+pub(super) const LEVEL_EMERG: u8 = 0;
 pub(crate) const LEVEL_ALERT: u8 = 1;
-#[doc(hidden)]
 pub const LEVEL_ERR: u8 = 3;
-#[doc(hidden)]
 pub const LEVEL_WARNING: u8 = 4;
-#[doc(hidden)]
 pub const LEVEL_NOTICE: u8 = 5;
-pub(crate) const LEVEL_INFO: u8 = 6;
+pub(super) const LEVEL_INFO: u8 = 6;

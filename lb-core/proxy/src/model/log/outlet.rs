@@ -16,29 +16,20 @@ use std::time::Duration;
 #[derive(Debug)]
 pub struct Outlet {
     /// Qualified name, as `<ring>/<server>`.
-    #[doc(hidden)]
     pub name: String,
-    #[doc(hidden)]
     pub ring: Arc<Ring>,
-    #[doc(hidden)]
     pub address: ServerAddress,
     /// The options with which connections are opened.
-    #[doc(hidden)]
     pub transport: TransportOptions,
     /// TLS server name (`sni`).
-    #[doc(hidden)]
     pub sni: Option<String>,
     /// Fingerprint of the `server` line's connection options.
     options_fingerprint: u64,
     /// Whether to use `log-proto octet-count` (RFC 6587 3.4.1) instead of newline framing (3.4.2).
-    #[doc(hidden)]
     pub octet_count: bool,
-    #[doc(hidden)]
     pub connect_timeout: Option<Duration>,
-    #[doc(hidden)]
     pub server_timeout: Option<Duration>,
     /// Ring offset of the first byte not yet sent to this server.
-    #[doc(hidden)]
     pub offset: Arc<AtomicU64>,
 }
 

@@ -28,7 +28,7 @@ impl Step {
     const REQUEST: Self = Self("request");
     const CONNECT: Self = Self("connect");
     const RESPONSE: Self = Self("response");
-    pub(super) const CLOSE: Self = Self("close");
+    const CLOSE: Self = Self("close");
     /// A connection that failed before it carried a valid request.
     pub(super) const ERROR: Self = Self("error");
 

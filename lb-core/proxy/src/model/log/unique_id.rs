@@ -6,7 +6,7 @@ use crate::model::exchange::Exchange;
 /// first use. Returns `None` if no format is configured.
 ///
 /// The ID is used by `unique-id-header`, `%ID` and the `unique-id` fetch.
-pub fn unique_id(exchange: &Exchange) -> Option<&[u8]> {
+pub(crate) fn unique_id(exchange: &Exchange) -> Option<&[u8]> {
     if let Some(id) = exchange.unique_id.get() {
         return Some(id);
     }

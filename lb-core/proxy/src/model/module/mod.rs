@@ -10,7 +10,6 @@ mod command;
 mod link;
 mod metric;
 mod observer;
-#[doc(hidden)]
 pub mod scripted;
 mod succession;
 mod syntax;
@@ -20,17 +19,12 @@ pub use crate::model::rule::action::{
     ActionBuilder, ActionSpec, BuildResult, Error as ActionError, act, action,
 };
 pub use command::{CommandOutput, CommandSpec};
-#[doc(hidden)]
 pub use inventory;
-#[doc(hidden)]
 pub use link::{Link, LinkHooks};
 pub use metric::{Metric, Reading};
-#[doc(hidden)]
 pub use observer::Observer;
-#[doc(hidden)]
 pub use succession::Succession;
 pub(crate) use succession::successions;
-#[doc(hidden)]
 pub use task::EngineStates;
 pub use task::{Host, LocalFuture, Task, TaskSpec};
 
@@ -162,7 +156,6 @@ impl Module {
 
 /// The two steps in which a module discards its stored responses.
 #[derive(Clone, Copy)]
-#[doc(hidden)]
 pub struct DiscardHooks {
     /// Invalidates the responses, in constant time.
     pub invalidate: fn(&Plan),
@@ -171,19 +164,15 @@ pub struct DiscardHooks {
 }
 
 /// The work of [`DiscardHooks::free`].
-#[doc(hidden)]
 pub type Freeing<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
 /// Returns metrics in Prometheus's text format, as a stream of chunks. The closure selects the metrics by name.
-#[doc(hidden)]
 pub type Exposition = fn(&Plan, &dyn Fn(&str) -> bool) -> Box<dyn Pieces>;
 
 /// Compiles the translation of HTTP to a module's protocol, for one server of the proxy being compiled.
-#[doc(hidden)]
 pub type BuildGateway = fn(&Context<'_>) -> Result<Arc<dyn crate::model::connect::Gateway>, String>;
 
 /// Compiles the transport of a `server` line, given the maximum size and header count of a response head.
-#[doc(hidden)]
 pub type BuildDialer = fn(
     &haproxy_cfg_parser::model::ServerLine,
     (usize, usize),
@@ -191,7 +180,6 @@ pub type BuildDialer = fn(
 ) -> Result<Arc<dyn crate::model::connect::Dialer>, String>;
 
 /// Starts the task that reads one socket of a listener on the calling traffic thread.
-#[doc(hidden)]
 pub type ServeDatagrams = fn(Arc<crate::model::proxy::Listener>, socket2::Socket) -> std::io::Result<()>;
 
 /// Definition of a filter.
@@ -260,7 +248,6 @@ impl States {
 }
 
 /// Link-time record of a module; see [`register!`](crate::register).
-#[doc(hidden)]
 pub struct Registration(pub &'static Module);
 
 inventory::collect!(Registration);

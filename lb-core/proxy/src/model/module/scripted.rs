@@ -66,7 +66,6 @@ pub struct ScriptNeeds {
 
 /// An object that has a row in `show stat`.
 #[derive(Clone, Copy)]
-#[allow(missing_docs)] // each variant holds the object of that name
 pub enum Subject<'a> {
     Frontend(&'a Frontend),
     Listener(&'a Frontend, &'a Arc<Listener>),

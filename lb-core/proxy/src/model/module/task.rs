@@ -31,7 +31,6 @@ pub trait Task {
 
     /// Replaces [`Self::update`] if the only change is that these servers were added or deleted, or that their checks
     /// have new targets. A task whose `update` visits every proxy overrides this.
-    #[doc(hidden)]
     fn update_servers(&mut self, plan: &Plan, _servers: &[Arc<Server>]) {
         self.update(plan);
     }
@@ -51,7 +50,6 @@ pub trait Task {
 
 /// The values that belong to one engine and survive its reloads, one per type.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct EngineStates(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
 
 impl EngineStates {
@@ -80,7 +78,6 @@ pub trait Host {
     fn is_leader(&self) -> bool;
 
     /// Returns whether this node is the leader, or serves the VIPs without one. Both nodes of a partitioned pair may do so.
-    #[doc(hidden)]
     fn may_order_certificates(&self) -> bool {
         self.is_leader()
     }
@@ -97,19 +94,16 @@ pub trait Host {
 
     /// Waits at most `limit` for the other nodes to apply the edits made so far. An edit itself completes as soon as
     /// this node has applied it.
-    #[doc(hidden)]
     fn wait_for_peers(&self, _limit: std::time::Duration) -> LocalFuture {
         Box::pin(async {})
     }
 
     /// Returns the engine's state that survives reloads. The default, for a host without an engine, is empty.
-    #[doc(hidden)]
     fn engine_states(&self) -> Arc<EngineStates> {
         Arc::default()
     }
 
     /// Returns a handle to the running process that other threads can use.
-    #[doc(hidden)]
     fn console(&self) -> Arc<dyn super::scripted::Console>;
 
     /// Replaces a certificate and its key on all nodes.

@@ -37,16 +37,15 @@ pub struct Context<'a> {
     /// are used.
     pub compiled_acls: HashMap<(String, Place), Vec<Arc<Acl>>>,
     /// Implicit rules that hash a password on another thread. The next request ruleset must include them.
-    #[doc(hidden)]
-    pub hash_rules: crate::model::auth::offload::HashRules,
+    pub(crate) hash_rules: crate::model::auth::offload::HashRules,
     /// Request capture slots of the section being compiled: the header name, if any, and the maximum
     /// length.
-    pub request_captures: Vec<(Option<HeaderKey>, usize)>,
+    pub(crate) request_captures: Vec<(Option<HeaderKey>, usize)>,
     /// Response capture slots of the section being compiled: the header name, if any, and the maximum
     /// length.
-    pub response_captures: Vec<(Option<HeaderKey>, usize)>,
+    pub(crate) response_captures: Vec<(Option<HeaderKey>, usize)>,
     /// The compiled `resolvers` sections.
-    pub resolvers: Vec<Arc<Resolvers>>,
+    pub(crate) resolvers: Vec<Arc<Resolvers>>,
     /// The rings available as log targets.
     pub rings: Vec<Arc<Ring>>,
     /// Header name spellings from `h1-case-adjust`.
@@ -56,10 +55,8 @@ pub struct Context<'a> {
     /// The data that each module built for this configuration, such as its caches.
     pub modules: module::States,
     /// The applications of `engine pingora` that have been built, by name.
-    #[doc(hidden)]
-    pub engines: HashMap<&'static str, Arc<dyn crate::model::connect::Engine>>,
+    pub(crate) engines: HashMap<&'static str, Arc<dyn crate::model::connect::Engine>>,
     /// What the configuration's scripts need, if it has any.
-    #[doc(hidden)]
     pub scripts: Option<Arc<module::scripted::ScriptNeeds>>,
     /// The stick tables of the configuration being compiled.
     pub tables: Arc<Tables>,
@@ -68,30 +65,28 @@ pub struct Context<'a> {
     /// The loaded certificates and other TLS files.
     pub store: Arc<Store>,
     /// The userlist of the `use-service` rule being compiled.
-    #[doc(hidden)]
     pub service_userlist: Option<String>,
     /// The location of the expression being compiled.
     pub here: model::Place,
     /// The saved states of this section's servers, from the server state file.
-    pub states: States,
+    pub(crate) states: States,
     /// Servers whose initial state comes from the server state file.
-    pub saved: Vec<(Saved, Arc<Server>)>,
+    pub(crate) saved: Vec<(Saved, Arc<Server>)>,
     /// Maximum number of connections that frontends can send to this backend, used for the default
     /// `fullconn`.
-    pub reach: u64,
+    pub(crate) reach: u64,
     /// Whether a server's hostname failed to resolve and `init-addr` has no fallback.
-    pub unresolved: bool,
+    pub(crate) unresolved: bool,
     /// Whether an expression in a `mode tcp` section reads the HTTP request.
     pub reads_http: bool,
     /// Whether expressions are evaluated when the exchange ends, and so may read both the request and response heads.
-    #[doc(hidden)]
     pub reads_final_heads: bool,
     /// Whether expressions are evaluated between the selection of a server and the connection to it.
     pub(crate) has_selected_server: bool,
     /// Backend and server names referenced by expressions.
     pub referred: Vec<(String, String)>,
     /// Whether any expression uses a `last_rule_*` fetch. Computed on first use.
-    pub tells_rules: Option<bool>,
+    pub(crate) tells_rules: Option<bool>,
     /// Interface for reading files and resolving hostnames. With `None`, the real file system and resolver
     /// are used.
     pub read: Option<&'a dyn World>,
@@ -188,7 +183,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns true if any expression reports a rule's location, as `last_rule_file` and `last_entity` do.
-    pub fn reports_rules(&mut self) -> bool {
+    pub(crate) fn reports_rules(&mut self) -> bool {
         if let Some(cached) = self.tells_rules {
             return cached;
         }
@@ -211,7 +206,6 @@ impl<'a> Context<'a> {
 
     /// Calls `compile` with `acls` in place of the section's ACLs, for a part of the configuration that has
     /// its own.
-    #[doc(hidden)]
     pub fn with_acls<T>(&mut self, acls: &'a [model::Acl], compile: impl FnOnce(&mut Self) -> T) -> T {
         let section_acls = std::mem::take(&mut self.acls);
         let section_compiled_acls = std::mem::take(&mut self.compiled_acls);
@@ -226,7 +220,6 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the sizes that bound a message head.
-    #[doc(hidden)]
     pub fn message_limits(&self) -> super::MessageLimits {
         super::MessageLimits::new(&self.config.global.tune)
     }
@@ -240,7 +233,7 @@ impl<'a> Context<'a> {
     }
 
     /// Resolves a hostname to its first address, preferring IPv4.
-    pub fn address(&self, host: &str) -> Option<IpAddr> {
+    pub(crate) fn address(&self, host: &str) -> Option<IpAddr> {
         self.addresses(host).into_iter().min_by_key(IpAddr::is_ipv6)
     }
 
@@ -274,7 +267,6 @@ impl<'a> Context<'a> {
     }
 
     /// Records a warning that `zero-warning` tolerates, formatted like [`Self::error`].
-    #[doc(hidden)]
     pub fn advise(&mut self, place: &model::Place, message: impl std::fmt::Display) {
         let message = format!("config : parsing [{place}] : {message}");
         self.record(Diagnostic::advisory(Some(place.clone()), &message));
@@ -287,7 +279,6 @@ impl<'a> Context<'a> {
     }
 
     /// Records a notice like [`Self::found`], which `lb -c` lists under the heading `subject` instead of `Other`.
-    #[doc(hidden)]
     pub fn difference(
         &mut self,
         subject: &'static str,

@@ -45,7 +45,6 @@ thread_local! {
 }
 
 /// Sets the shared pointer from which the calling thread loads the active compiled configuration.
-#[doc(hidden)]
 pub fn attach(plan: Arc<ArcSwap<Plan>>) {
     let mut cached = CachedPlan { cache: Cache::new(plan), tuned_for: std::ptr::null() };
     cached.load();
@@ -54,7 +53,6 @@ pub fn attach(plan: Arc<ArcSwap<Plan>>) {
 
 /// Records on this thread that `hard-stop-after` has expired for all configurations older than
 /// `generation`. Returns false if that was already recorded.
-#[doc(hidden)]
 pub fn expire_plans_before(generation: u64) -> bool {
     let changed = generation > MIN_GENERATION.get();
     if changed {
@@ -70,13 +68,11 @@ pub(crate) fn has_ended(generation: u64) -> bool {
 
 /// Returns the active configuration, or `None` outside traffic threads. After a reload, the call also
 /// releases this thread's cached reference to the old configuration.
-#[doc(hidden)]
 pub fn plan() -> Option<Arc<Plan>> {
     with_plan(Arc::clone)
 }
 
 /// Calls `read` with the active plan, without writing to its reference count. `read` must not call into this module.
-#[doc(hidden)]
 #[inline]
 pub fn with_plan<T>(read: impl FnOnce(&Arc<Plan>) -> T) -> Option<T> {
     PLAN.with_borrow_mut(|plan| plan.as_mut().map(|plan| read(plan.load())))
@@ -131,7 +127,6 @@ pub fn on_plan<T>(
 }
 
 /// Returns the `maxcomprate` of the active configuration, in kB/s.
-#[doc(hidden)]
 pub fn compression_rate() -> u64 {
     PLAN.with_borrow_mut(|plan| plan.as_mut().map_or(0, |plan| plan.load().compression_rate.load(Relaxed)))
 }

@@ -37,7 +37,7 @@ impl Dependencies {
 
     /// Returns the words, and any arguments in parentheses within them. The parser leaves a module's arguments as text,
     /// so a word such as `%[src,map(a.map)]` also names `a.map`.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
+    fn names(&self) -> impl Iterator<Item = &str> {
         let inner = self.words.iter().flat_map(|word| word.split(['(', ')']).skip(1));
         let arguments = inner.flat_map(|list| list.split(',')).map(|name| name.trim_matches(['"', '\'']));
         self.words.iter().map(String::as_str).chain(arguments)

@@ -27,7 +27,7 @@ pub struct Directory {
 
 impl Directory {
     /// Stores the compiled frontends and backends for lookup by name. Only the first call has an effect.
-    pub fn fill(&self, frontends: &[Arc<Frontend>], backends: &Arc<Backends>) {
+    pub(crate) fn fill(&self, frontends: &[Arc<Frontend>], backends: &Arc<Backends>) {
         let frontends = frontends.iter().map(|frontend| (frontend.name.clone(), Arc::downgrade(frontend)));
         self.frontends.get_or_init(|| frontends.collect());
         self.backends.get_or_init(|| Arc::downgrade(backends));
@@ -39,7 +39,6 @@ impl Directory {
     }
 
     /// Returns the backend called `name`.
-    #[doc(hidden)]
     pub fn backend(&self, name: &str) -> Option<Arc<Backend>> {
         self.backends.get()?.upgrade()?.find(name)
     }

@@ -14,7 +14,6 @@ use std::sync::OnceLock;
 const MAX_GUID_LEN: usize = 127;
 
 /// Returns a proxy's GUID, if it has one.
-#[doc(hidden)]
 pub fn of_proxy(proxy: &Proxy) -> Option<&str> {
     proxy.get(setting::PROXY_GUID)
 }
@@ -25,7 +24,6 @@ pub(crate) fn set(proxy: &mut Proxy, guid: &str) {
 }
 
 /// Returns a server's GUID, if it has one.
-#[doc(hidden)]
 pub fn of_server(line: &ServerLine) -> Option<&str> {
     let words = line.all(setting::GUID).next()?;
     words.first().map(String::as_str)
@@ -48,7 +46,6 @@ fn listener_count(address: &Address) -> usize {
 }
 
 /// Returns an error message if `guid` is too long or contains an invalid character.
-#[doc(hidden)]
 pub fn validation_error(guid: &str) -> Option<String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_-.:".contains(c);
     if guid.len() > MAX_GUID_LEN {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 /// The `httpclient.*` settings of one configuration.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Settings {
     pub(crate) names: NameSources,
     /// `httpclient.timeout.connect`: time allowed to connect to one IP address, including the TLS handshake.

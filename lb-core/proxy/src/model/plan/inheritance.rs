@@ -93,7 +93,6 @@ pub struct Inheritance {
     /// During preparation, the previous configuration's edited pattern files whose edits were not inherited.
     pub(crate) overlays: HashMap<String, Overlay>,
     /// The pattern files and TLS files whose runtime edits this reload has discarded.
-    #[doc(hidden)]
     pub discarded_lists: Vec<String>,
     /// The servers from `add server` that this plan could not keep, as `backend/server (reason)`.
     pub(crate) removed_servers: Vec<String>,
@@ -140,7 +139,6 @@ impl Plan {
     ///
     /// The hash covers the configured patterns. For an inline list it also covers the *owner*, the ACL or rule that
     /// contains the list. A runtime edit could otherwise move to another ACL that has the same patterns.
-    #[doc(hidden)]
     pub fn list_hash(&self, list: &Reference) -> u64 {
         if list.file.is_none() && list.owner.get().is_none() {
             self.assign_list_owners();
@@ -167,7 +165,6 @@ impl Plan {
     }
 
     /// Returns the modification time of each pattern file for which it is known.
-    #[doc(hidden)]
     pub fn list_stamps(&self) -> HashMap<String, u64> {
         let files = self.references.iter().filter_map(|list| list.file.as_ref());
         files.map(|file| (file.clone(), self.inputs.stamp(file))).filter(|(_, stamp)| *stamp != 0).collect()
@@ -218,7 +215,6 @@ impl Plan {
 
     /// Applies the runtime edits again to the pattern files that a push has rewritten. If both the file and an edit
     /// have changed a key, the file takes precedence unless `edits_win`. Returns the changed keys by file.
-    #[doc(hidden)]
     pub fn rebase_lists(&self, edits_win: bool) -> HashMap<String, ChangedKeys> {
         let mut overlays = std::mem::take(&mut self.inheritance().overlays);
         let mut changed = HashMap::new();
@@ -244,7 +240,6 @@ impl Plan {
 
     /// Records the pattern files that have lost runtime edits in this plan's preparation, and returns each with its
     /// previous entries as text.
-    #[doc(hidden)]
     pub fn take_discarded_lists(&self) -> BTreeMap<String, String> {
         let overlays = std::mem::take(&mut self.inheritance().overlays);
         let mut discarded = BTreeMap::new();
@@ -260,7 +255,6 @@ impl Plan {
     }
 
     /// Drops the edits that `list` has inherited, so that a cluster can replay its stored ones.
-    #[doc(hidden)]
     pub fn discard_inherited_edits(&self, list: &Reference) {
         let was_inherited = self.inheritance().settings.remove(&Setting::List(list.name()));
         if was_inherited {
@@ -269,7 +263,6 @@ impl Plan {
     }
 
     /// Locks the record of this plan's preparation.
-    #[doc(hidden)]
     pub fn inheritance(&self) -> MutexGuard<'_, Inheritance> {
         self.inheritance.lock()
     }

@@ -55,13 +55,11 @@ impl Inputs {
     }
 
     /// Returns the modification time of the file `name` in nanoseconds since 1970, or 0 if it is unknown.
-    #[doc(hidden)]
     pub fn stamp(&self, name: &str) -> u64 {
         self.find(name).map_or(0, |(_, file)| file.stamp)
     }
 
     /// Returns the hash of the content of the file `name`, or 0 if it was not read.
-    #[doc(hidden)]
     pub fn hash(&self, name: &str) -> u64 {
         self.find(name).map_or(0, |(_, file)| file.hash)
     }

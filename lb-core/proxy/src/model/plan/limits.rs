@@ -13,7 +13,7 @@ pub struct MessageLimits {
     /// `tune.bufsize`.
     pub bufsize: usize,
     /// `tune.maxrewrite`, capped at half the buffer so that headers still fit.
-    pub maxrewrite: usize,
+    pub(crate) maxrewrite: usize,
     /// `tune.http.maxhdr`.
     pub max_headers: usize,
 }

@@ -32,20 +32,17 @@ fn index_by<T, K: Eq + Hash>(items: &[T], key_of: impl Fn(&T) -> Option<K>) -> H
 
 impl Plan {
     /// Returns the running frontend called `name`.
-    #[doc(hidden)]
     pub fn frontend_named(&self, name: &str) -> Option<&Arc<Frontend>> {
         self.frontends.get(self.frontend_position(name)?)
     }
 
     /// Returns the position in `frontends` of the frontend called `name`.
-    #[doc(hidden)]
     pub fn frontend_position(&self, name: &str) -> Option<usize> {
         let build = || index_by(&self.frontends, |frontend| Some(frontend.name.clone()));
         self.directory.indexes.frontends.get_or_init(build).get(name).copied()
     }
 
     /// Returns the entry of `binds` for `listener`.
-    #[doc(hidden)]
     pub fn bind_of(&self, listener: &Arc<Listener>) -> Option<&BindSpec> {
         let build = || index_by(&self.binds, |spec| Some(Arc::as_ptr(&spec.listener).addr()));
         let positions = self.directory.indexes.binds.get_or_init(build);
@@ -53,7 +50,6 @@ impl Plan {
     }
 
     /// Returns the configuration's proxy sections called `name`, in order. A frontend and a backend may share a name.
-    #[doc(hidden)]
     pub fn sections_named<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Proxy> + use<'a> {
         let all = self.directory.indexes.sections.get_or_init(|| {
             let mut all: HashMap<String, Vec<usize>> = HashMap::new();
@@ -67,13 +63,11 @@ impl Plan {
     }
 
     /// Returns the map or ACL list that was loaded from `file`.
-    #[doc(hidden)]
     pub fn list_from_file(&self, file: &str) -> Option<&Arc<Reference>> {
         self.references.get(*self.list_files().get(file)?)
     }
 
     /// Returns the maps and ACL lists that have a file, in no particular order.
-    #[doc(hidden)]
     pub fn lists_with_files(&self) -> impl Iterator<Item = &Arc<Reference>> {
         self.list_files().values().filter_map(move |position| self.references.get(*position))
     }
@@ -83,7 +77,6 @@ impl Plan {
     }
 
     /// Returns the maps and ACL lists that have this ID.
-    #[doc(hidden)]
     pub fn lists_with_id(&self, id: u32) -> impl Iterator<Item = &Arc<Reference>> {
         let first = self.references.partition_point(|list| list.id() < id);
         self.references.iter().skip(first).take_while(move |list| list.id() == id)

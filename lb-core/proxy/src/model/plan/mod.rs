@@ -2,11 +2,9 @@
 
 mod address;
 mod context;
-#[doc(hidden)]
 pub mod current;
 mod dependencies;
 mod directory;
-#[doc(hidden)]
 pub mod guid;
 pub mod http_client;
 mod inheritance;
@@ -22,28 +20,23 @@ mod variables;
 pub(crate) use address::{literal_address, server_address};
 pub use context::Context;
 pub(crate) use context::SharedObjects;
-#[doc(hidden)]
 pub use dependencies::{Dependencies, DependencyIndex};
 pub use directory::Directory;
-#[doc(hidden)]
 pub use haproxy_cfg_parser::fingerprint::canonical_text;
 pub use haproxy_cfg_parser::fingerprint::fingerprint;
-#[doc(hidden)]
 pub use inheritance::{Inheritance, keeps_changes};
 pub(crate) use inheritance::{ReloadState, Setting};
-#[doc(hidden)]
 pub use inputs::Inputs;
 pub(crate) use inputs::{Recording, list_path};
-#[doc(hidden)]
 pub use limits::MessageLimits;
 pub(crate) use memo::Memo;
-#[doc(hidden)]
 pub use revision::Revision;
-#[doc(hidden)]
 pub use routes::{Routes, can_select, connects};
+pub use saved::Saved;
+pub(crate) use saved::States;
 pub(crate) use saved::{Overrides, mark};
-pub use saved::{Saved, States};
-pub use variables::{Variables, named_environment};
+pub use variables::Variables;
+use variables::named_environment;
 
 use crate::base::http::case::Cases;
 use crate::base::lease::{ListenLease, ListenLeases};
@@ -112,7 +105,6 @@ thread_safe!(
         pub maxconn: u32,
         /// The number by which an automatic `maxconn` was lowered to keep some file descriptors in reserve. lb 0.4
         /// and earlier kept no such reserve.
-        #[doc(hidden)]
         pub maxconn_reserve: u32,
         /// The addresses to bind, with their listeners.
         pub binds: Vec<BindSpec>,
@@ -123,7 +115,6 @@ thread_safe!(
         /// Maps and ACL pattern lists, ordered by ID.
         pub references: Vec<Arc<Reference>>,
         /// What the next compilation can reuse of the lists.
-        #[doc(hidden)]
         pub list_cache: Arc<ListCache>,
         /// The loaded certificates and other TLS files.
         pub store: Arc<Store>,
@@ -144,38 +135,28 @@ thread_safe!(
         /// Settings shared by all health checks.
         pub checks: Settings,
         /// The `track` relations between servers.
-        #[doc(hidden)]
         pub tracking: TrackingPairs,
         /// Settings of lb's internal HTTP client.
-        #[doc(hidden)]
         pub http_client: Arc<http_client::Settings>,
         /// The `set-var` lines of the `global` section.
         pub variables: Variables,
         /// The configuration from which this plan was compiled.
         pub config: Arc<Config>,
         /// Entries of server state files that have not been applied yet, each with its server.
-        #[doc(hidden)]
         pub saved: Mutex<Vec<(Saved, Arc<Server>)>>,
         /// The files that were read for this plan.
-        #[doc(hidden)]
         pub inputs: Inputs,
         /// What the plan has inherited at a reload.
-        #[doc(hidden)]
         pub inheritance: Mutex<Inheritance>,
         /// UIDs of servers that the configuration references, which therefore cannot be deleted.
-        #[doc(hidden)]
         pub pinned: HashSet<usize>,
         /// Names of backends that the configuration references, which therefore cannot be deleted.
-        #[doc(hidden)]
         pub referenced_backends: HashSet<String>,
         /// Lookup of proxies by name, for sample expressions that refer to another proxy.
-        #[doc(hidden)]
         pub directory: Arc<Directory>,
         /// The header spellings from `h1-case-adjust`, for backends that are added at runtime.
-        #[doc(hidden)]
         pub header_cases: Option<Arc<Cases>>,
         /// Signalled when servers, backends or check targets change at runtime.
-        #[doc(hidden)]
         pub revised: watch::Sender<Revision>,
         /// The lease that allows this node to listen on the VIPs of the first VIP group. It survives reloads.
         pub permit: ListenLease,
@@ -186,10 +167,8 @@ thread_safe!(
         /// How long connections may outlive a soft stop or a reload (`hard-stop-after`).
         pub hard_stop_after: Option<Duration>,
         /// Settings that each thread installs while it works for this plan.
-        #[doc(hidden)]
         pub tuning: lb_wire::tuning::Tuning,
         /// `maxcomprate` in kB/s, with runtime changes, or 0 for unlimited.
-        #[doc(hidden)]
         pub compression_rate: std::sync::atomic::AtomicU64,
     }
 );
@@ -231,12 +210,9 @@ pub struct BindSpec {
     /// The listener that serves connections to this address.
     pub listener: Arc<Listener>,
     /// The address as written on the line.
-    #[doc(hidden)]
     pub address_text: String,
     /// Rarely used socket options.
-    #[doc(hidden)]
     pub socket: lb_wire::net::SocketOptions,
     /// Whether the sockets use `SO_REUSEPORT`, which `noreuseport` disables.
-    #[doc(hidden)]
     pub shares_port: bool,
 }

@@ -41,7 +41,6 @@ impl Plan {
     }
 
     /// Returns the changes since the last call, without notifying the receivers of `revised`.
-    #[doc(hidden)]
     pub fn take_revision(&self) -> Revision {
         let mut taken = Revision::default();
         self.revised.send_if_modified(|revision| {

@@ -14,9 +14,9 @@ use std::sync::atomic::Ordering::Relaxed;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saved {
     /// The server's IP address, if it had one.
-    pub ip: Option<IpAddr>,
+    pub(crate) ip: Option<IpAddr>,
     /// The server's port, or 0 if it had no fixed one.
-    pub port: u16,
+    pub(crate) port: u16,
     pub(crate) operational: u8,
     /// Whether the file was written before any check of the server had ended.
     pub(crate) is_unchecked: bool,
@@ -99,11 +99,10 @@ fn configured_offset(line: &ServerLine) -> Option<i32> {
 }
 
 /// The saved states of a backend's servers, keyed by server name.
-pub type States = HashMap<String, Saved>;
+pub(crate) type States = HashMap<String, Saved>;
 
 impl Saved {
     /// Returns the column `srv_port` for `server`. As in HAProxy, a negative offset wraps around.
-    #[doc(hidden)]
     pub fn port_column(server: &Server) -> u32 {
         match (server.address().port(), configured_offset(&server.config)) {
             (0, Some(offset)) => offset.cast_unsigned(),
@@ -112,7 +111,6 @@ impl Saved {
     }
 
     /// Returns lb's own column for `server`, unless it would have no marks.
-    #[doc(hidden)]
     pub fn marks_column(server: &Server) -> Option<String> {
         let Overrides { check, agent, ssl, .. } = Overrides::of(server);
         let candidates = [

@@ -21,8 +21,7 @@ type Assignments = Vec<(VarKey, Option<Sample<'static>>)>;
 #[derive(Debug, Default)]
 pub struct Variables {
     /// Hash of the `set-var` lines and their inputs, used to detect changes on reload.
-    #[doc(hidden)]
-    pub config_hash: u64,
+    pub(crate) config_hash: u64,
     values: Vec<(VarKey, Value)>,
     /// The base name and the content hash of each map that the lines read.
     maps: Vec<(String, u64)>,
@@ -74,7 +73,6 @@ impl Variables {
     ///
     /// Scripts read the new values while they load. The reload can still fail at that point, so the real variables
     /// must not change yet. `previous` holds the lines of the running configuration.
-    #[doc(hidden)]
     pub fn preview(
         config: &Config,
         world: &dyn World,
@@ -115,7 +113,6 @@ impl Variables {
 
     /// Stores the result of [`Self::preview`] for the plan's activation. Evaluating an expression such as `rand()`
     /// again would give the variable another value than scripts have read.
-    #[doc(hidden)]
     pub fn adopt(&self, assignments: Assignments) {
         self.precomputed.get_or_init(|| assignments);
     }
@@ -151,8 +148,7 @@ impl Variables {
 
 /// Returns the environment variables whose names occur in `text`, which is the `pinned::text` encoding of some
 /// configuration lines. These are the variables that the lines may read.
-#[doc(hidden)]
-pub fn named_environment<'a>(config: &'a Config, text: &str) -> Vec<&'a (String, String)> {
+pub(super) fn named_environment<'a>(config: &'a Config, text: &str) -> Vec<&'a (String, String)> {
     let is_named = |name: &str| text.contains(&format!("env({name})")) || text.contains(&pinned::text(&name));
     let mut named: Vec<_> = config.environment.iter().filter(|(name, _)| is_named(name)).collect();
     named.sort_unstable();

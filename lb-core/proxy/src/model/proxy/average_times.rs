@@ -125,7 +125,6 @@ pub(super) fn weight_after(samples: u64) -> f64 {
 }
 
 /// Returns the average of the queue, connect, response or total time, selected by `index`, in milliseconds.
-#[doc(hidden)]
 pub fn average_time(threads: &PerThread<ProxyCounters>, index: usize) -> u64 {
     let merged = MergedWindows::of(threads);
     match merged.sums.get(index) {

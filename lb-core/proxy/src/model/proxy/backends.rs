@@ -37,7 +37,6 @@ impl Roster {
     }
 
     /// Returns the position of the backend with this name.
-    #[doc(hidden)]
     pub fn position_of(&self, name: &str) -> Option<usize> {
         self.by_name.get(name).copied()
     }
@@ -64,7 +63,6 @@ impl Backends {
     }
 
     /// Returns whether `name` is a backend with the `disabled` keyword.
-    #[doc(hidden)]
     pub fn is_disabled(&self, name: &str) -> bool {
         self.disabled.contains(name)
     }

@@ -26,7 +26,6 @@ struct Slot {
 
 impl Backend {
     /// Returns the health check and the agent check of `server`, as far as it has them.
-    #[doc(hidden)]
     pub fn checks_of(&self, server: &Server) -> Vec<Arc<CheckSpec>> {
         let checks = self.watches.load_full();
         let mut index = self.check_index.0.lock();

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 
 /// Per-thread counters of a proxy, named after the statistics columns (management guide 9.1).
 #[derive(Debug, Default)]
-#[allow(missing_docs)] // each field is named after its statistics column
 pub struct ProxyCounters {
     pub conn_tot: Counter,
     pub sess_tot: Counter,
@@ -35,7 +34,6 @@ pub struct ProxyCounters {
     pub intercepted: Counter,
     pub cache_lookups: Counter,
     pub cache_hits: Counter,
-    #[doc(hidden)]
     pub cache_hint_hits: Counter,
     pub comp_in: Counter,
     pub comp_out: Counter,
@@ -54,13 +52,11 @@ pub struct ProxyCounters {
     /// Latency histograms, allocated on first use.
     pub latency: OnceLock<Box<Latency>>,
     /// Allocated on first use, because most servers use neither TLS nor HTTP/2.
-    #[doc(hidden)]
     pub protocols: OnceLock<Box<ProtocolCounters>>,
     pub conn_rate: Rate,
     pub sess_rate: Rate,
     pub req_rate: Rate,
     /// Counts of what the clients have received. They are neither cleared nor passed to a new worker.
-    #[doc(hidden)]
     pub deliveries: Deliveries,
 }
 
@@ -104,7 +100,6 @@ pub struct ProxyStats {
     /// Peak length of the backend's queue (`qmax`).
     pub queued_max: AtomicU32,
     /// The clients that a frontend has served recently, which the status thread updates.
-    #[doc(hidden)]
     pub regular_clients: SharedClientSet,
     _gap_before_last_session: [u8; CACHE_LINE],
     /// Time of the last session, in milliseconds since process start (`lastsess`); 0 if there has

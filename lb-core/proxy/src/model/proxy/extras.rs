@@ -78,7 +78,6 @@ pub enum Persist {
 
 impl Extras {
     /// Returns whether the section has `option session-failover`.
-    #[doc(hidden)]
     pub fn has_session_failover(&self) -> bool {
         self.failover_sources.is_some()
     }
@@ -98,14 +97,12 @@ impl Backend {
     }
 
     /// Returns whether a cache must keep what this backend's response rules need in order to refuse a hit.
-    #[doc(hidden)]
     #[inline]
     pub fn may_refuse_responses(&self) -> bool {
         self.extras.as_ref().is_some_and(|extras| extras.may_refuse_responses)
     }
 
     /// Returns whether the backend has `option wait-for-server`.
-    #[doc(hidden)]
     #[inline]
     pub fn waits_for_server(&self) -> bool {
         self.extras.as_ref().is_some_and(|extras| extras.waits_for_server)

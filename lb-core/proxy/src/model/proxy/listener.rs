@@ -60,27 +60,21 @@ pub struct Listener {
     /// Whether connections are never upgraded to HTTP (`proto none`).
     pub(crate) tcp_only: bool,
     /// Whether the socket receives datagrams instead of connections (`dgram-bind`).
-    #[doc(hidden)]
     pub is_datagram: bool,
     /// Whether the socket may be passed to another process (`-x`). False with a network namespace or a TCP MD5 key,
     /// because the receiving process could not detect either.
-    #[doc(hidden)]
     pub is_transferable: bool,
     /// Whether only one thread accepts on this address, because it belongs to a large port range.
-    #[doc(hidden)]
     pub has_one_socket: bool,
     /// Interval of the PING frames on idle HTTP/2 connections (`idle-ping`).
     pub(crate) idle_ping: Option<std::time::Duration>,
     /// TLS settings for client sessions (`ssl`).
-    #[doc(hidden)]
     pub tls: Option<Arc<Endpoint>>,
     /// Access level of a `stats socket`; `None` for a frontend's listener.
     pub level: Option<model::Level>,
     /// The `peers` section whose connections this listener accepts.
-    #[doc(hidden)]
     pub peers: Option<Arc<Section>>,
     /// Reverse HTTP state. If set, lb opens the connections instead of listening.
-    #[doc(hidden)]
     pub reverse_http: Option<Calls>,
     /// Whether clients of this `stats socket` may retrieve all listening sockets (`expose-fd listeners`).
     pub exposes: bool,
@@ -92,7 +86,6 @@ pub struct Listener {
     /// Per-listener counters (`option socket-stats`).
     pub stats: Option<Arc<ProxyStats>>,
     /// Results of the TLS handshakes.
-    #[doc(hidden)]
     pub handshakes: Handshakes,
     /// GUID made of `guid-prefix` and the listener's index on its `bind` line.
     pub guid: Option<String>,
@@ -106,18 +99,14 @@ pub struct Listener {
     pub retired: AtomicBool,
     /// Whether connections must close after their current request. A reload sets this if it removes the
     /// `bind` address or changes the checks on new connections, such as `tcp-request connection` rules.
-    #[doc(hidden)]
     pub closing: AtomicBool,
     /// The frontend from before a reload. It is kept when connections must close because of the reload, so
     /// that it can serve their last request.
-    #[doc(hidden)]
     pub last_frontend: OnceLock<Arc<Frontend>>,
     /// Whether an idle connection may stay open despite `closing`, if the successor's rules admit it.
-    #[doc(hidden)]
     pub may_readmit: AtomicBool,
     /// The descriptor number of each listening socket, by inode. `None` before the engine has received the sockets, and
     /// after a reload has passed them on.
-    #[doc(hidden)]
     pub descriptors: parking_lot::Mutex<Option<std::collections::BTreeMap<u64, std::os::fd::RawFd>>>,
     /// If the `bind` address is a VIP, the lease that allows this node to listen on it. `None` for an
     /// ordinary address.
@@ -130,7 +119,7 @@ pub struct Listener {
 
 impl Listener {
     /// Creates a placeholder listener for evaluating expressions without a client connection.
-    pub fn placeholder() -> Self {
+    pub(crate) fn placeholder() -> Self {
         Self {
             name: String::new(),
             id: 0,
@@ -179,7 +168,7 @@ impl Listener {
     /// Returns whether connections start with a PROXY or NetScaler header that carries the client's
     /// address.
     #[inline]
-    pub fn expects_proxy_header(&self) -> bool {
+    fn expects_proxy_header(&self) -> bool {
         self.accept_proxy || self.accept_netscaler.is_some()
     }
 
@@ -218,7 +207,6 @@ impl Listener {
 
     /// Returns true if connections accepted here must end after their current request.
     #[inline]
-    #[doc(hidden)]
     pub fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Relaxed)
     }
@@ -228,7 +216,6 @@ impl Listener {
     /// A reload may require the connection to close, for example because the TLS checks changed. This method
     /// then returns the old frontend to serve the last request, whereas [`Self::current`] returns the new
     /// one.
-    #[doc(hidden)]
     pub fn serving(listener: &mut Arc<Self>) -> Option<Arc<Frontend>> {
         loop {
             if let Some(frontend) = listener.frontend.load_full() {

@@ -4,11 +4,9 @@ mod average_times;
 mod backends;
 mod check_index;
 mod counters;
-#[doc(hidden)]
 pub mod deliveries;
 mod extras;
 mod handshakes;
-#[doc(hidden)]
 pub mod latency;
 mod listener;
 mod page;
@@ -16,20 +14,17 @@ mod stick;
 mod switch;
 mod totals;
 
-#[doc(hidden)]
 pub use average_times::average_time;
 pub use backends::{Backends, Roster};
-#[doc(hidden)]
 pub use check_index::CheckIndex;
 pub use counters::{ProxyCounters, ProxyStats};
-#[doc(hidden)]
 pub use extras::{Extras, InitialAction, Persist};
 pub use latency::Latency;
 pub use listener::{Calls, Listener};
-pub use page::{DEFAULT_REALM, DEFAULT_URI, Page};
+pub use page::Page;
+pub(crate) use page::{DEFAULT_REALM, DEFAULT_URI};
 pub use stick::Stick;
 pub use switch::RouteId;
-#[doc(hidden)]
 pub use totals::Totals;
 
 use crate::base::discover::Discovery;
@@ -111,7 +106,6 @@ thread_safe!(
         /// long rule lists.
         pub switch_selector: Option<Box<Selector>>,
         /// The file and line of each rule in `switching`, followed by those of `default_backend`.
-        #[doc(hidden)]
         pub switch_places: Box<[model::Place]>,
         /// All backends by name, for dynamic `use_backend` rules. Set once the whole configuration is compiled.
         pub backends: OnceLock<Arc<Backends>>,
@@ -145,7 +139,6 @@ thread_safe!(
         /// The proxy's filters, in the order in which they run.
         pub filters: Box<[Arc<FilterEntry>]>,
         /// Rarely used settings. `None` if the proxy has none.
-        #[doc(hidden)]
         pub extras: Option<Box<Extras>>,
         /// Status codes counted as errors (`http-err-codes`) and failures (`http-fail-codes`).
         pub status_codes: model::StatusCodes,
@@ -164,7 +157,6 @@ thread_safe!(
     #[repr(align(64))]
     pub struct Backend {
         /// The configured settings for dynamic cookies. [`Self::pool`] holds them with any runtime changes.
-        #[doc(hidden)]
         pub dynamic_cookie: Box<crate::model::server::cookie::DynamicCookie>,
         /// Whether rules may select this backend; they skip an unpublished one. Persists across
         /// reloads.
@@ -201,7 +193,6 @@ thread_safe!(
         pub inspect_delay: Option<Duration>,
         /// For a `listen` section, the rules for traffic from other frontends. The section's own clients use `rules`,
         /// which omits the rules that have already run in its frontend. `None` if `rules` applies to all traffic.
-        #[doc(hidden)]
         pub listen_rules: Option<Box<Rules>>,
         /// Maximum time to wait for response data (`tcp-response inspect-delay`).
         pub response_delay: Option<Duration>,
@@ -222,7 +213,6 @@ thread_safe!(
         /// The proxy's filters, in the order in which they run.
         pub filters: Box<[Arc<FilterEntry>]>,
         /// Rarely used settings. `None` if the proxy has none.
-        #[doc(hidden)]
         pub extras: Option<Box<Extras>>,
         /// `stick` rules in order.
         pub stick: Vec<Stick>,
@@ -232,7 +222,6 @@ thread_safe!(
         pub discoveries: Vec<Arc<Discovery>>,
         /// Health checks of the backend's servers.
         pub watches: ArcSwap<Vec<Arc<CheckSpec>>>,
-        #[doc(hidden)]
         pub check_index: CheckIndex,
         /// Hash of the section's health check settings, used to detect whether a reload changed them.
         pub checks: u64,
@@ -263,7 +252,6 @@ thread_safe!(
 
 impl Backend {
     /// Returns the rules for the traffic of `frontend`.
-    #[doc(hidden)]
     #[inline]
     pub fn rules_for(&self, frontend: &Frontend) -> &Rules {
         match &self.listen_rules {
@@ -279,7 +267,7 @@ impl Backend {
     }
 
     /// Returns the server designated by the client's RDP cookie.
-    pub fn rdp_server(&self, exchange: &Exchange) -> Option<Arc<Server>> {
+    pub(crate) fn rdp_server(&self, exchange: &Exchange) -> Option<Arc<Server>> {
         let name = self.rdp_cookie.as_ref()?;
         let rdp::Cookie::Found(value) = rdp::cookie(exchange.peeked.as_ref()?.request.filled(), name) else {
             return None;
@@ -293,11 +281,11 @@ impl Backend {
 
 /// RAII guard that counts an exchange in its backend's current sessions.
 #[derive(Debug)]
-pub struct InBackend(Arc<ProxyStats>);
+pub(crate) struct InBackend(Arc<ProxyStats>);
 
 impl InBackend {
     /// Increments the backend's current session count until the guard is dropped.
-    pub fn new(backend: Arc<Backend>) -> Self {
+    pub(crate) fn new(backend: Arc<Backend>) -> Self {
         Self::enter(&backend)
     }
 
@@ -328,7 +316,6 @@ impl Drop for InBackend {
 
 /// Rulesets of a proxy.
 #[derive(Clone, Debug, Default)]
-#[allow(missing_docs)] // each field is named after its configuration keyword
 pub struct Rules {
     pub tcp_request_connection: Ruleset,
     pub tcp_request_session: Ruleset,
@@ -337,7 +324,7 @@ pub struct Rules {
     pub http_request: Ruleset,
     /// Handling of header names with unusual characters (`option http-restrict-req-hdr-names`), applied
     /// after the `http-request` rules.
-    pub unusual_names: UnusualNames,
+    pub(crate) unusual_names: UnusualNames,
     pub redirect: Ruleset,
     pub http_response: Ruleset,
     pub http_after_response: Ruleset,
@@ -347,7 +334,7 @@ pub struct Rules {
 #[derive(Debug)]
 pub struct Switch {
     /// The rule's `if` or `unless` condition.
-    pub condition: Option<Condition>,
+    pub(crate) condition: Option<Condition>,
     /// Backend to select when the rule applies.
     pub target: SwitchTarget,
 }
@@ -365,39 +352,38 @@ pub enum SwitchTarget {
 #[derive(Debug)]
 pub struct UseServer {
     /// The rule's `if` or `unless` condition.
-    pub condition: Option<Condition>,
+    pub(crate) condition: Option<Condition>,
     /// A fixed server (`Ok`), or a format that yields the server's name (`Err`).
-    pub target: Result<Arc<Server>, Format>,
+    pub(crate) target: Result<Arc<Server>, Format>,
 }
 
 /// Compiled `option forwardfor` or `option originalto`.
 #[derive(Clone, Debug)]
 pub struct ForwardFor {
     /// Name of the header to add.
-    pub header: HeaderKey,
+    pub(crate) header: HeaderKey,
     /// Networks (address and prefix length) for which the header is not added (`except`).
-    pub except: Vec<(IpAddr, u8)>,
+    pub(crate) except: Vec<(IpAddr, u8)>,
     /// Whether to add the header only if the request lacks it (`if-none`).
-    pub if_none: bool,
+    pub(crate) if_none: bool,
 }
 
 /// The conditions listed in `retry-on`, one flag each.
 #[derive(Clone, Debug, Default)]
-#[allow(missing_docs)] // each field is named after its `retry-on` keyword
 pub struct RetryOn {
-    pub conn_failure: bool,
-    pub empty_response: bool,
-    pub junk_response: bool,
-    pub response_timeout: bool,
-    pub zero_rtt_rejected: bool,
+    pub(crate) conn_failure: bool,
+    pub(crate) empty_response: bool,
+    pub(crate) junk_response: bool,
+    pub(crate) response_timeout: bool,
+    pub(crate) zero_rtt_rejected: bool,
     /// Response status codes that trigger a retry.
-    pub statuses: Vec<u16>,
+    pub(crate) statuses: Vec<u16>,
 }
 
 impl RetryOn {
     /// Returns whether `retry-on` lists failures that occur after the request was sent, in which case
     /// requests must be buffered for resending.
-    pub fn needs_request(&self) -> bool {
+    pub(crate) fn needs_request(&self) -> bool {
         self.empty_response || self.junk_response || self.response_timeout || !self.statuses.is_empty()
     }
 }
@@ -408,32 +394,32 @@ pub struct Logging {
     /// Log targets; `None` disables logging.
     pub logger: Option<Arc<Logger>>,
     /// Log format for a finished exchange.
-    pub format: Option<Format>,
+    pub(crate) format: Option<Format>,
     /// Whether the log format or any expression uses the local address of the server connection
     /// (`%bi`, `%bp`, `bc_src`), which costs a system call.
-    pub asks_near: bool,
+    pub(crate) asks_near: bool,
     /// Whether any expression uses the remote address of the server connection (`bc_dst`), which
     /// costs a system call.
-    pub asks_far: bool,
+    pub(crate) asks_far: bool,
     /// Whether any expression needs kernel TCP statistics of the server connection, such as
     /// `bc_rtt`.
-    pub asks_server_kernel: bool,
+    pub(crate) asks_server_kernel: bool,
     /// Whether any expression needs the TLS session (`ssl_bc`) or certificate of the server
     /// connection.
-    pub asks_server_tls: bool,
+    pub(crate) asks_server_tls: bool,
     /// Whether to log a session as soon as the server is connected. HAProxy does this in `mode tcp` if no log
     /// field has to wait for the session to end.
-    pub early: bool,
+    pub(crate) early: bool,
     /// Whether to log only requests that could be parsed, as HAProxy does with the default log format of
     /// `mode http`.
-    pub readable_only: bool,
+    pub(crate) readable_only: bool,
     /// Format for the start of the log line about an early connection failure, such as a failed TLS
     /// handshake.
     pub refusal: Option<Format>,
     /// Compiled `error-log-format`.
-    pub error_format: Option<Format>,
+    pub(crate) error_format: Option<Format>,
     /// Lines logged so far (`%lc`).
-    pub lines: AtomicU32,
+    pub(crate) lines: AtomicU32,
 }
 
 impl Logging {
@@ -471,7 +457,7 @@ impl Logging {
     }
 
     /// Returns the number of lines logged so far (`%lc`).
-    pub fn count(&self) -> u32 {
+    pub(crate) fn count(&self) -> u32 {
         self.lines.load(Ordering::Relaxed)
     }
 }

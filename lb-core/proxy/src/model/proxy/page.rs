@@ -9,9 +9,9 @@ use lb_wire::http::{Method, Request};
 use std::sync::Arc;
 
 /// Default for `stats uri`.
-pub const DEFAULT_URI: &str = "/haproxy?stats";
+pub(crate) const DEFAULT_URI: &str = "/haproxy?stats";
 /// Default authentication realm (`stats realm`).
-pub const DEFAULT_REALM: &str = "HAProxy Statistics";
+pub(crate) const DEFAULT_REALM: &str = "HAProxy Statistics";
 
 /// A proxy's compiled statistics page settings.
 #[derive(Debug)]
@@ -21,11 +21,11 @@ pub struct Page {
     /// Realm for HTTP basic authentication (`stats realm`).
     pub realm: String,
     /// User names and passwords from `stats auth`. If empty, no authentication is required.
-    pub users: Vec<(String, String)>,
+    pub(crate) users: Vec<(String, String)>,
     /// Access rules from `stats http-request`.
-    pub rules: Ruleset,
+    pub(crate) rules: Ruleset,
     /// `stats admin` conditions. If any is true, the request may modify servers.
-    pub admin: Vec<Condition>,
+    pub(crate) admin: Vec<Condition>,
     /// Auto-refresh interval in seconds (`stats refresh`).
     pub refresh: Option<u64>,
     /// Names of the proxies to show (`stats scope`); empty means all.
@@ -48,7 +48,7 @@ impl Page {
 
     /// Returns whether the request is for this page: a GET, HEAD or POST whose target starts with
     /// `stats uri`.
-    pub fn is_requested(&self, request: &Request) -> bool {
+    pub(crate) fn is_requested(&self, request: &Request) -> bool {
         let (method, _) = request.method_for_rules();
         matches!(method, Method::Get | Method::Head | Method::Post)
             && self.target(request).starts_with(self.uri.as_bytes())
@@ -56,7 +56,6 @@ impl Page {
 
     /// Returns the part of the request target that is compared with `stats uri`. That is the path and query
     /// if `stats uri` starts with `/`, and the whole target otherwise.
-    #[doc(hidden)]
     pub fn target<'a>(&self, request: &'a Request) -> &'a [u8] {
         if self.uri.starts_with('/') { request.path_and_query() } else { request.target() }
     }

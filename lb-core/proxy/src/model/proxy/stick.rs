@@ -29,7 +29,7 @@ impl Stick {
     }
 
     /// Compiles one `stick` rule. On failure, records the errors in `context` and returns `None`.
-    pub(crate) fn compile(rule: &StickRule, proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Self> {
+    fn compile(rule: &StickRule, proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Self> {
         let place = match rule.kind {
             StickKind::StoreResponse if proxy.mode == Mode::Http => Place::HttpResponse,
             StickKind::StoreResponse => Place::TcpResponse,

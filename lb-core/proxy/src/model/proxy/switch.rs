@@ -9,7 +9,6 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 impl Frontend {
     /// Returns the backends named by `default_backend` and by the `use_backend` rules with a constant name.
-    #[doc(hidden)]
     pub fn fixed_backends(&self) -> impl Iterator<Item = &Arc<Backend>> {
         let named = self.switching.iter().filter_map(|switch| match &switch.target {
             SwitchTarget::Fixed(backend, _) => backend.get(),
@@ -19,7 +18,6 @@ impl Frontend {
     }
 
     /// Returns whether a `use_backend` rule has a computed name, and so may select any backend.
-    #[doc(hidden)]
     pub fn has_computed_backend(&self) -> bool {
         self.switching.iter().any(|switch| matches!(switch.target, SwitchTarget::Computed(_)))
     }
@@ -77,7 +75,7 @@ impl Frontend {
 impl Backend {
     /// Returns the server of the first matching `use-server` rule whose server is up. A computed name that no server has
     /// ends the search, as in HAProxy.
-    pub fn server_by_rules(&self, exchange: &Exchange) -> Option<Arc<Server>> {
+    pub(crate) fn server_by_rules(&self, exchange: &Exchange) -> Option<Arc<Server>> {
         let selector = self.server_selector.as_deref();
         let mut walk = Walk::default();
         let mut next = 0;
@@ -133,7 +131,6 @@ impl Backend {
 
 /// Identifies the backend and the servers that the switching rules have selected for a request. It is the same after a
 /// reload.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RouteId(u64);
 

@@ -4,7 +4,6 @@ use haproxy_cfg_parser::model::Global;
 use std::net::{IpAddr, Ipv6Addr, UdpSocket};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Families {
     Both,
     Ipv4,

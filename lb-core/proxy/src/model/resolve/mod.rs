@@ -7,7 +7,6 @@ mod families;
 mod init_addr;
 pub(crate) mod names;
 
-#[doc(hidden)]
 pub use families::Families;
 pub use init_addr::METHODS;
 pub(crate) use init_addr::{InitialAddress, initial_address, is_service};
@@ -55,7 +54,6 @@ impl Service {
 
 /// Preferred address family for a lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // the variant names are self-explanatory
 pub enum Lookup {
     Ipv4First,
     Ipv6First,
@@ -68,23 +66,18 @@ pub struct Resolvers {
     pub config: Arc<model::Resolvers>,
     /// The section's name servers and their counters.
     pub nameservers: Arc<[Nameserver]>,
-    #[doc(hidden)]
     pub families: Families,
     /// The name servers that use TCP, by name.
-    #[doc(hidden)]
     pub streams: HashMap<String, Arc<StreamOptions>>,
     requests: mpsc::Sender<Request>,
     /// The receiver of `requests`, until the resolver task takes it.
-    #[doc(hidden)]
     pub incoming: Mutex<Option<mpsc::Receiver<Request>>>,
     /// Backends whose servers may use this `resolvers` section.
-    #[doc(hidden)]
     pub backends: watch::Sender<Vec<Arc<Backend>>>,
 }
 
 /// The connection options of a name server that uses TCP.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct StreamOptions {
     pub transport: TransportOptions,
     pub sni: Option<String>,
@@ -95,7 +88,7 @@ const MAX_PENDING_REQUESTS: usize = 65_536;
 
 impl Resolvers {
     /// Creates the runtime state for a `resolvers` section.
-    pub fn new(config: &model::Resolvers) -> Self {
+    pub(crate) fn new(config: &model::Resolvers) -> Self {
         let (requests, incoming) = mpsc::channel(MAX_PENDING_REQUESTS);
         Self {
             nameservers: config
@@ -118,14 +111,13 @@ impl Resolvers {
 
     /// Replaces the list of backends. This `resolvers` section resolves the host name of each server in them
     /// that is configured to use it.
-    #[doc(hidden)]
     pub fn serve(&self, backends: Vec<Arc<Backend>>) {
         self.backends.send_replace(backends);
     }
 
     /// Requests an address for `name` (`do-resolve`), using a cached answer within `hold valid`.
     /// The receiver fails if the name does not resolve. Returns `None` if the request queue is full.
-    pub fn look_up(&self, name: String, lookup: Lookup) -> Option<oneshot::Receiver<IpAddr>> {
+    pub(crate) fn look_up(&self, name: String, lookup: Lookup) -> Option<oneshot::Receiver<IpAddr>> {
         let (reply, address) = oneshot::channel();
         match self.requests.try_send(Request::LookUp { name, lookup, reply }) {
             Err(mpsc::error::TrySendError::Full(_)) => None,
@@ -141,7 +133,7 @@ impl Resolvers {
 
     /// Resolves `name` and returns all its addresses in the preferred family (IPv4 or IPv6). If there are
     /// none, returns those in the other family.
-    pub(crate) async fn addresses(&self, name: String, lookup: Lookup) -> Vec<IpAddr> {
+    async fn addresses(&self, name: String, lookup: Lookup) -> Vec<IpAddr> {
         let (reply, addresses) = oneshot::channel();
         // If the request queue is full, `reply` is dropped, so this function returns an empty list.
         let _ = self.requests.try_send(Request::Addresses { name, lookup, reply });
@@ -150,7 +142,7 @@ impl Resolvers {
 
     /// Changes the host name resolved for a server (`set server fqdn`). Returns `false` if the
     /// request queue is full.
-    pub fn follow(&self, backend: String, server: String, name: String) -> bool {
+    fn follow(&self, backend: String, server: String, name: String) -> bool {
         self.requests.try_send(Request::Follow { backend, server, name, is_renamed: false }).is_ok()
     }
 
@@ -171,7 +163,6 @@ impl Resolvers {
 
 /// A request to a section's resolver task.
 #[derive(Debug)]
-#[doc(hidden)]
 pub enum Request {
     /// Resolves `name` to one address.
     LookUp { name: String, lookup: Lookup, reply: oneshot::Sender<IpAddr> },
@@ -194,7 +185,6 @@ pub struct Nameserver {
 
 /// Query and response counters of a name server (`show resolvers`).
 #[derive(Debug, Default)]
-#[allow(missing_docs)] // each field is the `show resolvers` line of the same name
 pub struct Counters {
     pub sent: AtomicU64,
     pub snd_error: AtomicU64,
@@ -248,13 +238,11 @@ pub enum Question {
 }
 
 /// Normalises a name for queries and comparisons: lower case, without a trailing dot.
-#[doc(hidden)]
 pub fn canonical(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
 /// Sets a server's host name and returns whether it changed.
-#[doc(hidden)]
 pub fn set_hostname(server: &Arc<Server>, name: Option<&str>) -> bool {
     if server.hostname().as_deref().map(String::as_str) == name {
         return false;

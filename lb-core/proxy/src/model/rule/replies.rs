@@ -24,7 +24,7 @@ pub struct Replies {
 impl Replies {
     /// Compiles a proxy's `errorfile`, `errorfiles`, `errorloc`, `errorloc302`, `errorloc303` and
     /// `http-error` directives. Records errors in `context`.
-    pub fn compile(proxy: &model::Proxy, context: &mut Context<'_>) -> Self {
+    pub(crate) fn compile(proxy: &model::Proxy, context: &mut Context<'_>) -> Self {
         let mut custom = HashMap::new();
         for page in &proxy.error_pages {
             match page {
@@ -63,13 +63,13 @@ impl Replies {
     }
 
     /// Returns the built-in page for a status, falling back to the 500 page.
-    pub fn builtin(status: u16) -> Arc<Message> {
+    pub(crate) fn builtin(status: u16) -> Arc<Message> {
         let message = BUILTIN.get(&status).or_else(|| BUILTIN.get(&500));
         message.cloned().unwrap_or_else(|| Arc::new(Message::new(status)))
     }
 
     /// Returns whether the status has a built-in page.
-    pub fn has_page(status: u16) -> bool {
+    pub(super) fn has_page(status: u16) -> bool {
         builtin::has_page(status)
     }
 }

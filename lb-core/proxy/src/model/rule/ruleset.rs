@@ -231,7 +231,7 @@ impl Ruleset {
     }
 
     /// Compiles rules. Invalid ones are reported in `context` and omitted.
-    pub fn compile(rules: &[model::Rule], kind: Kind, context: &mut Context<'_>) -> Self {
+    pub(crate) fn compile(rules: &[model::Rule], kind: Kind, context: &mut Context<'_>) -> Self {
         let mut compiled = take_hash_rules(kind, context);
         for rule in rules {
             let rule = compile(rule, kind, context);
@@ -301,12 +301,12 @@ impl Ruleset {
 
     /// Returns whether the ruleset has no rules.
     #[inline]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.rules.is_empty()
     }
 
     /// Returns the number of rules.
-    pub fn len(&self) -> usize {
+    fn len(&self) -> usize {
         self.rules.len()
     }
 
@@ -324,7 +324,7 @@ impl Ruleset {
     /// Runs the rules starting at index `next`. After [`Verdict::Wait`], `next` is the index at
     /// which to resume.
     #[inline]
-    pub fn resume(&self, next: &mut usize, exchange: &mut Exchange) -> Verdict {
+    pub(crate) fn resume(&self, next: &mut usize, exchange: &mut Exchange) -> Verdict {
         match exchange.recorder {
             None => self.run_from(next, exchange, Condition::holds_unrecorded, |rule, exchange| {
                 rule.action.run(exchange)
@@ -386,7 +386,7 @@ impl Ruleset {
 
     /// Like [`Self::run`], but on possibly incomplete data. Returns `None` if a rule needs more
     /// data (HAProxy manual 4.2, `tcp-request content`).
-    pub fn inspect(&self, exchange: &mut Exchange) -> Option<Verdict> {
+    fn inspect(&self, exchange: &mut Exchange) -> Option<Verdict> {
         self.inspect_from(&mut 0, exchange)
     }
 

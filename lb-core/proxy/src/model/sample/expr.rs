@@ -137,7 +137,7 @@ impl Expr {
     }
 
     /// Returns the expression as written in the configuration.
-    pub fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         &self.text
     }
 
@@ -168,7 +168,7 @@ impl Expr {
 
     /// Returns the authenticated user's groups for `http_auth_group`, and an empty slice for other
     /// fetches.
-    pub fn groups<'a>(&'a self, exchange: &Exchange) -> &'a [String] {
+    pub(crate) fn groups<'a>(&'a self, exchange: &Exchange) -> &'a [String] {
         self.fetch.groups(exchange)
     }
 

@@ -15,8 +15,7 @@ mod vars;
 
 pub(crate) use conditions::Conditions;
 pub use expr::Expr;
-pub use fetch::HeaderAddress;
-#[doc(hidden)]
+pub(crate) use fetch::HeaderAddress;
 pub use vars::{RuntimeName, VarError};
 pub use vars::{VarKey, Vars};
 pub(crate) use vars::{clear_process_variables, stage_process_variables};
@@ -24,7 +23,7 @@ pub(crate) use vars::{clear_process_variables, stage_process_variables};
 use haproxy_cfg_parser::model::Class;
 
 /// Returns whether the named fetch or converter is implemented.
-pub fn supports(class: Class, name: &str) -> bool {
+pub(crate) fn supports(class: Class, name: &str) -> bool {
     match class {
         Class::Fetch => fetch::row(name).is_some(),
         Class::Converter => converter::row(name).is_some(),

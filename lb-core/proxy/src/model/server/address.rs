@@ -80,7 +80,6 @@ impl Server {
     }
 
     /// Sets the host name that the address is resolved from.
-    #[doc(hidden)]
     pub fn set_hostname(&self, name: Option<String>) {
         let name = name.map(Arc::new);
         let previous = self.hostname.swap(name.clone());

@@ -33,13 +33,13 @@ impl Changes {
 impl ServerPool {
     /// Returns the number of weight and state changes so far.
     #[inline]
-    pub fn changes(&self) -> u64 {
+    pub(crate) fn changes(&self) -> u64 {
         self.changes.count.load(Acquire)
     }
 
     /// Records that a server's weight or state has changed, so that the load balancer reads all servers again. The
     /// methods of [`Server`] report their own changes.
-    pub fn changed(&self) {
+    pub(crate) fn changed(&self) {
         self.record_change(Scope::All);
     }
 

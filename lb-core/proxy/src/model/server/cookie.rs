@@ -54,7 +54,6 @@ pub(crate) fn cookie_value(server: &Server) -> Option<Cow<'_, [u8]>> {
 
 impl Server {
     /// Returns the configured or dynamic cookie value, for statistics.
-    #[doc(hidden)]
     pub fn cookie_text(&self) -> Option<String> {
         cookie_value(self).map(|value| String::from_utf8_lossy(&value).into_owned())
     }

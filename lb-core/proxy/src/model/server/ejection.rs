@@ -24,7 +24,6 @@ const MAX_OUTCOME_COUNT: u32 = 64;
 const MIN_WAIT: Duration = Duration::from_millis(500);
 
 /// The numbers of requests or TCP sessions that have ended since the last [`Server::take_request_outcomes`].
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RequestOutcomes {
     pub served: u32,
@@ -74,7 +73,6 @@ impl AbandonedRequests {
 }
 
 /// A snapshot of a server's ejections. It is part of the state that a new worker inherits.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Ejection {
@@ -114,7 +112,6 @@ impl EjectionCell {
     }
 }
 
-#[doc(hidden)]
 impl Server {
     #[inline]
     pub fn is_ejected(&self) -> bool {

@@ -103,7 +103,7 @@ impl History {
 
     /// Records whether the value of `setting` comes from an agent or from `add server`. A reload that removes that
     /// source discards the value.
-    pub(crate) fn set_derived(&self, setting: ServerSetting, is_derived: bool) {
+    pub(super) fn set_derived(&self, setting: ServerSetting, is_derived: bool) {
         if is_derived {
             self.derived.fetch_or(setting.bit(), Relaxed);
         } else {
@@ -127,7 +127,6 @@ impl Server {
     }
 
     /// Calls `apply`, which applies the reply of an agent check, and records which settings that agent has changed.
-    #[doc(hidden)]
     pub fn track_agent_changes<T>(&self, apply: impl FnOnce() -> T) -> T {
         let _guard = self.history.agent_reply.lock();
         let admin = self.admin.load(Relaxed);

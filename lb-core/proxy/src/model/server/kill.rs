@@ -34,7 +34,7 @@ pub struct KillStatus(KillFlag);
 
 impl KillStatus {
     /// Returns the termination cause, or `None` if no state change has ended the session.
-    pub fn cause(&self) -> Option<Cause> {
+    pub(crate) fn cause(&self) -> Option<Cause> {
         self.0.reason().and_then(Self::cause_of)
     }
 
@@ -46,7 +46,7 @@ impl KillStatus {
 
 /// Handle that lets a server's state changes end a session, until it is dropped.
 #[derive(Debug)]
-pub struct KillHandle {
+pub(crate) struct KillHandle {
     status: Arc<KillStatus>,
     /// A clone of the status's flag in an `Arc` of its own. The session table holds a weak reference to that `Arc`,
     /// so dropping this handle protects the session from later kills.
@@ -55,7 +55,7 @@ pub struct KillHandle {
 
 impl KillHandle {
     /// Returns the shared status that records whether `on-marked-down` or `on-marked-up` has ended the session.
-    pub fn kill_status(&self) -> &Arc<KillStatus> {
+    pub(crate) fn kill_status(&self) -> &Arc<KillStatus> {
         &self.status
     }
 
@@ -69,7 +69,7 @@ impl Server {
     /// Returns a handle whose status shows when a state change requires the caller to close the connection, or `None`
     /// if neither `on-marked-down` nor `on-marked-up` affects this server.
     #[inline]
-    pub fn register_connection(self: &Arc<Self>, _connection: BorrowedFd<'_>) -> Option<KillHandle> {
+    fn register_connection(self: &Arc<Self>, _connection: BorrowedFd<'_>) -> Option<KillHandle> {
         self.kill_handle()
     }
 

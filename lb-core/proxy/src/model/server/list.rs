@@ -90,7 +90,6 @@ impl ServerList {
     }
 
     /// Finds a server by its numeric ID.
-    #[doc(hidden)]
     pub fn find_by_id(&self, id: u32) -> Option<Arc<Server>> {
         if let Some(index) = &*self.index.load() {
             return index.with_key(&index.by_id, u64::from(id)).next().cloned();

@@ -9,8 +9,6 @@ pub(crate) mod census;
 mod changes;
 pub mod cookie;
 mod ejection;
-#[doc(hidden)]
-#[allow(missing_docs)]
 pub mod events;
 mod first_check;
 mod history;
@@ -18,34 +16,31 @@ mod inherit;
 mod kill;
 mod list;
 mod load_log;
-#[doc(hidden)]
 pub mod numbers;
 mod pool_state;
 pub mod queue;
 mod refusals;
-#[doc(hidden)]
 pub mod report;
 pub mod slowstart;
 mod state;
-#[doc(hidden)]
 pub mod testing;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
 pub mod tiers;
 mod transition;
 mod uid;
 
 pub(crate) use ejection::RequestKey;
-#[doc(hidden)]
 pub use ejection::{Ejection, RequestOutcomes};
 pub(crate) use history::ServerSetting;
 pub(crate) use inherit::{InheritOptions, ServerRecord};
-pub use kill::{KillHandle, KillRegistry, KillStatus};
+pub(crate) use kill::KillHandle;
+pub use kill::{KillRegistry, KillStatus};
 pub use list::ServerList;
 pub(crate) use load_log::LoadLog;
 pub use pool_state::ServerPool;
-pub use queue::{Priority, Slot, Turn, Waiting};
+pub use queue::{Priority, Slot};
+pub(crate) use queue::{Turn, Waiting};
 pub use state::{Operational, ServerState, admin};
 pub use transition::Cause;
 
@@ -87,7 +82,7 @@ thread_safe!(
         pub idle: AtomicU32,
         /// Sequence number of the load balancing decision that last selected this server. `leastconn` breaks
         /// ties in favour of the least recently selected server.
-        pub picked: AtomicU64,
+        pub(crate) picked: AtomicU64,
         /// Time of the last session, in milliseconds since process start; 0 if there was none.
         pub last_session: AtomicU64,
         /// Number of transitions to down (`chkdown`).
@@ -110,7 +105,6 @@ thread_safe!(
         /// Whether the server was added through the runtime API.
         pub dynamic: bool,
         /// The arguments of the `add server` command that created the server, if one did.
-        #[doc(hidden)]
         pub added_with: Box<[String]>,
         /// Whether the server was added by service discovery (`discover`).
         pub discovered: bool,
@@ -127,11 +121,10 @@ thread_safe!(
         /// PROXY protocol header sent at the start of each connection.
         pub proxy_header: Option<proxy_protocol::Style>,
         /// Extra PROXY protocol v2 TLVs, by type (`set-proxy-v2-tlv-fmt`).
-        pub tlvs: Vec<(u8, Format)>,
+        pub(crate) tlvs: Vec<(u8, Format)>,
         /// Transport options for connections to this server.
         pub transport: TransportOptions,
         /// Unsent messages, for a stream server of a `mode log` backend.
-        #[doc(hidden)]
         pub log_queue: Option<Box<crate::model::log::ServerQueue>>,
         /// The parsed `server` line.
         pub config: Arc<model::ServerLine>,
@@ -142,7 +135,7 @@ thread_safe!(
         /// Administrative state, bits of [`admin`]. Change it with [`Server::set_admin`].
         pub admin: AtomicU8,
         /// Operational state, an [`Operational`]. Change it with [`Server::set_operational`].
-        pub operational: AtomicU8,
+        operational: AtomicU8,
         /// Maximum number of concurrent requests; 0 means no limit. Change it with
         /// [`Server::set_maxconn`].
         pub maxconn: AtomicU32,
@@ -151,14 +144,14 @@ thread_safe!(
         /// Pools of idle connections.
         pub idle_connections: IdlePools,
         /// HTTP/2 connections to this server that other threads may take over while they are idle.
-        pub offers: Offers,
+        pub(crate) offers: Offers,
         /// Connections that the backend server has opened to lb (reverse HTTP).
-        pub arrivals: ReverseConnections,
+        pub(crate) arrivals: ReverseConnections,
         /// Time of the last state change (`lastchg`), in milliseconds since process start.
         pub changed: AtomicU64,
         /// Whether the server is in the backend's current load balancing table. For a backup server, this means
         /// that it is currently receiving traffic.
-        pub rotating: AtomicBool,
+        pub(super) rotating: AtomicBool,
         /// Whether the next decrease of the load must be logged; see [`LoadLog::mark_full`].
         is_marked_full: AtomicBool,
         refusals: refusals::Refusals,
@@ -176,7 +169,6 @@ thread_safe!(
         ejection: ejection::EjectionCell,
         /// Number of failures that `econ`, `eresp` and `hrsp` omit: retried attempts, stalled response bodies, failed
         /// gRPC calls and unanswered TCP sessions.
-        #[doc(hidden)]
         pub other_failures: AtomicU64,
         /// The server whose state this one tracks (`track`); see [`Server::tracked`].
         tracked: ArcSwapOption<Server>,
@@ -308,22 +300,20 @@ impl Server {
     }
 
     /// Returns the transport options of the `server` line.
-    #[doc(hidden)]
     #[inline(always)]
-    pub fn transport(&self) -> &TransportOptions {
+    pub(crate) fn transport(&self) -> &TransportOptions {
         &self.transport
     }
 
     /// Returns the settings that select the HTTP version, or another protocol such as FastCGI.
-    #[doc(hidden)]
     #[inline(always)]
-    pub fn http_versions(&self) -> &HttpVersions {
+    pub(crate) fn http_versions(&self) -> &HttpVersions {
         &self.transport.http_versions
     }
 
     /// Returns whether the server opens the connections itself (reverse HTTP, `rhttp@`).
     #[inline]
-    pub fn is_reverse_http(&self) -> bool {
+    pub(crate) fn is_reverse_http(&self) -> bool {
         self.start == ServerAddress::Reversed
     }
 
@@ -401,7 +391,7 @@ impl Server {
     /// Returns the current concurrency limit, or 0 for none. It scales from `minconn` to `maxconn`
     /// with the backend's load relative to `fullconn` (manual 5.2 "minconn"), and is reduced during
     /// slow start.
-    pub fn limit(&self) -> u32 {
+    pub(crate) fn limit(&self) -> u32 {
         let maxconn = self.maxconn.load(Ordering::Relaxed);
         let limit = match self.config.minconn {
             Some(minconn) if minconn > 0 && minconn < maxconn => self.pool.dynamic_limit(minconn, maxconn),
@@ -411,13 +401,13 @@ impl Server {
     }
 
     /// Returns whether the server is below its limit, even if requests are queued for it.
-    pub(crate) fn has_free_slot(&self) -> bool {
+    pub(super) fn has_free_slot(&self) -> bool {
         let limit = self.limit();
         limit == 0 || self.served.load(Ordering::Relaxed) < limit
     }
 
     /// Returns the backend's load at which `minconn` lets this full server take another request, if any load does.
-    pub(crate) fn load_for_next_slot(&self) -> Option<u32> {
+    pub(super) fn load_for_next_slot(&self) -> Option<u32> {
         let maxconn = self.maxconn.load(Ordering::Relaxed);
         let served = self.served.load(Ordering::Relaxed);
         let is_scaled = self.config.minconn.is_some_and(|minconn| minconn > 0 && minconn < maxconn);
@@ -425,7 +415,7 @@ impl Server {
     }
 
     /// Returns whether a new request would be served without queueing.
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         let limit = self.limit();
         limit == 0
             || (self.queued.load(Ordering::Relaxed) == 0 && self.served.load(Ordering::Relaxed) < limit)

@@ -70,7 +70,7 @@ impl ServerPool {
 
     /// Applies the settings of a newly loaded configuration and drops empty server queues. A removed
     /// server's queue is kept while requests wait in it.
-    pub fn configure(&self, fullconn: u32, redispatch: bool, announcer: &Arc<Announcer>) {
+    fn configure(&self, fullconn: u32, redispatch: bool, announcer: &Arc<Announcer>) {
         self.apply_settings(fullconn, redispatch, announcer);
         self.changed();
     }
@@ -121,7 +121,7 @@ impl ServerPool {
     }
 
     /// Scales the connection limit between `minconn` and `maxconn` by the backend's load.
-    pub(crate) fn dynamic_limit(&self, minconn: u32, maxconn: u32) -> u32 {
+    pub(super) fn dynamic_limit(&self, minconn: u32, maxconn: u32) -> u32 {
         let load = self.load();
         let fullconn = self.fullconn.load(Ordering::Relaxed);
         if load >= fullconn {
@@ -198,7 +198,7 @@ impl ServerPool {
     }
 
     /// Removes a request from its queue. Returns `None` if it has already been dequeued.
-    pub(crate) fn leave(&self, queue_id: &QueueId, rank: Rank) -> Option<QueueEntry> {
+    pub(super) fn leave(&self, queue_id: &QueueId, rank: Rank) -> Option<QueueEntry> {
         let mut queues = self.queues.lock();
         let destination = queues.take_destination(rank);
         let queue_id = destination.as_ref().unwrap_or(queue_id);
@@ -212,7 +212,7 @@ impl ServerPool {
 
     /// Returns the queue position to log for a waiting request: one more than the number of requests dequeued
     /// since it arrived.
-    pub(crate) fn position(&self, queue_id: &QueueId, rank: Rank) -> u32 {
+    pub(super) fn position(&self, queue_id: &QueueId, rank: Rank) -> u32 {
         let mut queues = self.queues.lock();
         let destination = queues.destination(rank);
         queues.queue(destination.as_ref().unwrap_or(queue_id)).map_or(0, |queue| queue.position(rank))
@@ -232,7 +232,7 @@ impl ServerPool {
 
     /// Hands queued requests to `server`, in priority order, until it reaches its `maxconn`. Takes them from
     /// both the server's queue and the backend's. Returns the number of requests dequeued.
-    pub fn dispatch(&self, server: &Arc<Server>) -> u32 {
+    pub(crate) fn dispatch(&self, server: &Arc<Server>) -> u32 {
         self.load_log.record_decrease(server);
         if server.queued.load(Ordering::SeqCst) == 0 && self.stats.queued.load(Ordering::SeqCst) == 0 {
             return 0;
@@ -288,7 +288,7 @@ impl ServerPool {
 
     /// Makes the requests queued on a failed server select another server, if redispatch is enabled or the server
     /// must not receive them. Returns the number of requests dequeued.
-    pub(crate) fn redistribute(&self, server: &Arc<Server>) -> u32 {
+    pub(super) fn redistribute(&self, server: &Arc<Server>) -> u32 {
         let must_redispatch = self.redispatch.load(Ordering::Relaxed)
             || server.in_maintenance()
             || server.config.check.shutdown_sessions;

@@ -65,7 +65,7 @@ impl Slot {
     }
 
     /// Releases the slot without dequeuing another request.
-    pub(crate) fn release_without_dispatch(mut self) {
+    pub(super) fn release_without_dispatch(mut self) {
         if let Some(server) = self.server.take() {
             server.served.fetch_sub(1, Ordering::SeqCst);
             server.pool.load_log.record_decrease(&server);
@@ -88,7 +88,7 @@ impl Drop for Slot {
 /// The reason why a request's wait in a queue has ended. The `u32` in each variant is the queue position to
 /// log.
 #[derive(Debug)]
-pub enum Turn {
+pub(crate) enum Turn {
     /// The request may proceed, and holds one of the server's `maxconn` slots.
     Slot(Slot, u32),
     /// The server went down while the request was queued, so the request must select another server. The
@@ -130,14 +130,14 @@ pub(crate) struct Rank {
 /// A queued request's entry.
 #[derive(Debug)]
 pub(crate) struct QueueEntry {
-    pub(crate) sender: oneshot::Sender<Turn>,
+    pub(super) sender: oneshot::Sender<Turn>,
     /// The value of [`Queue::dequeued`] when the request arrived.
     dequeued_before: u32,
 }
 
 /// A queue of requests, sorted by rank.
 #[derive(Debug, Default)]
-pub(crate) struct Queue {
+pub(super) struct Queue {
     waiters: BTreeMap<Rank, QueueEntry>,
     /// The same requests, newest first. Empty without `option adaptive-lifo`.
     by_recency: BTreeSet<adaptive::Recency>,
@@ -147,18 +147,18 @@ pub(crate) struct Queue {
 
 impl Queue {
     /// Removes a request without advancing the queue.
-    pub(crate) fn remove(&mut self, rank: Rank) -> Option<QueueEntry> {
+    pub(super) fn remove(&mut self, rank: Rank) -> Option<QueueEntry> {
         self.by_recency.remove(&rank.into());
         self.waiters.remove(&rank)
     }
 
-    pub(crate) fn first(&self) -> Option<Rank> {
+    pub(super) fn first(&self) -> Option<Rank> {
         self.waiters.first_key_value().map(|(rank, _)| *rank)
     }
 
     /// Returns the queue position to log for the request identified by `rank`: the number of requests
     /// dequeued while it waited, plus one. Returns 0 if the request is not in the queue.
-    pub(crate) fn position(&self, rank: Rank) -> u32 {
+    pub(super) fn position(&self, rank: Rank) -> u32 {
         self.waiters
             .get(&rank)
             .map_or(0, |waiter| self.dequeued.wrapping_sub(waiter.dequeued_before).wrapping_add(1))
@@ -183,7 +183,7 @@ pub(crate) struct Queues {
 }
 
 impl Queues {
-    pub(crate) fn queue(&mut self, queue_id: &QueueId) -> Option<&mut Queue> {
+    pub(super) fn queue(&mut self, queue_id: &QueueId) -> Option<&mut Queue> {
         match queue_id {
             QueueId::Backend => Some(&mut self.backend),
             QueueId::Server(server) => self.servers.get_mut(&server.uid),
@@ -191,7 +191,7 @@ impl Queues {
     }
 
     /// Queues a request and returns its rank.
-    pub(crate) fn push(
+    pub(super) fn push(
         &mut self,
         queue_id: &QueueId,
         priority: Priority,
@@ -250,13 +250,13 @@ impl Queues {
     }
 
     /// Drops the empty per-server queues.
-    pub(crate) fn remove_empty(&mut self) {
+    pub(super) fn remove_empty(&mut self) {
         self.servers.retain(|_, queue| !queue.waiters.is_empty());
     }
 
     /// Returns the request that `server` takes next, with its queue. That is the server's own queue or, with
     /// `serves_backend`, possibly the backend's.
-    pub(crate) fn next(&self, server: &Arc<Server>, serves_backend: bool) -> Option<(QueueId, Rank)> {
+    pub(super) fn next(&self, server: &Arc<Server>, serves_backend: bool) -> Option<(QueueId, Rank)> {
         let own = self.servers.get(&server.uid);
         // A server that a reload has retired takes only the requests that were queued before its limit. 0 means no limit.
         let limit = server.history.ticket_limit.load(Ordering::Relaxed);
@@ -294,7 +294,7 @@ fn lowest<T: Ord>(left: Option<T>, right: Option<T>) -> Option<T> {
 
 /// Handle to a request that waits in a queue. Dropping the handle removes the request from the queue.
 #[derive(Debug)]
-pub struct Waiting {
+pub(crate) struct Waiting {
     pool: Arc<ServerPool>,
     queue: QueueId,
     rank: Rank,
@@ -302,7 +302,7 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    pub(crate) fn new(
+    pub(super) fn new(
         pool: Arc<ServerPool>,
         queue: QueueId,
         rank: Rank,
@@ -312,7 +312,7 @@ impl Waiting {
     }
 
     /// Returns the server whose queue holds the request, or `None` for the backend's queue.
-    pub fn server(&self) -> Option<&Arc<Server>> {
+    pub(crate) fn server(&self) -> Option<&Arc<Server>> {
         match &self.queue {
             QueueId::Server(server) => Some(server),
             QueueId::Backend => None,
@@ -321,12 +321,12 @@ impl Waiting {
 
     /// Returns the queue position to log if the request is aborted now: one more than the number of requests
     /// dequeued while it waited.
-    pub fn position(&self) -> u32 {
+    pub(crate) fn position(&self) -> u32 {
         self.pool.position(&self.queue, self.rank)
     }
 
     /// Waits until the request is dequeued. Cancel safe.
-    pub async fn turn(&mut self) -> Turn {
+    pub(super) async fn turn(&mut self) -> Turn {
         self.turn_unless_stale().await.unwrap_or(Turn::Again(0))
     }
 

@@ -27,7 +27,7 @@ pub(super) struct Refusals(AtomicU8);
 
 impl Refusals {
     #[inline]
-    pub(super) fn is_refusing(&self) -> bool {
+    fn is_refusing(&self) -> bool {
         self.0.load(SeqCst) & REFUSING != 0
     }
 }
@@ -165,7 +165,6 @@ impl ServerPool {
     }
 
     /// Returns whether some server is usable, and is not known to refuse connections.
-    #[doc(hidden)]
     pub fn has_accepting_server(&self) -> bool {
         let search = &self.last_search;
         let version = search.version.load(SeqCst);

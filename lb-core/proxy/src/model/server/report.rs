@@ -14,7 +14,6 @@ fn emit(backend: &Backend, level: u8, line: &str) {
 }
 
 /// Logs a change of the server's address or port.
-#[doc(hidden)]
 pub fn address_changed(backend: &Backend, server: &Server, from: &ServerAddress, to: SocketAddr, by: &str) {
     let mut changes = Vec::new();
     if from.ip() != Some(to.ip()) {
@@ -32,14 +31,12 @@ pub fn address_changed(backend: &Backend, server: &Server, from: &ServerAddress,
 }
 
 /// Logs a change of the server's host name.
-#[doc(hidden)]
 pub fn renamed(backend: &Backend, server: &Server, from: &str, to: &str, by: &str) {
     let line = format!("{}/{} changed its FQDN from {from} to {to} by {by}", backend.name, server.name);
     emit(backend, LEVEL_NOTICE, &line);
 }
 
 /// Logs that the server's name resolves again.
-#[doc(hidden)]
 pub fn resolves_again(backend: &Backend, server: &Server) {
     let title = format!("Server {}/{}", backend.name, server.name);
     emit(backend, LEVEL_NOTICE, &format!("{title} administratively READY thanks to valid DNS answer."));

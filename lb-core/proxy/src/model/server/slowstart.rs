@@ -5,7 +5,7 @@ use lb_wire::clock;
 use std::sync::atomic::Ordering;
 
 /// Number of steps in which the weight ramps up.
-pub const STEPS: u32 = 16;
+pub(crate) const STEPS: u32 = 16;
 
 /// The progress of a slow start, in seconds.
 struct Progress {
@@ -25,12 +25,12 @@ impl Server {
     }
 
     /// Returns whether the server is in slow start.
-    pub fn is_warming(&self) -> bool {
+    pub(super) fn is_warming(&self) -> bool {
         self.slow_start_progress().is_some()
     }
 
     /// Returns the current fraction of the server's weight, out of [`STEPS`].
-    pub fn slowstart_step(&self) -> u32 {
+    pub(crate) fn slowstart_step(&self) -> u32 {
         let Some(Progress { elapsed, total }) = self.slow_start_progress() else { return STEPS };
         let step = (u64::from(STEPS) * elapsed + total) / total;
         u32::try_from(step).unwrap_or(STEPS).clamp(1, STEPS)

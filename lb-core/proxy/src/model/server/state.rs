@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 
-/// Bits of [`Server::admin`], with the values of HAProxy's `srv_admin_state`
+/// Bits of `Server::admin`, with the values of HAProxy's `srv_admin_state`
 /// (`show servers state`).
 pub mod admin {
     /// Forced into maintenance.
@@ -15,15 +15,15 @@ pub mod admin {
     pub const INHERITED_MAINT: u8 = 0x02;
     /// The `server` line has `disabled`. This bit is only a record of that: it stays set after
     /// `enable server`, and does not by itself put the server in maintenance.
-    pub const CONFIG_MAINT: u8 = 0x04;
+    pub(crate) const CONFIG_MAINT: u8 = 0x04;
     /// Forced into drain mode.
     pub const FORCED_DRAIN: u8 = 0x08;
     /// Drain mode inherited from a tracked server.
-    pub const INHERITED_DRAIN: u8 = 0x10;
+    pub(crate) const INHERITED_DRAIN: u8 = 0x10;
     /// In maintenance because the host name does not resolve.
     pub const RESOLUTION_MAINT: u8 = 0x20;
     /// The host name differs from the configured one.
-    pub const HOSTNAME: u8 = 0x40;
+    pub(crate) const HOSTNAME: u8 = 0x40;
     /// Mask of the bits that put a server in maintenance.
     pub const MAINT: u8 = FORCED_MAINT | INHERITED_MAINT | RESOLUTION_MAINT;
     /// Mask of the bits that put a server in drain mode.
@@ -48,7 +48,6 @@ pub enum ServerState {
 /// Operational state, with the values of HAProxy's `srv_op_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-#[allow(missing_docs)] // the variants are HAProxy's states of the same names
 pub enum Operational {
     Stopped = 0,
     Starting = 1,
@@ -58,7 +57,7 @@ pub enum Operational {
 
 impl Operational {
     /// Converts a `srv_op_state` value. Unknown values mean stopped.
-    pub fn of(number: u8) -> Self {
+    pub(crate) fn of(number: u8) -> Self {
         match number {
             1 => Self::Starting,
             2 => Self::Running,

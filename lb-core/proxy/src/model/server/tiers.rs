@@ -199,7 +199,6 @@ impl ServerPool {
     }
 }
 
-#[doc(hidden)]
 impl Server {
     /// Returns the data from DNS or service discovery, if there is any.
     pub fn listing(&self) -> Option<Arc<Listing>> {

@@ -75,7 +75,7 @@ impl Server {
     }
 
     /// Sets the operational state and returns whether it changed. Has no effect during maintenance.
-    pub fn turn(self: &Arc<Self>, to: Operational, cause: Cause<'_>) -> bool {
+    pub(crate) fn turn(self: &Arc<Self>, to: Operational, cause: Cause<'_>) -> bool {
         self.set_state_after_check(to, cause, None)
     }
 
@@ -142,7 +142,6 @@ impl Server {
 
     /// Like [`Server::set_admin`], with a `cause` to log on entering maintenance, such as
     /// `" (DNS NX status)"`.
-    #[doc(hidden)]
     pub fn set_admin_for(self: &Arc<Self>, set: u8, clear: u8, cause: &str) -> bool {
         let state_lock = self.lock_state();
         let from = self.admin.load(Relaxed);
@@ -344,7 +343,6 @@ impl Server {
 
     /// Raises the weight of a server in slow start, and lets it take queued requests as its connection limit rises. Ends a
     /// slow start that has run its time, and logs that the server is up.
-    #[doc(hidden)]
     pub fn advance_slow_start(self: &Arc<Self>) {
         if Operational::of(self.operational.load(Relaxed)) != Operational::Starting {
             return;
@@ -485,7 +483,6 @@ impl Server {
     }
 
     /// Returns the tracking servers, most recently added first, as in HAProxy.
-    #[doc(hidden)]
     pub fn live_trackers(&self) -> Vec<Arc<Self>> {
         self.trackers.load().iter().rev().filter_map(Weak::upgrade).collect()
     }

@@ -64,7 +64,7 @@ async fn run_admission(mut arrival: Box<Arrival>) -> Option<Box<Arrival>> {
 
 /// Runs the admission steps (connection rules, PROXY header, session rules) on a cleartext connection.
 /// Returns `false` if the connection must be closed.
-pub async fn admit(arrival: &mut Arrival) -> bool {
+pub(super) async fn admit(arrival: &mut Arrival) -> bool {
     let frontend = Arc::clone(&arrival.frontend);
     if !admit_connection(arrival, &frontend).await {
         return false;

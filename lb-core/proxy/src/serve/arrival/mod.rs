@@ -5,11 +5,9 @@ mod counted;
 mod handshake;
 mod open;
 
-pub use admission::admit;
-#[doc(hidden)]
+use admission::admit;
 pub use admission::admit_boxed;
 pub use counted::Counted;
-#[doc(hidden)]
 pub use open::OpenConnections;
 
 pub(crate) use admission::{admit_resumed, readmit};
@@ -52,7 +50,7 @@ thread_local! {
 /// Returns the number of a new connection. It is unique on this thread, and identifies the owner of private server
 /// connections.
 #[inline]
-pub(crate) fn next_number() -> u64 {
+pub(super) fn next_number() -> u64 {
     ACCEPTED_COUNT.replace(ACCEPTED_COUNT.get() + 1)
 }
 
@@ -95,13 +93,11 @@ impl Arrival {
 
     /// Removes a connection that has not been polled from the calling thread. It still counts against the connection
     /// limits. Some thread must then call [`Self::join_thread`].
-    #[doc(hidden)]
     pub fn leave_thread(&self) {
         OpenConnections::decrement();
     }
 
     /// Makes the connection one of the calling thread, after [`Self::leave_thread`].
-    #[doc(hidden)]
     pub fn join_thread(&mut self) {
         OpenConnections::increment();
         if let Some(session) = &mut self.session {
@@ -112,12 +108,12 @@ impl Arrival {
     /// Frees the box. Moving fields out of it inside a task would keep it allocated until the task ends.
     #[inline]
     #[expect(clippy::boxed_local, reason = "the box is to be freed here")]
-    pub(crate) fn unbox(arrival: Box<Self>) -> Self {
+    pub(super) fn unbox(arrival: Box<Self>) -> Self {
         *arrival
     }
 
     /// Counts a new session, once the connection has passed admission.
-    pub fn count_session(&self) {
+    fn count_session(&self) {
         self.counted.count_session(&self.plan, self.session.as_deref());
     }
 }

@@ -99,7 +99,6 @@ impl Candidate {
 
     /// Records a handshake that has ended without a result from TLS, for example by a timeout. It is not logged,
     /// because the client's address may be forged.
-    #[doc(hidden)]
     pub fn record_failure(&mut self, failure: &Failure) {
         // A reload may have replaced the listener during the handshake.
         let session = &mut *self.0.session;
@@ -279,20 +278,17 @@ impl CarriedClient {
 
     /// Returns the time until which new requests are still served during a soft stop or a handover of the VIP, counted
     /// from `now`. Returns `None` if neither is in progress, or if a reload has outdated the connection.
-    #[doc(hidden)]
     pub fn handover_deadline(&mut self, now: Instant) -> Option<Instant> {
         (self.must_drain() && !self.is_outdated()).then(|| now + super::multiplex::HANDOVER_GRACE_PERIOD)
     }
 
     /// Returns the lease term if the client has connected to a VIP. While the caller holds the term, a handover of that
     /// VIP counts the connection as not yet drained.
-    #[doc(hidden)]
     pub fn lease_term(&self) -> Option<Arc<LeaseTerm>> {
         self.term.clone()
     }
 
     /// Keeps the defect of a `head` that could not be decoded, for the next call to [`Self::count_glitch`] to log.
-    #[doc(hidden)]
     #[cold]
     pub fn keep_defect(&mut self, head: &mut RequestHead) {
         self.defect = head.request().defect;

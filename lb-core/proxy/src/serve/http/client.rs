@@ -192,7 +192,6 @@ pub fn spawn(arrival: Arrival) {
 }
 
 /// Serves an accepted connection until it closes.
-#[doc(hidden)]
 pub async fn run(arrival: Box<Arrival>) {
     let phase_watch = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
     let Some(arrival) = admit_boxed(arrival).await else { return };

@@ -1,6 +1,5 @@
 //! HTTP messages, their codecs and the exchange loop.
 
-#[doc(hidden)]
 pub mod carried;
 pub mod client;
 mod exchange;
@@ -10,5 +9,4 @@ mod private;
 mod relay;
 pub mod work;
 
-#[doc(hidden)]
 pub use private::purge_private;

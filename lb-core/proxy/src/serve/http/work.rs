@@ -14,13 +14,13 @@ use std::cell::{Cell, RefCell};
 #[derive(Debug)]
 pub struct Work {
     /// Unprocessed bytes from the client.
-    pub client: Buffer,
+    pub(super) client: Buffer,
     /// Unprocessed bytes from the server.
-    pub server: Buffer,
+    pub(super) server: Buffer,
     /// Bytes about to be sent.
-    pub out: Vec<u8>,
+    pub(super) out: Vec<u8>,
     /// Allocations that each request reuses, such as its header lists. `None` while a request is using them.
-    pub parts: Option<Parts>,
+    pub(super) parts: Option<Parts>,
 }
 
 /// Maximum length of the pool `WORK_WITH_BUFFERS`. A thread with more requests in progress counts as busy: its waiting
@@ -93,7 +93,7 @@ pub const LARGE_BUFFER: usize = 128 * 1024;
 
 /// Takes a `Work` from the thread's pool, or allocates one, with buffers of `bufsize` bytes each.
 #[inline]
-pub fn take(bufsize: usize) -> Box<Work> {
+pub(super) fn take(bufsize: usize) -> Box<Work> {
     match WORK_WITH_BUFFERS.with_borrow_mut(FreeList::take) {
         Some(work) if work.client.capacity() == bufsize => {
             IN_USE.set(IN_USE.get() + 1);
@@ -110,7 +110,7 @@ pub fn take(bufsize: usize) -> Box<Work> {
 /// Takes a `Work` without buffers from the thread's pool. [`Work::resume`] adds the buffers later, so that
 /// HTTP/2 requests hold none until their tasks start.
 #[inline]
-pub fn take_bare() -> Box<Work> {
+pub(super) fn take_bare() -> Box<Work> {
     IN_USE.set(IN_USE.get() + 1);
     BARE_WORK.with_borrow_mut(FreeList::take).unwrap_or_else(|| {
         shortage::record_growth();
@@ -121,7 +121,7 @@ pub fn take_bare() -> Box<Work> {
 /// Returns a `Work` (the working memory of one HTTP exchange) obtained from [`take_bare`] to the thread's
 /// pool. Its buffers, if any, go to a separate pool.
 #[inline]
-pub fn give_bare(mut work: Box<Work>) {
+pub(super) fn give_bare(mut work: Box<Work>) {
     IN_USE.set(IN_USE.get().saturating_sub(1));
     let client = std::mem::replace(&mut work.client, Buffer::none());
     let server = std::mem::replace(&mut work.server, Buffer::none());
@@ -148,7 +148,7 @@ fn take_buffer_pair(bufsize: usize) -> (Buffer, Buffer) {
 }
 
 impl Work {
-    /// Returns both buffers to the pool until [`Self::resume`], keeping only the bytes received so far.
+    /// Returns both buffers to the pool until `Self::resume`, keeping only the bytes received so far.
     /// This saves memory while waiting for a slow client to send its request head.
     pub fn pause(&mut self) {
         let mut small = Buffer::new(self.client.len());
@@ -163,7 +163,7 @@ impl Work {
     /// Does nothing on a thread with few requests. No memory would be saved there, because the buffers would
     /// only sit in the pool.
     #[inline]
-    pub fn release_idle_buffers(&mut self, bufsize: usize) {
+    pub(super) fn release_idle_buffers(&mut self, bufsize: usize) {
         let is_free = |buffer: &Buffer| buffer.is_empty() && buffer.capacity() == bufsize;
         if IN_USE.get() > MAX_POOLED_WITH_BUFFERS && is_free(&self.client) {
             let client = std::mem::replace(&mut self.client, Buffer::none());
@@ -177,7 +177,7 @@ impl Work {
 
     /// Reacquires the buffers if they were released.
     #[inline]
-    pub fn ensure_buffers(&mut self, bufsize: usize) {
+    pub(super) fn ensure_buffers(&mut self, bufsize: usize) {
         if self.client.capacity() == 0 {
             self.reacquire_buffers(bufsize);
         }
@@ -194,7 +194,7 @@ impl Work {
 
     /// Undoes [`Self::pause`]: takes two buffers of `bufsize` bytes from the pool. Bytes already received
     /// from the client are kept.
-    pub fn resume(&mut self, bufsize: usize) {
+    pub(super) fn resume(&mut self, bufsize: usize) {
         let (client, server) = take_buffer_pair(bufsize);
         let small = std::mem::replace(&mut self.client, client);
         self.client.fill(small.filled());
@@ -204,7 +204,7 @@ impl Work {
 
 /// Returns a `Work` and its buffers to the thread's pool.
 #[inline]
-pub fn give(mut work: Box<Work>) {
+pub(super) fn give(mut work: Box<Work>) {
     if IN_USE.get() > MAX_POOLED_WITH_BUFFERS {
         give_bare(work);
         return;
@@ -256,12 +256,12 @@ impl Drop for LargePermit {
 }
 
 /// Takes a large buffer for a long body.
-pub fn take_large() -> Buffer {
+pub(crate) fn take_large() -> Buffer {
     LARGE_BUFFERS.with_borrow_mut(Vec::pop).unwrap_or_else(|| Buffer::new(LARGE_BUFFER))
 }
 
 /// Returns a large buffer to the pool.
-pub fn give_large(mut buffer: Buffer) {
+pub(crate) fn give_large(mut buffer: Buffer) {
     buffer.clear();
     LARGE_BUFFERS.with_borrow_mut(|free| {
         if free.len() < MAX_LARGE_BODIES {

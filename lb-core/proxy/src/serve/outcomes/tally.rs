@@ -74,7 +74,7 @@ impl Tally {
         }
     }
 
-    pub fn merge(&mut self, other: Self) {
+    fn merge(&mut self, other: Self) {
         fn add_all<K: Ord>(to: &mut BTreeMap<K, u32>, from: BTreeMap<K, u32>) {
             for (key, more) in from {
                 let count = to.entry(key).or_default();

@@ -32,7 +32,6 @@ pub(super) fn give(mut buffer: Buffer) {
 }
 
 /// Frees half of the pooled buffers. Called about once a second.
-#[doc(hidden)]
 pub fn trim() {
     FREE.with_borrow_mut(|free| {
         let half = free.len() / 2;

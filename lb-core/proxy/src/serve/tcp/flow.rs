@@ -73,7 +73,7 @@ pub(crate) struct Flow {
     /// Whether forwarding is suspended while rules inspect the data.
     pub(super) is_paused: bool,
     /// Whether reading has ended.
-    pub(crate) ended: bool,
+    pub(super) ended: bool,
     /// Whether the connection to the receiver has been shut down for writing.
     pub(super) is_shut_down: bool,
     /// Whether that shutdown waits until the socket has room for TLS's `close_notify`.

@@ -21,11 +21,8 @@ mod session;
 mod supervised;
 mod wait;
 
-#[doc(hidden)]
 pub use buffer_pool::trim;
-#[doc(hidden)]
 pub use pipe::count as pipes;
-#[doc(hidden)]
 pub use resume::accept_resumed;
 pub use session::spawn;
 

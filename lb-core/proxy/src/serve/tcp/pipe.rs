@@ -74,7 +74,6 @@ pub(super) fn take(max_pipes: u32) -> Option<Pipe> {
 }
 
 /// Returns the numbers of pipes in use and idle.
-#[doc(hidden)]
 pub fn count() -> (u32, u32) {
     let idle = IDLE.load(Ordering::Relaxed);
     (OPEN.load(Ordering::Relaxed).saturating_sub(idle), idle)

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 /// Client or server side of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
+enum Side {
     Client,
     Server,
 }
@@ -39,15 +39,15 @@ impl Side {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RelayTimeouts {
     /// `timeout tunnel` if set, otherwise `timeout client`.
-    pub(super) client: Option<Duration>,
+    client: Option<Duration>,
     /// `timeout tunnel` if set, otherwise `timeout server`.
-    pub(super) server: Option<Duration>,
+    server: Option<Duration>,
     /// `timeout client-fin`, for a half-closed client connection.
-    pub(super) client_fin: Option<Duration>,
+    client_fin: Option<Duration>,
     /// `timeout server-fin`, for a half-closed server connection.
-    pub(super) server_fin: Option<Duration>,
+    server_fin: Option<Duration>,
     /// Whether `timeout tunnel` applies.
-    pub(super) has_tunnel_timeout: bool,
+    has_tunnel_timeout: bool,
     independent: IndependentStreams,
 }
 

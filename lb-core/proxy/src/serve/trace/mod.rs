@@ -52,13 +52,13 @@ pub fn rehearse(plan: &Plan, recorder: Recorder, serve: impl FnOnce()) -> Option
     trace
 }
 
-pub(crate) fn is_rehearsing() -> bool {
+pub(super) fn is_rehearsing() -> bool {
     OBSERVERS.load(Relaxed) > 0 && REHEARSAL.with_borrow(Option::is_some)
 }
 
 /// Gives `session` the addresses of the PROXY header that the running rehearsal simulates.
 #[cold]
-pub(crate) fn receive_proxy_header(session: &mut Session) {
+pub(super) fn receive_proxy_header(session: &mut Session) {
     let addresses = REHEARSAL.with_borrow(|rehearsal| rehearsal.as_ref()?.recorder.proxied);
     (session.src, session.dst) = addresses.unzip();
     session.proxied = Some(Box::new(lb_wire::proxy_protocol::Header { addresses, tlvs: Default::default() }));
@@ -66,7 +66,7 @@ pub(crate) fn receive_proxy_header(session: &mut Session) {
 
 /// Starts recording `exchange` if a tap or a rehearsal selects it.
 #[inline]
-pub(crate) fn begin(exchange: &mut Exchange) {
+pub(super) fn begin(exchange: &mut Exchange) {
     if OBSERVERS.load(Relaxed) > 0 {
         attach(exchange);
     }
@@ -92,7 +92,7 @@ fn attach(exchange: &mut Exchange) {
 
 /// Stops recording `exchange`, and delivers its trace to the rehearsal or the taps.
 #[inline]
-pub(crate) fn end(exchange: &mut Exchange) {
+pub(super) fn end(exchange: &mut Exchange) {
     if exchange.recorder.is_some() {
         deliver(exchange);
     }
@@ -112,7 +112,7 @@ fn deliver(exchange: &mut Exchange) {
 
 /// Marks a connection or stream as closed by lb without a response, and delivers its trace at once.
 #[cold]
-pub(crate) fn end_as_rejected(exchange: &mut Exchange, reason: &str) {
+pub(super) fn end_as_rejected(exchange: &mut Exchange, reason: &str) {
     if exchange.recorder.is_none() {
         begin(exchange);
     }
@@ -125,7 +125,7 @@ pub(crate) fn end_as_rejected(exchange: &mut Exchange, reason: &str) {
 }
 
 /// Runs connection or session rules. A trace is delivered only if they reject the connection.
-pub(crate) fn run_connection_rules(rules: &Ruleset, exchange: &mut Exchange) -> Verdict {
+pub(super) fn run_connection_rules(rules: &Ruleset, exchange: &mut Exchange) -> Verdict {
     begin(exchange);
     let verdict = rules.run(exchange);
     if exchange.recorder.is_some() && !matches!(verdict, Verdict::Continue | Verdict::Accept) {

@@ -218,7 +218,6 @@ const SPOP_HELLO: &[u8] = b"\0\0\0\x4e\x01\0\0\0\x01\0\0\x12supported-versions\x
 
 /// Builds a timestamped SSLv3 ClientHello. Every SSL or TLS server responds to it, if only with an
 /// alert.
-#[doc(hidden)]
 pub fn ssl_hello(seconds: u32) -> Vec<u8> {
     let mut ciphers = Vec::with_capacity(78);
     for cipher in (0x01..=0x1b_u16).chain(0x2f..=0x3a) {

@@ -26,7 +26,6 @@ impl Mismatch {
 
 impl Script {
     /// Evaluates an `expect` step against raw response bytes.
-    #[doc(hidden)]
     pub fn evaluate(&self, step: &Step, expect: &Expect, received: &ExpectInput<'_>) -> Verdict {
         if let ExpectPattern::Protocol(parse) = &expect.pattern {
             if !received.is_complete && received.input.len() < expect.min_recv.unwrap_or(1) {
@@ -107,7 +106,6 @@ impl Script {
 
     /// Evaluates an `expect` step against an HTTP response. `was_up` is whether the server was up before this
     /// check; `disable-on-404` applies only in that case.
-    #[doc(hidden)]
     pub fn evaluate_http(
         &self,
         step: &Step,
@@ -194,7 +192,6 @@ impl Script {
     }
 
     /// Returns the failure for an HTTP response with a malformed body.
-    #[doc(hidden)]
     pub fn bad_body(&self, step: &Step, expect: &Expect, received: &ExpectInput<'_>) -> Verdict {
         self.fail(
             step,
@@ -225,7 +222,6 @@ impl Script {
     }
 
     /// Builds the success report for a script that ends with an `expect` step.
-    #[doc(hidden)]
     pub fn passed(&self, expect: &Expect, received: &ExpectInput<'_>) -> Report {
         let info = match &expect.on_success {
             Some(text) => text.render(received),

@@ -11,7 +11,6 @@ use std::io;
 impl Script {
     /// Returns the failure report for a server that sent an empty response. Returns `None` if that is not an
     /// error in itself; the caller then evaluates the `expect` step as usual.
-    #[doc(hidden)]
     pub fn empty_response(&self, step: &Step, expect: &Expect) -> Option<Report> {
         if self.http {
             return Some(Report::new(Status::SocketError, ""));
@@ -26,7 +25,6 @@ impl Script {
     }
 
     /// Returns the report for a failed connection attempt.
-    #[doc(hidden)]
     pub fn not_connected(&self, step: &Step, error: ConnectError) -> Report {
         let (status, mut text) = match error {
             ConnectError::Timeout => (Status::L4Timeout, Vec::new()),
@@ -40,7 +38,6 @@ impl Script {
     }
 
     /// Returns the report for a failed TLS handshake.
-    #[doc(hidden)]
     pub fn handshake_failed(&self, step: &Step, failure: &Failure) -> Report {
         let (status, mut text) = match failure {
             Failure::Timeout => (Status::L6Timeout, Vec::new()),
@@ -51,14 +48,12 @@ impl Script {
     }
 
     /// Returns the report for a timeout.
-    #[doc(hidden)]
     pub fn timed_out(&self, step: &Step, expect: Option<&Expect>) -> Report {
         let status = expect.and_then(|expect| expect.timeout).unwrap_or(Status::L7Timeout);
         Report::new(status, self.describe_step(step))
     }
 
     /// Returns the report for an I/O error on an established connection.
-    #[doc(hidden)]
     pub fn io_failed(&self, step: &Step, error: &io::Error) -> Report {
         let name = error.raw_os_error().map(|code| format!("{:?} returned by OS ", Errno::from_raw(code)));
         let mut text = match name {

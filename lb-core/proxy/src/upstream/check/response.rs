@@ -4,7 +4,6 @@ use lb_wire::http::h1::{Body, Connection, Lenience, Parsed, Progress, parse_resp
 use lb_wire::http::{Method, Response};
 
 /// Borrowed view of a response, for evaluating `expect` steps.
-#[doc(hidden)]
 pub struct Answer<'a> {
     pub head: &'a Response,
     /// Body data received so far.
@@ -15,7 +14,6 @@ pub struct Answer<'a> {
 
 /// A parsed response.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Received {
     pub response: Response,
     /// Body data received so far.
@@ -26,7 +24,6 @@ pub struct Received {
 
 /// Result of parsing the received bytes.
 #[derive(Debug)]
-#[doc(hidden)]
 pub enum ParseOutcome {
     /// A complete head and the body received so far.
     Answer(Box<Received>),
@@ -39,7 +36,6 @@ pub enum ParseOutcome {
 }
 
 /// Parses the response to a `method` request. `at_eof` means that the input is complete.
-#[doc(hidden)]
 pub fn read(
     input: &[u8],
     at_eof: bool,
@@ -85,7 +81,6 @@ fn is_interim(response: &Response) -> bool {
 }
 
 /// Returns whether `input` is exactly one valid, final response, after which the connection can serve any client.
-#[doc(hidden)]
 pub fn leaves_connection_reusable(input: &[u8], method: Method, max_headers: usize) -> bool {
     let mut response = Response::default();
     let mut connection = Connection::default();

@@ -22,7 +22,6 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The address to which a connection is opened.
-#[doc(hidden)]
 pub enum Destination {
     /// A host name or an IP address without brackets, and a port.
     Host(String, u16),

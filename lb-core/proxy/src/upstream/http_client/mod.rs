@@ -13,13 +13,9 @@ mod stream;
 mod url;
 mod verbatim;
 
-#[doc(hidden)]
 pub use connect::Destination;
-#[doc(hidden)]
 pub use response::{Head, Lines, Response};
-#[doc(hidden)]
 pub use url::{encode_query, is_url};
-#[doc(hidden)]
 pub use verbatim::VerbatimRequest;
 
 use crate::model::plan::http_client::Settings;
@@ -44,7 +40,6 @@ thread_local! {
 }
 
 /// Applies `settings` to all later requests of the calling thread.
-#[doc(hidden)]
 pub fn configure(settings: &Arc<Settings>) {
     SETTINGS.set(Arc::clone(settings));
 }
@@ -54,7 +49,6 @@ fn settings() -> Arc<Settings> {
 }
 
 /// Returns the addresses of the client's name servers.
-#[doc(hidden)]
 pub fn name_servers() -> Vec<std::net::SocketAddr> {
     let settings = settings();
     let Some(resolvers) = &settings.names.resolvers else { return Vec::new() };
@@ -63,7 +57,6 @@ pub fn name_servers() -> Vec<std::net::SocketAddr> {
 
 /// Resolves a host name in the same way as for lb's own HTTP requests. Returns no addresses if the name is
 /// unknown.
-#[doc(hidden)]
 pub async fn resolve(host: &str) -> Vec<IpAddr> {
     let settings = settings();
     settings.names.resolve(host, settings.names.prefer).await
@@ -71,7 +64,6 @@ pub async fn resolve(host: &str) -> Vec<IpAddr> {
 
 /// An outbound request.
 #[derive(Clone, Copy)]
-#[doc(hidden)]
 pub struct Request<'a> {
     pub method: &'a str,
     pub url: &'a str,

@@ -8,7 +8,6 @@ use std::time::{Duration, SystemTime};
 
 /// Status and headers of a response.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Head {
     pub status: u16,
     header: Box<ResponseHeader>,
@@ -47,7 +46,6 @@ impl Head {
 
 /// A complete response.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Response {
     head: Head,
     pub body: Vec<u8>,
@@ -75,7 +73,6 @@ impl Response {
 }
 
 /// A response body that is read line by line as it arrives.
-#[doc(hidden)]
 pub struct Lines {
     session: HttpSession,
     buffer: Vec<u8>,

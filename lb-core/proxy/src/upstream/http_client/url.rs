@@ -73,13 +73,11 @@ fn default_port(is_https: bool) -> u16 {
 }
 
 /// Returns whether the client can send requests to `text`.
-#[doc(hidden)]
 pub fn is_url(text: &str) -> bool {
     Url::parse(text).is_some()
 }
 
 /// Percent-encodes `text` for use as a query value.
-#[doc(hidden)]
 pub fn encode_query(text: &str) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
     utf8_percent_encode(text, RESERVED).to_string()

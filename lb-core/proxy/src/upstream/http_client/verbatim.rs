@@ -22,7 +22,6 @@ const UNAVAILABLE: u16 = 503;
 const GATEWAY_TIMEOUT: u16 = 504;
 
 /// A request that is sent with exactly its own target and headers, and follows no redirect.
-#[doc(hidden)]
 pub struct VerbatimRequest<'a> {
     method: &'a [u8],
     origin: Url,

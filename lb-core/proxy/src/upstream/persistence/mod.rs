@@ -1,6 +1,6 @@
 //! Cookie-based persistence (manual 4.2 "cookie").
 //!
-//! [`from_request`] reads and edits a request, and [`on_response`] a response. Neither performs
+//! `from_request` reads and edits a request, and `on_response` a response. Neither performs
 //! I/O; the current time is an argument.
 
 mod cacheability;
@@ -9,9 +9,9 @@ mod request;
 mod response;
 
 pub(crate) use cacheability::Cacheable;
-pub use request::from_request;
+pub(crate) use request::from_request;
 pub(crate) use response::apply_nocache;
-pub use response::on_response;
+pub(crate) use response::on_response;
 
 use crate::model::server::Server;
 use std::sync::Arc;
@@ -20,17 +20,17 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub struct Found {
     /// The server that the cookie names, if it is usable.
-    pub server: Option<Arc<Server>>,
+    pub(crate) server: Option<Arc<Server>>,
     /// The request's cookie flag in the `%tsc` log field: `N` no cookie, `I` invalid, `D` server down, `V`
     /// valid, `E` expired, `O` too old, `U` unused because a rule overrode it. It is `-` if the `cookie`
     /// directive has none of `insert`, `rewrite`, `prefix` and `indirect`.
     pub flag: u8,
     /// The cookie's last-seen time in seconds since 1970, with a resolution of 4 seconds; 0 if the cookie
     /// has none.
-    pub last: u64,
+    last: u64,
     /// The cookie's first-seen time in seconds since 1970, with a resolution of 4 seconds; 0 if the cookie
     /// has none.
-    pub first: u64,
+    first: u64,
 }
 
 impl Default for Found {

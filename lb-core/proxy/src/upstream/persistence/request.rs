@@ -20,7 +20,7 @@ const MAX_CLOCK_SKEW: u64 = 86400;
 /// If `is_overridden` is true, the cookie selects no server, because `use-server` or `ignore-persist` overrides it.
 /// If `allows_down` is true, it may select a server that is down (`option persist`). `now` is in seconds since
 /// 1970.
-pub fn from_request(
+pub(crate) fn from_request(
     cookie: &Cookie,
     servers: &[Arc<Server>],
     request: &mut Request,

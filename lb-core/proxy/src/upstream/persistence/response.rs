@@ -17,7 +17,7 @@ static CACHE_CONTROL: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"ca
 /// Returns the response's cookie flag for `%tsc`: `N` no cookie, `P` server's cookie passed on, `D` deleted,
 /// `I` inserted, `U` updated, `R` rewritten. The flag is `-` if the directive has none of `insert`,
 /// `rewrite`, `prefix` and `indirect`.
-pub fn on_response(
+pub(crate) fn on_response(
     cookie: &Cookie,
     found: &Found,
     server: &Server,

@@ -9,7 +9,6 @@ use std::time::Instant;
 /// An idle connection that a health check has taken out of a traffic thread's pool. It stays registered with that
 /// thread's event loop.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Loan {
     thread: usize,
     name: Option<Box<[u8]>>,

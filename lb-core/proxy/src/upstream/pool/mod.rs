@@ -15,10 +15,8 @@ mod loan;
 use crate::model::connect::idle::{Idle, ThreadPool, Wanted};
 use crate::model::exchange::Exchange;
 use crate::model::server::Server;
-#[doc(hidden)]
 pub use backlog::Backlogged;
 use lb_wire::net::Io;
-#[doc(hidden)]
 pub use loan::Loan;
 pub(super) use loan::lend;
 use std::cell::{Cell, RefCell};
@@ -62,7 +60,6 @@ const MIN_NAMED_IDLE: usize = 5;
 const TAKEOVERS_PER_CONNECTION: u32 = 128;
 
 /// Default for `pool-purge-delay`, the time an idle connection is kept.
-#[doc(hidden)]
 pub const PURGE_DELAY: Duration = Duration::from_secs(5);
 
 /// Calls `f` with this thread's connection usage statistics for `server`, creating them on first use.
@@ -110,7 +107,6 @@ pub(super) fn demand(server: &Arc<Server>) -> usize {
 }
 
 /// Returns the number of idle connections on this thread.
-#[doc(hidden)]
 pub fn idle() -> usize {
     DEMANDS.with_borrow(|demands| {
         demands.iter().flatten().map(|demand| demand.server.idle_connections.mine(&demand.server).len()).sum()
@@ -168,7 +164,7 @@ pub(crate) fn is_reuse_risky(exchange: &Exchange) -> bool {
 /// Takes an open idle connection: this thread's most recently used, or else one from another
 /// thread.
 #[inline]
-pub fn take(server: &Arc<Server>, requirement: Wanted) -> Option<Io> {
+pub(crate) fn take(server: &Arc<Server>, requirement: Wanted) -> Option<Io> {
     take_from_any_pool(server, |pool| pool.take(server, requirement))
 }
 
@@ -331,7 +327,7 @@ pub fn purge(now: Instant) {
 /// Closes idle connections of any thread until they and the connections in use fit in the server's `maxconn`
 /// (`strict-maxconn`). The caller already holds the slot of the connection that it is about to open.
 #[cold]
-pub(crate) fn close_excess(server: &Arc<Server>) {
+pub(super) fn close_excess(server: &Arc<Server>) {
     if server.http_versions().gateway.is_some() {
         backlog::replace_idle(server);
     }

@@ -23,7 +23,7 @@ pub enum FramingHeader {
 impl FramingHeader {
     /// Selects the framing header for a request.
     #[inline]
-    pub fn of_request(request: &Request) -> Self {
+    pub(crate) fn of_request(request: &Request) -> Self {
         match request.framing {
             Framing::Length(length) => Self::Length(length),
             // `UntilClose` here means an HTTP/2 request body of unknown length. HTTP/1 can only send such a

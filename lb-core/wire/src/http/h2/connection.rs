@@ -123,7 +123,7 @@ pub struct Connection {
     /// Whether the client has closed its sending side.
     pub(super) is_half_closed: bool,
     /// Waker of the connection's I/O task.
-    pub(super) io_waker: Option<Waker>,
+    io_waker: Option<Waker>,
     /// Whether a PING frame that lb sent is still unacknowledged.
     pub(super) awaits_ping_ack: bool,
     /// The IDs and error codes of the streams that the peer reset most recently.
@@ -135,25 +135,21 @@ pub struct Connection {
 
 impl Connection {
     /// Adds the connection's events since the last call to `counters`. `is_closed` marks the final call.
-    #[doc(hidden)]
     pub fn report(&mut self, counters: &ProtocolCounters, is_closed: bool) {
         self.events.report(counters, (!is_closed).then_some(self.streams.len()));
     }
 
     /// Returns whether the peer may send frames above the protocol's default size.
-    #[doc(hidden)]
     pub fn has_large_frames(&self) -> bool {
         self.max_payload > MAX_PAYLOAD
     }
 
     /// Returns the ID of the stream that was opened last.
-    #[doc(hidden)]
     pub fn newest_stream_id(&self) -> u32 {
         self.last_stream_id
     }
 
     /// Returns the error code with which the peer recently reset the stream `id`.
-    #[doc(hidden)]
     pub fn reset_code(&self, id: u32) -> Option<u32> {
         self.peer_resets.iter().find(|(stream_id, _)| *stream_id == id).map(|(_, code)| *code)
     }
@@ -164,7 +160,7 @@ impl Connection {
     }
 
     /// Creates a connection in the server role and queues its SETTINGS.
-    pub fn new(limits: Limits) -> Self {
+    pub(super) fn new(limits: Limits) -> Self {
         let mut out = Vec::new();
         let max_payload = crate::tuning::current().h2_max_frame_size.unwrap_or(MAX_PAYLOAD);
         limits.write(max_payload, &mut out);
@@ -234,7 +230,6 @@ impl Connection {
     }
 
     /// Returns the part of the pending output that belongs in one write.
-    #[doc(hidden)]
     #[inline]
     pub fn next_write(&self) -> &[u8] {
         let end = self.write_boundaries.first().copied().unwrap_or(self.out.len());
@@ -336,7 +331,6 @@ impl Connection {
     }
 
     /// Returns the defect of the first request that the last call to [`Self::take_malformed`] has reported.
-    #[doc(hidden)]
     #[inline]
     pub fn first_defect(&self) -> Defect {
         self.first_defect
@@ -383,7 +377,6 @@ impl Connection {
 
     /// Sends a GOAWAY that rejects no stream, so that the client stops opening streams while those in transit are
     /// still served (RFC 9113, section 6.8). Returns false if a GOAWAY was sent before.
-    #[doc(hidden)]
     pub fn announce_shutdown(&mut self) -> bool {
         let is_first = self.goaway_stream_id.is_none();
         if is_first {
@@ -410,7 +403,6 @@ impl Connection {
     }
 
     /// Records that the client has closed its sending side. Only complete requests can still get a response.
-    #[doc(hidden)]
     pub fn mark_half_closed(&mut self) {
         self.is_half_closed = true;
         for (_, state) in &mut self.streams {

@@ -101,14 +101,12 @@ impl Connection {
     }
 
     /// Returns when [`Self::send_delayed_reset`] is due.
-    #[doc(hidden)]
     #[inline]
     pub fn next_delayed_reset(&self) -> Option<Instant> {
         self.draining.iter().filter_map(|stream| stream.resets_at).min()
     }
 
     /// Resets the answered stream that is due first.
-    #[doc(hidden)]
     pub fn send_delayed_reset(&mut self) {
         if let Some(at) = self.next_delayed_reset()
             && let Some(position) = self.draining.iter().position(|stream| stream.resets_at == Some(at))

@@ -26,8 +26,7 @@ pub(crate) fn integer(flags: u8, bits: u32, number: usize, out: &mut Vec<u8>) {
 }
 
 /// Encodes a string literal without Huffman coding (section 5.2).
-#[doc(hidden)]
-pub fn text(text: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn text(text: &[u8], out: &mut Vec<u8>) {
     integer(0, 7, text.len(), out);
     out.extend_from_slice(text);
 }

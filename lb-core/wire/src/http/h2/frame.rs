@@ -44,9 +44,8 @@ pub(super) const ENABLE_CONNECT_PROTOCOL: u16 = 8;
 
 /// Error code of RST_STREAM and GOAWAY (section 7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // each variant is the code of that name
 #[repr(u32)]
-pub enum Code {
+pub(super) enum Code {
     NoError = 0,
     Protocol = 1,
     Internal = 2,

@@ -89,8 +89,7 @@ const fn tables() -> Tables {
 pub(super) struct Invalid;
 
 /// Decodes a Huffman-coded string and appends it to `out`.
-#[doc(hidden)]
-pub fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
+pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
     // The shortest code has five bits.
     out.reserve(coded.len() * 8 / 5 + 1);
 

@@ -31,8 +31,8 @@ mod tests;
 
 pub use client::Unanswered;
 pub use connection::{Connection, Received};
-pub use frame::{Code, PREFACE};
-#[doc(hidden)]
+use frame::Code;
+pub use frame::PREFACE;
 pub use ping::{IdlePing, Liveness};
 pub use settings::Limits;
 pub use stream::{Shared, Stream};

@@ -60,7 +60,7 @@ pub(crate) struct RequestBuilder {
 }
 
 /// Returns whether `value` is free of NUL, CR and LF (RFC 9113 section 8.2.1).
-pub(crate) fn is_value(value: &[u8]) -> bool {
+pub(super) fn is_value(value: &[u8]) -> bool {
     memchr::memchr3(0, b'\r', b'\n', value).is_none()
 }
 
@@ -70,7 +70,7 @@ fn is_stored_value(headers: &Headers, value: Span) -> bool {
 }
 
 /// Returns whether `name` is a non-empty lower-case token.
-pub(crate) fn is_name(name: &[u8]) -> bool {
+pub(super) fn is_name(name: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(|byte| TOKEN[usize::from(*byte)] == *byte && *byte != 0)
 }
 
@@ -356,7 +356,7 @@ fn is_scheme(name: &[u8]) -> bool {
 }
 
 /// Parses a `content-length` value: one number, or a list of identical ones.
-pub(crate) fn parse_content_length(value: &[u8]) -> Option<u64> {
+pub(super) fn parse_content_length(value: &[u8]) -> Option<u64> {
     let mut length = None;
     for part in value.split(|byte| *byte == b',') {
         let digits = part.trim_ascii();

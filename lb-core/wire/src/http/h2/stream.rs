@@ -29,7 +29,7 @@ pub(super) struct StreamState {
     /// Whether the peer has sent END_STREAM.
     pub(super) remote_ended: bool,
     /// Received trailers, as HTTP/1 lines.
-    pub(super) trailers: Vec<u8>,
+    trailers: Vec<u8>,
     aborted: bool,
     /// Number of times the connection had been polled when this stream was opened. Used to detect a stream
     /// that the client opens and resets in the same poll.
@@ -324,7 +324,6 @@ pub struct Stream {
 
 impl Stream {
     /// Creates a stream that uses another protocol than HTTP/2.
-    #[doc(hidden)]
     pub fn carried_by(carrier: Box<dyn Carrier>) -> Self {
         // One placeholder per thread avoids an allocation per stream, and contention for its lock.
         thread_local! {
@@ -334,7 +333,6 @@ impl Stream {
     }
 
     /// Returns the protocol that replaces HTTP/2 for this stream, if any.
-    #[doc(hidden)]
     #[inline]
     pub fn carrier(&self) -> Option<&dyn Carrier> {
         self.carrier.as_deref()
@@ -364,7 +362,7 @@ impl Stream {
 
     /// Returns `Ready` when `request` may be sent. An upgrade request must wait for the server's SETTINGS,
     /// which show whether it supports extended CONNECT.
-    pub fn poll_ready(&self, cx: &mut Context<'_>, request: &Request) -> Poll<()> {
+    pub(crate) fn poll_ready(&self, cx: &mut Context<'_>, request: &Request) -> Poll<()> {
         self.connection.lock().poll_ready(self.slot, cx, request)
     }
 
@@ -405,7 +403,7 @@ impl Stream {
     }
 
     /// Closes the whole connection because its client was rejected.
-    pub fn reject_connection(&self) {
+    pub(crate) fn reject_connection(&self) {
         match self.carrier() {
             Some(carrier) => carrier.disconnect(false),
             None => self.connection.lock().reject(self.slot),
@@ -459,7 +457,7 @@ impl Stream {
 
     /// Takes the received trailers as HTTP/1 lines. Valid once the peer has ended the stream. Those of a request
     /// remain available for a retry.
-    pub fn take_trailers(&self) -> Vec<u8> {
+    pub(crate) fn take_trailers(&self) -> Vec<u8> {
         if let Some(carrier) = self.carrier() {
             return carrier.take_trailers();
         }
@@ -494,7 +492,6 @@ impl Stream {
 
     /// Returns `Ready` when an HTTP/2 server has sent its whole response and declined the rest of the request body
     /// (RFC 9113 section 8.1).
-    #[doc(hidden)]
     pub fn poll_body_declined(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut connection = self.connection.lock();
         let Some(state) = connection.streams.get_mut(self.slot) else { return Poll::Pending };
@@ -506,13 +503,12 @@ impl Stream {
     }
 
     /// Declines the rest of a client's request body after a complete response. Drop the stream afterwards.
-    #[doc(hidden)]
     pub fn decline_body(&self) {
         self.connection.lock().decline_body(self.slot);
     }
 
     /// Returns `Ready` when the client has reset the stream or the connection is lost.
-    pub fn poll_gone(&self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_gone(&self, cx: &mut Context<'_>) -> Poll<()> {
         if self.watch_peer(cx) == PeerState::Failed { Poll::Ready(()) } else { Poll::Pending }
     }
 

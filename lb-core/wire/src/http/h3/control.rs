@@ -130,13 +130,11 @@ impl UniStream {
 
 impl PeerStreams {
     /// Returns the initial state for a peer that is a server.
-    #[doc(hidden)]
     pub fn of_server() -> Self {
         Self { is_server: true, ..Self::default() }
     }
 
     /// Returns the identifier in the latest GOAWAY frame. A server does not process requests from that stream on.
-    #[doc(hidden)]
     pub fn goaway_id(&self) -> Option<u64> {
         self.goaway_id
     }

@@ -36,7 +36,7 @@ impl VarintReader {
         None
     }
 
-    pub(super) fn is_partial(self) -> bool {
+    fn is_partial(self) -> bool {
         self.missing > 0
     }
 }

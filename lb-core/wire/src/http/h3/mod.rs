@@ -13,7 +13,6 @@ mod static_table;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use client::{decode_response, write_request};
 pub use control::{PeerStreams, UniStream, write_goaway, write_settings};
 pub use frame::write_data_header;
@@ -22,7 +21,6 @@ pub use request_stream::{RequestStream, Step};
 
 /// Error codes of RFC 9114, section 8.1, and RFC 9204, section 6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // the names are those of the RFCs
 pub enum Code {
     NoError = 0x100,
     GeneralProtocolError = 0x101,

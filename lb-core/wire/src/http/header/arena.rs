@@ -49,7 +49,7 @@ impl Arena {
     /// Returns at least `length` bytes of spare capacity. Commit written bytes with
     /// [`Self::advance`].
     #[inline]
-    pub(super) fn spare(&mut self, length: usize) -> &mut [u8] {
+    fn spare(&mut self, length: usize) -> &mut [u8] {
         if self.bytes.len() - self.end < length {
             self.grow(length);
         }

@@ -19,8 +19,7 @@ pub(super) const OUTPUT_LEN: usize = MAX_SCAN_LEN + 2 * BLOCK;
 /// Parser that copies header lines to an output buffer. A byte has the same offset in the output as in the
 /// input. The output is valid only up to offset [`Self::at`].
 #[derive(Debug)]
-#[doc(hidden)]
-pub struct Lines<'a> {
+pub(crate) struct Lines<'a> {
     text: &'a [u8],
     /// Offset of the next line.
     at: usize,

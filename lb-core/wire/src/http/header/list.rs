@@ -20,7 +20,6 @@ pub fn list_elements(value: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Returns the offset of the first comma outside quotes, or the length of `text`.
-#[doc(hidden)]
 pub fn list_element_end(text: &[u8]) -> usize {
     if memchr(b'"', text).is_none() {
         return memchr(b',', text).unwrap_or(text.len());

@@ -5,7 +5,6 @@ mod common;
 /// ID of a well-known header that lb inspects, which makes its lookup an integer comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
-#[allow(missing_docs)] // each variant is the header of that name
 pub enum HeaderId {
     Other,
     Authorization,
@@ -37,7 +36,7 @@ pub enum HeaderId {
 impl HeaderId {
     /// Bit set of the headers that affect the connection, framing or routing, and so need
     /// processing by the parser.
-    pub(crate) const SPECIAL: u32 = Self::Connection.bit()
+    pub(super) const SPECIAL: u32 = Self::Connection.bit()
         | Self::ContentLength.bit()
         | Self::Expect.bit()
         | Self::Host.bit()

@@ -17,10 +17,10 @@ pub(in super::super) const EVENTS: Command = Command {
 /// A session's subscription to a ring: the messages from a given position, followed by new ones.
 #[derive(Debug)]
 pub(in crate::admin) struct RingSubscription {
-    pub(in crate::admin) ring: Arc<Ring>,
-    pub(in crate::admin) position: u64,
+    ring: Arc<Ring>,
+    position: u64,
     /// Whether messages end with a NUL byte instead of a newline (`-0`).
-    pub(in crate::admin) is_nul_terminated: bool,
+    is_nul_terminated: bool,
 }
 
 impl RingSubscription {

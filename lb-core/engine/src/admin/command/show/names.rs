@@ -9,17 +9,17 @@ use std::sync::Arc;
 
 /// The frontend, backend and server that a session uses.
 #[derive(Debug, Default)]
-pub struct SessionProxies {
+pub(super) struct SessionProxies {
     /// The frontend, or `None` for a runtime API session or a removed frontend.
-    pub frontend: Option<Arc<Frontend>>,
+    pub(super) frontend: Option<Arc<Frontend>>,
     /// The backend, if one has been selected.
-    pub backend: Option<Arc<Backend>>,
+    pub(super) backend: Option<Arc<Backend>>,
     /// The server, if one has been selected.
-    pub server: Option<Arc<Server>>,
+    pub(super) server: Option<Arc<Server>>,
 }
 
 /// The proxies and servers of a list of sessions.
-pub struct ProxyIndex {
+pub(super) struct ProxyIndex {
     frontends: Objects<Frontend>,
     backends: Objects<Backend>,
     servers: Objects<Server>,
@@ -28,7 +28,7 @@ pub struct ProxyIndex {
 impl ProxyIndex {
     /// Resolves all `sessions` in one pass over `plans`, which holds the active configuration and the older ones that
     /// sessions may still be using after a reload.
-    pub fn new(sessions: &[Listed], plans: &[Arc<Plan>]) -> Self {
+    pub(super) fn new(sessions: &[Listed], plans: &[Arc<Plan>]) -> Self {
         let mut frontends = Objects::wanted(sessions, |row| row.frontend);
         let mut backends = Objects::wanted(sessions, |row| row.backend);
         let mut servers = Objects::wanted(sessions, |row| row.server);
@@ -43,7 +43,7 @@ impl ProxyIndex {
     }
 
     /// Returns a session's frontend, backend and server.
-    pub fn find(&self, row: &SessionSummary) -> SessionProxies {
+    pub(super) fn find(&self, row: &SessionSummary) -> SessionProxies {
         SessionProxies {
             frontend: self.frontends.get(row.frontend),
             backend: self.backends.get(row.backend),

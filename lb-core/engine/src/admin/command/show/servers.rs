@@ -125,7 +125,6 @@ impl ServerRecord {
     }
 
     /// Reads the state of one server of `backend`.
-    #[doc(hidden)]
     pub fn of(backend: &Backend, server: &Arc<Server>) -> Self {
         let own = backend.checks_of(server);
         let checks = own.iter().map(|check| ((server.uid, check.agent), &**check)).collect();

@@ -18,7 +18,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(4);
 #[serde(default)]
 pub(crate) struct OpenConnections {
     /// The worker's process ID.
-    pub(crate) worker: u32,
+    worker: u32,
     /// The table's name, the key and the count of each entry that has connections.
     pub(crate) counts: Vec<(String, Vec<u8>, usize)>,
 }
@@ -97,7 +97,6 @@ impl Tables {
     }
 
     /// Stops counting the connections of the replaced workers that no longer report.
-    #[doc(hidden)]
     pub fn expire_replaced_workers(&self, now: Instant) {
         let mut workers = self.replaced_workers.lock();
         workers.retain(|_, replaced| now.saturating_duration_since(replaced.reported_at) <= REPORT_TIMEOUT);

@@ -23,7 +23,6 @@ pub(in crate::base::table) struct Tombstones(OnceLock<Box<[Mutex<Partition>]>>);
 impl Table {
     /// Removes a key from a cluster table on all nodes, even if its entry has yet to arrive here. Returns false and
     /// keeps the entry if a session is known to track it.
-    #[doc(hidden)]
     pub fn clear_everywhere(&self, key: &[u8]) -> bool {
         let mut newest = self.cleared_at(key);
         if let Some(entry) = self.find(key) {
@@ -42,7 +41,6 @@ impl Table {
     }
 
     /// Stamps the entry's key as written, so that an older clear that has yet to arrive here does not remove it.
-    #[doc(hidden)]
     pub fn stamp_key(&self, entry: &Entry) {
         if self.spec.cluster {
             self.layout.mark_key_set(&mut entry.words(), self.clock.now());

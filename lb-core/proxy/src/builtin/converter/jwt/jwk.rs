@@ -17,7 +17,6 @@ const RSA_ALGORITHMS: &[&str] = &["RS256", "RS384", "RS512", "PS256", "PS384", "
 const ED25519_ALGORITHMS: &[&str] = &["EdDSA", "Ed25519"];
 
 /// A public key, bound to the algorithms that its type and its `alg` member allow (RFC 8725 3.1).
-#[doc(hidden)]
 pub struct Jwk {
     /// The `kid` member.
     pub id: Option<String>,

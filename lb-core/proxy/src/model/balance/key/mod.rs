@@ -6,7 +6,7 @@ mod source;
 mod uri;
 mod url_param;
 
-pub use expression::key_of;
+pub(crate) use expression::key_of;
 pub(crate) use expression::log_key_of;
 
 use crate::base::hash::Function;

@@ -16,35 +16,28 @@ use request::Request;
 /// A compiled check script.
 #[derive(Debug)]
 pub struct Script {
-    #[doc(hidden)]
     pub steps: Vec<Step>,
     /// Whether responses are parsed as HTTP.
-    #[doc(hidden)]
     pub http: bool,
     /// Whether this is a configured `tcp-check`, whose messages include step numbers.
     pub(crate) is_tcp_check: bool,
     /// Whether the steps exchange datagrams (`option udp-check`).
-    #[doc(hidden)]
     pub is_udp: bool,
     /// Whether the script has expressions or formats to evaluate on each run.
     pub(crate) is_dynamic: bool,
     /// The backend's `unique-id-format`, from which each run gets an ID.
-    #[doc(hidden)]
     pub unique_id: Option<Format>,
     /// `http-check disable-on-404`.
-    #[doc(hidden)]
     pub disable_on_404: bool,
 }
 
 impl Script {
     /// Returns whether the script has expressions or formats to evaluate on each run.
-    #[doc(hidden)]
     pub fn is_dynamic(&self) -> bool {
         self.is_dynamic
     }
 
     /// Returns whether the step after `index` sends data, or there is no further step.
-    #[doc(hidden)]
     pub fn sends_or_ends_after(&self, index: usize) -> bool {
         let next = self.steps.iter().skip(index + 1).find(|step| !matches!(step.action, Action::Variable(_)));
         next.is_none_or(|next| matches!(next.action, Action::Send(_) | Action::Request(_)))
@@ -53,7 +46,6 @@ impl Script {
 
 /// One line of a check script.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Step {
     pub action: Action,
     pub(crate) comment: Option<String>,
@@ -62,7 +54,6 @@ pub struct Step {
 }
 
 #[derive(Debug)]
-#[doc(hidden)]
 pub enum Action {
     Connect(Connect),
     Send(Send),
@@ -74,7 +65,6 @@ pub enum Action {
 
 /// The options of a `connect` step.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Connect {
     pub address: Option<ServerAddress>,
     pub port: Option<u16>,
@@ -98,13 +88,11 @@ pub struct Connect {
     /// `proto`: `true` for HTTP/2, `false` for HTTP/1.
     pub h2: Option<bool>,
     /// Whether the step has `proto fcgi`.
-    #[doc(hidden)]
     pub is_fastcgi: bool,
 }
 
 /// The data of a `send` step.
 #[derive(Debug)]
-#[doc(hidden)]
 pub enum Send {
     Bytes(Vec<u8>),
     Format(Format),
@@ -116,7 +104,6 @@ pub enum Send {
 
 /// The options of an `expect` step.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Expect {
     /// Whether the pattern is negated with `!`.
     pub(crate) inverse: bool,
@@ -189,8 +176,7 @@ pub(crate) enum Match {
 
 /// Data of a check step: either literal bytes or a log-format string evaluated on each run.
 #[derive(Debug)]
-#[doc(hidden)]
-pub enum Template {
+pub(crate) enum Template {
     Bytes(Vec<u8>),
     Format(Format),
 }
@@ -201,7 +187,6 @@ pub(crate) type ResponseParser = fn(&ExpectInput<'_>, bool) -> Verdict;
 
 /// Result of evaluating an `expect` step.
 #[derive(Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Verdict {
     /// More bytes are needed.
     Wait,
@@ -212,7 +197,6 @@ pub enum Verdict {
 }
 
 /// The received data and the context for evaluating an `expect` step.
-#[doc(hidden)]
 pub struct ExpectInput<'a> {
     /// The bytes received so far.
     pub input: &'a [u8],

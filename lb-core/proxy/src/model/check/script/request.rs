@@ -11,13 +11,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// A compiled request.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Request {
-    pub method: Vec<u8>,
+    pub(crate) method: Vec<u8>,
     pub(crate) uri: Template,
     pub(crate) version: Vec<u8>,
-    pub headers: Vec<(Vec<u8>, Format)>,
-    pub body: Template,
+    pub(crate) headers: Vec<(Vec<u8>, Format)>,
+    pub(crate) body: Template,
     /// `http-check send-state`.
     pub(crate) send_state: bool,
 }
@@ -173,8 +172,7 @@ impl Template {
 }
 
 /// Encodes bytes as upper-case hexadecimal.
-#[doc(hidden)]
-pub fn hex(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn hex(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes.len() * 2);
     for byte in bytes {
         // Writing to memory cannot fail.

@@ -18,7 +18,7 @@ use std::time::Instant;
 
 /// Selects which idle connections a request may reuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wanted {
+pub(crate) enum Wanted {
     /// Only connections that have already been reused successfully, which proves that the server supports
     /// reuse.
     Proven,
@@ -129,13 +129,11 @@ impl IdlePools {
     }
 
     /// Returns the number of idle HTTP/1 connections.
-    #[doc(hidden)]
     pub fn count(&self) -> u64 {
         self.by_thread(0).into_iter().sum::<usize>() as u64
     }
 
     /// Returns the number of idle HTTP/1 connections without a reuse key that have been reused before.
-    #[doc(hidden)]
     pub fn proven(&self) -> u32 {
         let Some(pools) = self.threads.get() else { return 0 };
         pools.iter().map(|pool| pool.lock().proven.len() as u32).sum()
@@ -143,7 +141,6 @@ impl IdlePools {
 
     /// Returns the number of idle connections of each thread. If the pools are not allocated yet, returns `threads`
     /// zeros.
-    #[doc(hidden)]
     pub fn by_thread(&self, threads: usize) -> Vec<usize> {
         // Do not allocate the server's per-thread pools just to count them: in a large backend, most
         // servers may never have had an idle connection.

@@ -19,7 +19,6 @@ pub trait Action: Send + Sync {
 
     /// Returns the *safeguard*: the part of this action that must take effect even if a condition or an earlier rule
     /// skips the action. The safeguard may also run after the action itself, and must return [`Verdict::Continue`].
-    #[doc(hidden)]
     fn safeguard(&self) -> Option<Box<dyn Action>> {
         None
     }
@@ -58,7 +57,7 @@ pub struct ActionSpec {
 }
 
 /// Iterates over all implemented actions.
-pub fn rows() -> impl Iterator<Item = &'static ActionSpec> {
+fn rows() -> impl Iterator<Item = &'static ActionSpec> {
     crate::model::module::catalogue::rows(|catalogue| catalogue.actions)
         .chain(crate::model::module::rows(|module| module.actions))
 }
@@ -76,7 +75,7 @@ pub(super) fn preserves_samples(name: &str) -> bool {
 
 /// Finds an action by name and ruleset. The linear search only runs while loading the
 /// configuration.
-pub fn row(name: &str, kind: Kind) -> Option<&'static ActionSpec> {
+pub(super) fn row(name: &str, kind: Kind) -> Option<&'static ActionSpec> {
     rows().find(|row| row.name == name && row.kinds.contains(&kind))
 }
 

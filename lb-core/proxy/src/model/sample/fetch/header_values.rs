@@ -171,17 +171,17 @@ impl Fetch for Values {
 }
 
 /// Reads an address from a request header, for `usesrc hdr_ip(NAME,OCCURRENCE)`.
-pub struct HeaderAddress(Values);
+pub(crate) struct HeaderAddress(Values);
 
 impl HeaderAddress {
     /// Selects an occurrence of a header: 1 is the first, -1 the last, and 0 selects none.
-    pub fn new(name: &str, occurrence: i64) -> Self {
+    pub(crate) fn new(name: &str, occurrence: i64) -> Self {
         let key = Some(HeaderKey::new(&raw::bytes(name)));
         Self(Values { key, side: Side::Request, split: Split::Elements, occurrence, convert: address })
     }
 
     /// Returns the IP address in the selected request header.
-    pub fn of(&self, exchange: &Exchange) -> Option<IpAddr> {
+    pub(crate) fn of(&self, exchange: &Exchange) -> Option<IpAddr> {
         if self.0.occurrence == 0 {
             return None;
         }

@@ -4,7 +4,7 @@ mod args;
 pub(crate) mod header_values;
 
 pub use args::Args;
-pub use header_values::HeaderAddress;
+pub(crate) use header_values::HeaderAddress;
 
 use crate::base::sample::{Needs, Sample, Type};
 use crate::model::exchange::Exchange;
@@ -175,7 +175,7 @@ where
 
 /// Selects an occurrence: positive numbers count from the first (1), negative ones from the last
 /// (-1). 0 also selects the last.
-pub(crate) fn pick<'a>(occurrence: i64, mut values: impl Iterator<Item = &'a [u8]>) -> Option<&'a [u8]> {
+fn pick<'a>(occurrence: i64, mut values: impl Iterator<Item = &'a [u8]>) -> Option<&'a [u8]> {
     if let Ok(index @ 1..) = usize::try_from(occurrence) {
         return values.nth(index - 1);
     }

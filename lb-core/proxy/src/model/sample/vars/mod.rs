@@ -47,7 +47,6 @@ thread_local! {
 
 impl VarKey {
     /// The location of the rule that is waiting, for `waiting_entity`.
-    #[doc(hidden)]
     pub const WAITING_RULE: Self = Self::reserved(0);
 
     /// Returns a key in the `txn` scope that no name maps to, for lb's own use.
@@ -101,7 +100,6 @@ impl VarKey {
     }
 
     /// Calls `compile` without declaring the names that it uses, because they may come from a request.
-    #[doc(hidden)]
     pub fn without_declaring<R>(compile: impl FnOnce() -> R) -> R {
         let previous = DECLARES_NAMES.replace(false);
         let result = compile();
@@ -115,7 +113,6 @@ impl VarKey {
     }
 
     /// Returns the value of a `proc` variable, or `None` for other scopes.
-    #[doc(hidden)]
     pub fn process_value(self) -> Option<Sample<'static>> {
         if self.is_process() { process::get(self) } else { None }
     }
@@ -156,7 +153,7 @@ impl VarKey {
     }
 
     /// Returns whether the variable has scope `sess` and lives as long as the client connection.
-    pub fn is_session(self) -> bool {
+    fn is_session(self) -> bool {
         self.is(Scope::Sess)
     }
 }
@@ -267,13 +264,13 @@ impl Vars {
     }
 
     /// Returns true if no variable was ever set.
-    pub fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.values.is_empty() && self.locked.get().is_none_or(|locked| locked.lock().keys().next().is_none())
     }
 
     /// Returns the value of a variable.
     #[inline]
-    pub fn get(&self, key: VarKey) -> Option<Sample<'_>> {
+    pub(crate) fn get(&self, key: VarKey) -> Option<Sample<'_>> {
         #[cold]
         fn get_locked(locked: &Mutex<Locked>, key: VarKey) -> Option<Value> {
             locked.lock().get(key)
@@ -288,7 +285,7 @@ impl Vars {
 
     /// Sets a variable, or removes it with `None`. Cannot create a variable in a scope such as `ptxn`, which holds
     /// copies of a parent exchange's variables.
-    pub fn set(&mut self, key: VarKey, value: Option<Sample<'static>>) {
+    pub(crate) fn set(&mut self, key: VarKey, value: Option<Sample<'static>>) {
         if let Some(locked) = self.locked.get() {
             let mut locked = locked.lock();
             if locked.is_shared {
@@ -314,7 +311,7 @@ impl Vars {
 
     /// Sets a variable, or removes it with `None`. This takes `&self` because the `set-var` converter has no
     /// mutable access to the variables.
-    pub fn set_later(&self, key: VarKey, value: Option<Sample<'static>>) {
+    pub(crate) fn set_later(&self, key: VarKey, value: Option<Sample<'static>>) {
         if key.is(Scope::Parent) {
             return;
         }
@@ -334,7 +331,7 @@ impl Vars {
     }
 
     /// Removes all variables.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.values.clear();
         *self.is_authenticated.get_mut() = false;
         if self.locked.get().is_some() {
@@ -343,7 +340,7 @@ impl Vars {
     }
 
     /// Removes the variables of scope `req`. Called when the response begins.
-    pub fn end_request(&mut self) {
+    pub(crate) fn end_request(&mut self) {
         self.values.retain(|(key, _)| !key.is(Scope::Req));
         let Some(locked) = self.locked.get() else { return };
         let mut pending = locked.lock();
@@ -385,7 +382,6 @@ impl crate::model::exchange::Exchange {
     }
 
     /// Returns the name, without its scope, and the value of each variable in `scope`.
-    #[doc(hidden)]
     pub fn vars_in(&self, scope: Scope) -> Vec<(String, Sample<'_>)> {
         let vars = self.all_vars(scope == Scope::Proc).into_iter().filter(|(key, _)| key.is(scope));
         vars.filter_map(|(key, value)| Some((self.var_name(key)?, value))).collect()
@@ -475,7 +471,7 @@ impl crate::model::exchange::Exchange {
 
     /// Sets a variable of any scope, or removes it with `None`. This takes `&self` because converters have no
     /// mutable access to the exchange.
-    pub fn set_var_later(&self, key: VarKey, mut value: Option<Sample<'static>>) {
+    pub(crate) fn set_var_later(&self, key: VarKey, mut value: Option<Sample<'static>>) {
         if !self.check_limits(key, &value) {
             value = None;
         }

@@ -16,7 +16,7 @@ use std::task::{Context, Poll};
 
 /// A body on its way through filters.
 #[derive(Debug)]
-pub struct FilteredBody {
+pub(crate) struct FilteredBody {
     decoder: Decoder,
     /// Output of the filters that has not been written to the receiver yet.
     buffer: Buffer,
@@ -110,7 +110,7 @@ impl FilteredBody {
         self.decoder.counted_size
     }
 
-    pub(super) fn is_throttled(&self) -> bool {
+    fn is_throttled(&self) -> bool {
         self.decoder.pipeline.is_throttled()
     }
 }

@@ -38,7 +38,7 @@ const MAX_COALESCED_LEN: usize = 4096;
 
 /// Event that a blocked body transfer (`Pump`) is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waiting {
+pub(super) enum Waiting {
     /// Waiting for the sender to send more data.
     Read,
     /// Waiting for the receiver's connection to become writable.
@@ -47,7 +47,7 @@ pub enum Waiting {
 
 /// Reason why a body transfer (`Pump`) stopped before the end of the body.
 #[derive(Clone, Copy, Debug)]
-pub enum PumpError {
+pub(crate) enum PumpError {
     /// The sender closed its side before the end of the body.
     Truncated,
     /// The sender's transport failed.
@@ -62,7 +62,7 @@ pub enum PumpError {
 
 impl PumpError {
     /// Describes this error as the failure of a request's body.
-    pub(crate) fn upload_reason(self) -> ErrorReason {
+    pub(super) fn upload_reason(self) -> ErrorReason {
         match self {
             Self::Malformed => ErrorReason::InvalidRequest(Defect::InvalidBody),
             Self::Aborted => ErrorReason::RequestBodyRefused,
@@ -127,11 +127,11 @@ pub struct Pump {
     /// The filters that the body passes through, if any.
     pub(super) filters: Option<Box<FilteredBody>>,
     /// Event that this body transfer was waiting for when it last returned `Pending`.
-    pub waiting: Waiting,
+    pub(super) waiting: Waiting,
     /// Time of the last progress, for inactivity timeouts.
-    pub last_progress: Instant,
+    pub(super) last_progress: Instant,
     /// Bytes consumed from the sender's buffer, including chunk framing.
-    pub taken: u64,
+    pub(super) taken: u64,
     /// The part of [`Self::received_size`] that [`Self::take_uncounted`] has reported.
     reported: u64,
     /// The error that ended [`Self::poll_upload`].
@@ -143,24 +143,24 @@ pub struct Pump {
     taken_at_last_ack: u64,
     /// Body size for logs and statistics, counted as in HAProxy. It includes the payload and the names and
     /// values of trailers. The end of a chunked body counts as one byte.
-    pub counted_size: u64,
+    pub(super) counted_size: u64,
 }
 
 impl Pump {
     /// Returns how many more bytes were forwarded than received.
-    pub(crate) fn growth(&self) -> i64 {
+    pub(super) fn growth(&self) -> i64 {
         self.counted_size.wrapping_sub(self.received_size()).cast_signed()
     }
 
     /// Returns the body size for logs and statistics, measured before any filter changes it.
     #[inline]
-    pub(crate) fn received_size(&self) -> u64 {
+    pub(super) fn received_size(&self) -> u64 {
         self.filters.as_ref().map_or(self.counted_size, |filters| filters.received_size())
     }
 
     /// Returns the increase of [`Self::received_size`] since the last call.
     #[inline]
-    pub(crate) fn take_uncounted(&mut self) -> u64 {
+    pub(super) fn take_uncounted(&mut self) -> u64 {
         let size = self.received_size();
         let increase = size.saturating_sub(self.reported);
         self.reported = size;
@@ -170,7 +170,7 @@ impl Pump {
     /// Creates a body transfer that sends `head` and the start of the body in one write. `chunked` selects
     /// chunked encoding for the receiver.
     #[inline(always)]
-    pub fn new(framing: Framing, chunked: bool, head: Vec<u8>, now: Instant) -> Self {
+    pub(super) fn new(framing: Framing, chunked: bool, head: Vec<u8>, now: Instant) -> Self {
         let body = Body::new(framing);
         Self {
             body,
@@ -205,60 +205,60 @@ impl Pump {
     /// Makes the transfer keep any bytes that it reads past the end of the body. They may be the client's
     /// next pipelined request.
     #[inline(always)]
-    pub fn keeping_surplus(mut self) -> Self {
+    pub(super) fn keeping_surplus(mut self) -> Self {
         self.keeps_surplus = true;
         self
     }
 
     /// Skips the first `bytes` bytes of the head, which were already sent.
     #[inline(always)]
-    pub fn already_sent(mut self, bytes: usize) -> Self {
+    pub(super) fn already_sent(mut self, bytes: usize) -> Self {
         self.prefix_sent = bytes.min(self.prefix.len());
         self.written = self.prefix_sent as u64;
         self
     }
 
     /// Drops all further output while still reading the body to its end.
-    pub fn discard(&mut self) {
+    fn discard(&mut self) {
         self.discard = true;
     }
 
     /// Sends only the head, while still reading the body to its end.
-    pub fn skip_data(&mut self) {
+    pub(super) fn skip_data(&mut self) {
         self.skips_data = true;
     }
 
     /// Consumes this body transfer and returns the buffer that held the message head, for reuse.
-    pub fn into_head(self) -> Vec<u8> {
+    pub(super) fn into_head(self) -> Vec<u8> {
         self.prefix
     }
 
     /// Returns the buffer that held the message head, for reuse, if all its bytes have been written.
     /// Otherwise returns an empty vector.
-    pub fn reclaim(&mut self) -> Vec<u8> {
+    pub(super) fn reclaim(&mut self) -> Vec<u8> {
         if self.is_done() { std::mem::take(&mut self.prefix) } else { Vec::new() }
     }
 
     /// Returns whether the body has ended and is completely written.
-    pub fn is_done(&self) -> bool {
+    pub(super) fn is_done(&self) -> bool {
         self.finished && !self.has_output()
     }
 
     /// Returns whether [`Self::poll_upload`] has met the client's EOF within the body.
     #[inline]
-    pub(crate) fn is_truncated(&self) -> bool {
+    pub(super) fn is_truncated(&self) -> bool {
         matches!(self.error, Some(PumpError::Truncated))
     }
 
     /// Returns whether the body passes no filter, and ends with the sender's connection or stream.
-    pub(crate) fn is_unfiltered_until_close(&self) -> bool {
+    pub(super) fn is_unfiltered_until_close(&self) -> bool {
         self.filters.is_none() && self.body.ends_at_close()
     }
 
     /// Returns whether the head and the whole length that `sent` announces are written. The sender's stream may still
     /// be open, since trailers can follow.
     #[inline]
-    pub(crate) fn has_written_length(&self, sent: Framing) -> bool {
+    pub(super) fn has_written_length(&self, sent: Framing) -> bool {
         matches!(sent, Framing::Length(length) if self.counted_size == length) && !self.has_output()
     }
 
@@ -269,7 +269,7 @@ impl Pump {
 
     /// Copies as much as possible without blocking. Returns `Ready` when the body is complete or
     /// has failed.
-    pub fn poll(
+    fn poll(
         &mut self,
         cx: &mut Context<'_>,
         from: &mut impl End,
@@ -355,7 +355,7 @@ impl Pump {
 
     /// Fills `buffer` before the first [`Self::poll`], so that one write sends the head and a short body. `from`
     /// must end the body with EOF, and must repeat its errors and trailers when it is read again.
-    pub(crate) fn read_ahead(&mut self, cx: &mut Context<'_>, from: &mut impl End, buffer: &mut Buffer) {
+    pub(super) fn read_ahead(&mut self, cx: &mut Context<'_>, from: &mut impl End, buffer: &mut Buffer) {
         while !buffer.is_full() {
             match from.poll_read(cx, buffer.space()) {
                 // The whole body has arrived without trailers, so its length is now known.
@@ -422,7 +422,7 @@ impl Pump {
 
     /// Decodes the body bytes in `buffer` and queues the payload for writing. Adds chunk framing if the
     /// output is chunked.
-    pub fn prepare(&mut self, buffer: &mut Buffer) -> Result<(), PumpError> {
+    fn prepare(&mut self, buffer: &mut Buffer) -> Result<(), PumpError> {
         // `prefix` holds output that precedes the payload, such as the message head. Clear it once all of
         // it has been sent.
         if self.prefix_sent >= self.prefix.len() {

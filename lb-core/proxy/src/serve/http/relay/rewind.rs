@@ -26,14 +26,14 @@ impl ReplayBuffer {
 impl Pump {
     /// Starts keeping a copy of up to `max_len` bytes of the request body, so that a retry can resend it.
     /// `read` is the part that is already buffered.
-    pub fn with_copy(mut self, read: &[u8], max_len: usize) -> Self {
+    pub(crate) fn with_copy(mut self, read: &[u8], max_len: usize) -> Self {
         self.copy = Some(ReplayBuffer { bytes: read.to_vec(), max_len });
         self
     }
 
     /// Puts the body bytes consumed so far back into `buffer`, for a retry. Returns `false` if no copy of
     /// them was kept or they do not fit.
-    pub fn rewind(&mut self, buffer: &mut Buffer) -> bool {
+    pub(crate) fn rewind(&mut self, buffer: &mut Buffer) -> bool {
         if let Some(filters) = &mut self.filters {
             return filters.rewind();
         }

@@ -25,7 +25,7 @@ const MAX_INPUT: usize = 16_384;
 const MAX_DISCARD_TIME: Duration = Duration::from_millis(500);
 
 /// An applet and the progress of its two bodies.
-pub(crate) struct RunningApplet {
+pub(super) struct RunningApplet {
     applet: Box<dyn Applet>,
     io: AppletIo,
     /// Whether the applet succeeded, once it has finished.
@@ -36,7 +36,7 @@ pub(crate) struct RunningApplet {
 
 impl RunningApplet {
     /// Polls the applet. Returns whether it has produced something, finished, or started to wait for input.
-    pub(crate) fn step(&mut self, cx: &mut Context<'_>, exchange: &mut Exchange) -> bool {
+    pub(super) fn step(&mut self, cx: &mut Context<'_>, exchange: &mut Exchange) -> bool {
         if self.has_succeeded.is_some() {
             return false;
         }
@@ -47,12 +47,12 @@ impl RunningApplet {
         self.has_succeeded.is_some() || !self.io.output.is_empty() || (self.io.wants_input && !wanted_input)
     }
 
-    pub(crate) fn timeout(&self) -> Option<Duration> {
+    pub(super) fn timeout(&self) -> Option<Duration> {
         self.io.timeout
     }
 
     /// Takes the output. Output beyond `Content-Length` fails the applet instead.
-    pub(crate) fn take_output(&mut self) -> Bytes {
+    pub(super) fn take_output(&mut self) -> Bytes {
         let output = std::mem::take(&mut self.io.output);
         if let Some(remaining) = &mut self.remaining {
             let Some(rest) = remaining.checked_sub(output.len() as u64) else {
@@ -65,7 +65,7 @@ impl RunningApplet {
     }
 
     /// Returns whether the applet has finished with a body of the promised length.
-    pub(crate) fn is_complete(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         self.has_succeeded == Some(true) && self.remaining.is_none_or(|remaining| remaining == 0)
     }
 }
@@ -117,7 +117,7 @@ impl End for RunningApplet {
 
 impl Run<'_> {
     /// Runs an applet until it has produced a response head.
-    pub(crate) async fn open_applet(
+    pub(super) async fn open_applet(
         &mut self,
         name: &'static str,
         applet: Box<dyn Applet>,

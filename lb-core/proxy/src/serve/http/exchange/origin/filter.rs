@@ -24,7 +24,7 @@ impl Run<'_> {
 
     /// Lets the filters replace the server's response.
     #[inline(never)]
-    pub(crate) fn offer_response(&mut self, source: &mut Source) -> Origin {
+    pub(super) fn offer_response(&mut self, source: &mut Source) -> Origin {
         if let Source::Server(forwarded) = source {
             let mut is_authenticated = self.has_connection_auth;
             if !is_authenticated
@@ -48,7 +48,7 @@ impl Run<'_> {
     }
 
     /// Lets the filters supply a response after no server gave one. Falls back to the error page for `status`.
-    pub(crate) fn server_failed(
+    pub(super) fn server_failed(
         &mut self,
         cause: Cause,
         phase: Phase,

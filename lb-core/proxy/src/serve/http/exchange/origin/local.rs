@@ -46,21 +46,21 @@ impl Local {
         Self { body: LocalBody { ready, producer: None, reads_since_yield: 0 }, upload: None }
     }
 
-    pub(crate) fn with_trailers(ready: Bytes, trailers: Arc<[u8]>) -> Self {
+    pub(super) fn with_trailers(ready: Bytes, trailers: Arc<[u8]>) -> Self {
         Self {
             body: LocalBody { ready, producer: Some(Producer::Trailers(trailers)), reads_since_yield: 0 },
             upload: None,
         }
     }
 
-    pub(crate) fn pieces(pieces: Box<dyn Pieces>) -> Self {
+    pub(super) fn pieces(pieces: Box<dyn Pieces>) -> Self {
         Self {
             body: LocalBody { producer: Some(Producer::Pieces(pieces)), ..LocalBody::default() },
             upload: None,
         }
     }
 
-    pub(crate) fn applet(mut running: Box<RunningApplet>, upload: Option<Box<Pump>>) -> Self {
+    pub(super) fn applet(mut running: Box<RunningApplet>, upload: Option<Box<Pump>>) -> Self {
         let ready = running.take_output();
         // An applet's `take_trailers` returns a copy, so the trailers remain for the relay.
         let is_finished = running.is_complete() && running.take_trailers().is_empty();

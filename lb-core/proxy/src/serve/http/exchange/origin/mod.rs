@@ -50,7 +50,7 @@ impl Default for Source {
 
 impl Source {
     /// Returns the transfer of the request body, if the origin reads it.
-    pub(super) fn upload(&mut self) -> Option<&mut Pump> {
+    fn upload(&mut self) -> Option<&mut Pump> {
         match self {
             Self::Server(server) => Some(&mut server.upload),
             Self::Local(local) => local.upload.as_deref_mut(),

@@ -45,7 +45,7 @@ impl Run<'_> {
     }
 
     /// Releases a server without forwarding the response body, whose head declared `framing`.
-    pub(crate) fn discard_body(&mut self, source: &mut Source, framing: Framing) {
+    pub(super) fn discard_body(&mut self, source: &mut Source, framing: Framing) {
         let is_complete = drain_buffered(&mut Body::new(framing), &mut self.work.server);
         self.release_server(source, is_complete);
     }

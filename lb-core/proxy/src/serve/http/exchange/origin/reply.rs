@@ -58,7 +58,7 @@ impl Run<'_> {
     }
 
     /// Redirects the client to the selected server's `redir` prefix.
-    pub(crate) fn redirect_to_server(&mut self) -> Stop {
+    pub(super) fn redirect_to_server(&mut self) -> Stop {
         let prefix = self.exchange.server.as_ref().and_then(|server| server.config.redir.as_deref());
         let prefix = raw::bytes(prefix.filter(|prefix| *prefix != "/").unwrap_or_default());
         let message = Message::new(302)

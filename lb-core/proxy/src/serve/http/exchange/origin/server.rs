@@ -34,10 +34,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 #[derive(Clone, Copy)]
 pub(crate) struct RetryConditions {
     /// Whether any retries remain.
-    pub(crate) has_retries_left: bool,
+    pub(super) has_retries_left: bool,
     /// Whether the request can be resent after a server has received it. This requires a fully buffered
     /// request and a `retry-on` condition such as `empty-response` or `503`.
-    pub(crate) repeatable: bool,
+    pub(super) repeatable: bool,
 }
 
 /// A request whose server has sent a response head.

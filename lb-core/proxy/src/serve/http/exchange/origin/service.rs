@@ -70,7 +70,7 @@ impl Run<'_> {
     }
 
     /// Records that the service `name` handles the request instead of a server.
-    pub(crate) fn intercept(&mut self, name: &'static str) {
+    pub(super) fn intercept(&mut self, name: &'static str) {
         let now = clock::now();
         let times = &mut self.exchange.times;
         times.dequeued = Some(now);
@@ -86,7 +86,7 @@ impl Run<'_> {
     }
 
     /// Sets the framing of a response whose body is generated while it is sent.
-    pub(crate) fn frame_unknown_length(&mut self) {
+    pub(super) fn frame_unknown_length(&mut self) {
         let has_chunks = self.exchange.request.version > Version::Http10;
         let response = &mut self.exchange.response;
         response.headers.remove_of(HeaderId::ContentLength);

@@ -16,7 +16,7 @@ use std::task::{Context, Poll, Waker};
 pub(crate) struct FilteredUpload {
     /// Framing of the body as the client sends it. The server may get a different framing if a filter
     /// rewrites the body.
-    pub(crate) framing: Framing,
+    framing: Framing,
     /// The body's filters. `None` while the transfer to the server (`Pump`) owns them.
     pub(crate) body: Option<Box<FilteredBody>>,
 }
@@ -87,7 +87,7 @@ impl Run<'_> {
     }
 
     /// Returns whether the whole request body is buffered.
-    pub(crate) fn is_body_buffered(&self) -> bool {
+    fn is_body_buffered(&self) -> bool {
         let framing = self.request_framing();
         framing == Framing::None
             || matches!(scan_body(&mut Body::new(framing), &self.work.client), Ok(Some(_)))

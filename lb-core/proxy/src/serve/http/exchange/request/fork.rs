@@ -29,15 +29,15 @@ use tokio::net::UnixStream;
 pub(crate) struct Resumption {
     /// The backend of the original request, or `None` if none had been selected yet. A background copy skips
     /// the backend's rules, so it must use the same backend as the original.
-    pub(crate) backend: Option<Arc<Backend>>,
-    pub(crate) limits: Limits,
+    pub(super) backend: Option<Arc<Backend>>,
+    pub(super) limits: Limits,
 }
 
 impl Run<'_> {
     /// Sends a copy of the request in the background, for example to refresh a cache entry. Does nothing if
     /// no file descriptors are available.
     #[cold]
-    pub(crate) fn start_fork(&self, fork: Fork) {
+    pub(super) fn start_fork(&self, fork: Fork) {
         let Fork { mut request, state: (id, state), max_bytes, timeout } = fork;
         let Ok((proxy_end, client_end)) = UnixStream::pair() else { return };
         request.framing = Framing::None;

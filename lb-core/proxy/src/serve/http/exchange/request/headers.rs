@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 impl Run<'_> {
     /// Adds the header configured by `unique-id-header`.
-    pub(crate) fn add_unique_id(&mut self) {
+    pub(super) fn add_unique_id(&mut self) {
         let exchange = &mut self.exchange;
         let Some((_, Some(header))) = &exchange.frontend.unique_id else { return };
         if let Some(id) = crate::model::log::unique_id(exchange).map(<[u8]>::to_vec) {
@@ -17,7 +17,7 @@ impl Run<'_> {
 
     /// Adds the headers for `option forwarded`, `option forwardfor` and `option originalto`.
     #[inline(always)]
-    pub(crate) fn add_forwarded(&mut self, frontend: &Frontend, backend: &Backend) {
+    pub(super) fn add_forwarded(&mut self, frontend: &Frontend, backend: &Backend) {
         if frontend.forwardfor.is_some()
             || backend.forwardfor.is_some()
             || frontend.originalto.is_some()

@@ -9,7 +9,7 @@ use lb_wire::http::h1::{ConnectionHeader, FramingHeader, write_response};
 impl Run<'_> {
     /// Rejects an invalid request, with the frontend's error page if it has one, and closes the
     /// connection.
-    pub(crate) async fn refuse(&mut self, status: u16, log: bool) {
+    pub(super) async fn refuse(&mut self, status: u16, log: bool) {
         self.close = true;
         self.exchange.response.status = status;
         self.count_bad_request();

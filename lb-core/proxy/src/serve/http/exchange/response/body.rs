@@ -25,15 +25,15 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// Result of relaying a response.
-pub(crate) struct Relayed {
+pub(super) struct Relayed {
     /// Framing of the body as it was sent to the client.
-    pub(crate) framing: Framing,
+    pub(super) framing: Framing,
     /// Whether the response is complete and nothing failed.
-    pub(crate) is_complete: bool,
+    pub(super) is_complete: bool,
     /// Whether a normal close could hide from the client that the body is incomplete.
-    pub(crate) needs_reset: bool,
+    pub(super) needs_reset: bool,
     /// Whether a server has sent its whole response, and then accepted no more of the request until its timeout.
-    pub(crate) is_upload_stalled: bool,
+    pub(super) is_upload_stalled: bool,
 }
 
 /// The directions of the relay that need no more polling.
@@ -107,7 +107,7 @@ impl Run<'_> {
     }
 
     /// Sends the response head, and the body that `peer` sends with `framing`.
-    pub(crate) async fn relay_response<P: Peer>(
+    pub(super) async fn relay_response<P: Peer>(
         &mut self,
         peer: &mut P,
         framing: Framing,

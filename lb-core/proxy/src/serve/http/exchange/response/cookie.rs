@@ -15,7 +15,7 @@ use std::sync::Arc;
 impl Run<'_> {
     /// Processes the cookies that the response has after the `http-response` rules.
     #[inline]
-    pub(crate) fn process_cookies(&mut self, source: &Source) -> Result<(), Stop> {
+    pub(super) fn process_cookies(&mut self, source: &Source) -> Result<(), Stop> {
         self.capture_set_cookie();
         let checks_cache = self
             .exchange

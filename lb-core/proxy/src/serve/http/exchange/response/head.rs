@@ -173,7 +173,7 @@ impl Run<'_> {
 
     /// Processes the head of a local reply, which is already in `exchange.response`. Returns `false` if the reply must
     /// be withheld, because a rule could not be evaluated.
-    pub(crate) fn process_reply_head(&mut self, message: &Message) -> bool {
+    pub(super) fn process_reply_head(&mut self, message: &Message) -> bool {
         self.exchange.vars.end_request();
         self.exchange.response_room = Room::default();
         if self.client.plan.shows_answers {

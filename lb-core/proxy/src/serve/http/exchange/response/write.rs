@@ -19,7 +19,7 @@ const MAX_LINGER_READS: u32 = 64;
 
 impl Run<'_> {
     /// Writes the response head for the client and returns the framing of its body.
-    pub(crate) fn write_response_head(&mut self) -> Framing {
+    pub(super) fn write_response_head(&mut self) -> Framing {
         let is_draining = self.is_draining();
         let response = &mut self.exchange.response;
         let (mut framing_header, mut body) = FramingHeader::of_response(response, self.original_method);
