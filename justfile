@@ -17,7 +17,7 @@ mod cluster "tests/campaigns/cluster.just"
 mod vip "tests/campaigns/vip.just"
 
 # Measure CPU time, memory and latency beside HAProxy and nginx.
-mod bench "tests/campaigns/bench.just"
+mod bench "tests/campaigns/bench/recipe.just"
 
 # Test the packages, the container image and the builds with other TLS libraries.
 mod platform "tests/campaigns/platform.just"
@@ -77,7 +77,7 @@ fuzz TARGET="configuration" SECONDS="3600" *ARGUMENTS:
 # Compare user-space instructions per request with the recorded baseline (needs valgrind).
 instructions *ARGUMENTS:
     [ -n "${LB_PROGRAM:-}" ] || cargo build -p lb --release --locked --bin lb
-    tests/benchmarks/performance/instructions "${LB_PROGRAM:-target/release/lb}" {{ARGUMENTS}}
+    tests/campaigns/bench/instructions "${LB_PROGRAM:-target/release/lb}" {{ARGUMENTS}}
 
 # Build the binaries for x86-64 and arm64, then the archives, packages and checksums in target/dist (needs micromamba).
 release: audit && packages
@@ -95,4 +95,4 @@ packages:
 
 # Lint, install and run what is in target/dist (needs root). CHECKS are contents, lint, install, glibc and arm64.
 check-release *CHECKS:
-    tests/packages/run {{CHECKS}}
+    tests/campaigns/packages/run {{CHECKS}}

@@ -1,5 +1,7 @@
 # Measure a cluster on loopback: idle usage, commands and shared limits.
 
+set working-directory := "../.."
+
 import "common.just"
 
 _list:

@@ -1,7 +1,5 @@
 # Settings and build steps that every module in this directory imports.
 
-set working-directory := "../.."
-
 # Long-running tests and measurements use release builds and show their output.
 optimised := "cargo test --release --workspace"
 suites := optimised + " --test suites -- --nocapture --test-threads 1"

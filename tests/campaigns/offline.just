@@ -1,5 +1,7 @@
 # Check `lb explain`, `test`, `diff` and `lint` against real traffic.
 
+set working-directory := "../.."
+
 import "common.just"
 
 _list:

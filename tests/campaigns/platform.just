@@ -1,5 +1,7 @@
 # Test the packages, the container image and the builds with other TLS libraries.
 
+set working-directory := "../.."
+
 import "common.just"
 
 _list:
@@ -7,7 +9,7 @@ _list:
 
 # Test the packages on a QEMU guest and two containers (needs root; tests/README.md).
 machines *SCENARIOS: _build
-    tests/machines/run {{SCENARIOS}}
+    tests/campaigns/machines/run {{SCENARIOS}}
 
 # Run the scenarios of `machines` that install, exchange and remove the packages.
 systemd: (machines "packages haproxy service")
@@ -17,7 +19,7 @@ upgrade: (machines "upgrade")
 
 # Test that the container image is a drop-in for HAProxy's official one. ENGINE=podman replaces docker.
 image: _build
-    tests/packages/image
+    tests/campaigns/packages/image
 
 # Two tests are skipped because they expect OpenSSL's output: a line in its dump of an OCSP response, and an
 # error number. `tls::library` and `tls::legacy` need OpenSSL's providers, configuration file and old algorithms.

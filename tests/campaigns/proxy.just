@@ -1,5 +1,7 @@
 # Test reloads, pushes, servers and modules under load and with faults.
 
+set working-directory := "../.."
+
 import "common.just"
 
 _list:
@@ -17,17 +19,17 @@ random-reloads COUNT="5000" SEED=`date +%s`:
 
 # Check the four rules for files, commands and rollbacks with COUNT random sequences on one node, and a twentieth as many on three.
 files-and-commands COUNT="1000" FIRST="0": _build-unless-given
-    tests/suites/reloads/files_and_commands/run "${LB_PROGRAM:-target/release/lb}" --first {{FIRST}} --seeds {{COUNT}} --jobs 12
-    tests/suites/reloads/files_and_commands/run "${LB_PROGRAM:-target/release/lb}" --first {{FIRST}} --seeds $(({{COUNT}} / 20)) --jobs 4 --nodes 3
+    tests/campaigns/files_and_commands/run "${LB_PROGRAM:-target/release/lb}" --first {{FIRST}} --seeds {{COUNT}} --jobs 12
+    tests/campaigns/files_and_commands/run "${LB_PROGRAM:-target/release/lb}" --first {{FIRST}} --seeds $(({{COUNT}} / 20)) --jobs 4 --nodes 3
 
 # Check that harmful pushes are rolled back, and that harmless ones are not, even under noisy load (20 minutes).
 push-rollbacks:
     {{optimised}} --test suites -- --ignored --nocapture management::pushes::
 
-# tests/suites/management/generated_outages/README.md lists the ARGUMENTS. FIRST defaults to a seed that has never been used.
+# tests/campaigns/generated_outages/README.md lists the ARGUMENTS. FIRST defaults to a seed that has never been used.
 # Check on COUNT generated sites and faults that the status and trials agree with the clients (15 minutes).
 generated-outages COUNT="500" FIRST=`date +%s000` *ARGUMENTS="": _build-unless-given
-    target/counterparts/bin/aioquic-python tests/suites/management/generated_outages/run --first {{FIRST}} --seeds {{COUNT}} \
+    target/counterparts/bin/aioquic-python tests/campaigns/generated_outages/run --first {{FIRST}} --seeds {{COUNT}} \
         --lb "${LB_PROGRAM:-target/release/lb}" {{ARGUMENTS}}
 
 # Resolve 1,000 names through three DNS servers that drop, delay, truncate, spoof and reorder responses.
@@ -67,8 +69,8 @@ api-fuzz:
 # Needs root, pebble, dnsmasq and tests/support/counterparts. `--rate N` sets the probes per second.
 # Run the binary LB as a cluster with every module in use, and check for failed requests and leaks (tests/README.md).
 soak-modules LB SECONDS="3600" *ARGUMENTS:
-    tests/soak/run {{LB}} {{SECONDS}} {{ARGUMENTS}}
+    tests/campaigns/soak_modules/run {{LB}} {{SECONDS}} {{ARGUMENTS}}
 
 # Test the recipes of examples/recipes against the real programs (needs root).
 example-recipes *NAMES: _build
-    tests/recipes/run {{NAMES}}
+    tests/campaigns/example_recipes/run {{NAMES}}

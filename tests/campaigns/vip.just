@@ -1,5 +1,7 @@
 # Test and measure VIP failover in network namespaces (needs root).
 
+set working-directory := "../.."
+
 import "common.just"
 
 _list:
@@ -16,10 +18,10 @@ failover-time ROUNDS="20" BESIDE="5":
 compare-keepalived ROUNDS="3":
     LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::keepalived_comparison::
 
-# tests/suites/vip/generated_histories/README.md lists the ARGUMENTS. FIRST defaults to a seed that has never been used.
+# tests/campaigns/generated_histories/README.md lists the ARGUMENTS. FIRST defaults to a seed that has never been used.
 # Compare a disturbed cluster with one undisturbed HAProxy 3.2 on COUNT generated histories (needs root).
 generated-histories COUNT="500" FIRST=`date +%s0` *ARGUMENTS="": _build-unless-given
-    target/counterparts/bin/aioquic-python tests/suites/vip/generated_histories/run --first {{FIRST}} --seeds {{COUNT}} --jobs 4 \
+    target/counterparts/bin/aioquic-python tests/campaigns/generated_histories/run --first {{FIRST}} --seeds {{COUNT}} --jobs 4 \
         --haproxy "${LB_ORACLE:-target/oracle}/bin/haproxy" --lb "${LB_PROGRAM:-target/release/lb}" {{ARGUMENTS}}
 
 # Cut the holder's power ROUNDS times under verified streams, move them, and time 10,000 sessions (needs root).

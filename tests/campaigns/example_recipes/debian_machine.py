@@ -16,7 +16,7 @@ class DebianMachine(Machine):
     _init = None
 
     def power_on(self):
-        assert SYSTEM.is_dir(), f"{SYSTEM} is missing; run tests/recipes/install/ansible"
+        assert SYSTEM.is_dir(), f"{SYSTEM} is missing; run tests/campaigns/example_recipes/install/ansible"
         nspawn = require("systemd-nspawn", "ansible")
         super().power_on()
         guest = self.disk / "guest"

@@ -24,10 +24,10 @@ import unittest
 from pathlib import Path
 
 if "LAB_DIRECTORY" not in os.environ:
-    sys.exit("These tests change the network. Start them with tests/recipes/run.")
+    sys.exit("These tests change the network. Start them with tests/campaigns/example_recipes/run.")
 
 HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[1]
+ROOT = HERE.parents[2]
 RECIPES = ROOT / "examples/recipes"
 COUNTERPARTS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "counterparts"
 SHOWN_LOG_LINES = 40
@@ -50,7 +50,7 @@ def wait_until(condition, what, timeout=120, interval=0.5):
 def require(program, recipe):
     """Returns the path of a program, or fails with the command that installs it."""
     path = shutil.which(program)
-    assert path, f"{program} is missing; run tests/recipes/install/{recipe}"
+    assert path, f"{program} is missing; run tests/campaigns/example_recipes/install/{recipe}"
     return path
 
 

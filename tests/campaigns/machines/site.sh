@@ -7,7 +7,7 @@ long_timers="election-timeout 3s 6s"
 declare -A session_ports=([plain]=5431 [protected]=5432)
 
 start_servers() {
-    "$LB_LAB/shared/packages/lb" -db -f tests/machines/servers.cfg >"$LB_LAB/servers.log" 2>&1 &
+    "$LB_LAB/shared/packages/lb" -db -f tests/campaigns/machines/servers.cfg >"$LB_LAB/servers.log" 2>&1 &
     socat TCP-LISTEN:5432,bind=10.0.0.11,fork PIPE 2>/dev/null &
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 900 -subj /CN=example.com -keyout - \
         >"$scratch/site.pem" 2>/dev/null
@@ -23,7 +23,7 @@ lengthen_timeouts() { sed -E 's/(timeout .*) [0-9]+s$/\1 60s/; s/ check$/& inter
 # install_site NODE: writes the files of the deployment guide, with the listeners of probes.cfg.
 install_site() {
     put "$1" /etc/haproxy/certs/site.pem 600 <"$scratch/site.pem"
-    manual deployment.md '^```haproxy' | lengthen_timeouts | cat - tests/machines/probes.cfg | put "$1" $config
+    manual deployment.md '^```haproxy' | lengthen_timeouts | cat - tests/campaigns/machines/probes.cfg | put "$1" $config
 }
 
 # install_haproxy NODE: serves the site with Debian's haproxy.
@@ -37,7 +37,7 @@ install_haproxy() {
 start_keepalived() {
     local number=${1#lb}
     sed "s/@PRIORITY/$((200 - number))/; s/@ADDRESS/10.0.0.$number/; s/@PEER/10.0.0.$((3 - number))/; s/@VIP/$2/" \
-        tests/machines/keepalived.conf | put "$1" /etc/keepalived/keepalived.conf
+        tests/campaigns/machines/keepalived.conf | put "$1" /etc/keepalived/keepalived.conf
     on "$1" systemctl start keepalived
 }
 

@@ -79,9 +79,9 @@ def start_all(stack: contextlib.ExitStack) -> None:
     )
     commands: dict[int, list[object]] = {
         53: ["dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", *records.split()],
-        3000: ["oidc-node", SOURCES.parent / "suites/modules/jwt/provider.cjs", f"{HOST}:3000"],
+        3000: ["oidc-node", SOURCES.parents[1] / "suites/modules/jwt/provider.cjs", f"{HOST}:3000"],
         4180: ["oauth2-proxy", *oauth2.split(), "--htpasswd-file", files / "htpasswd"],
-        8443: ["aioquic-python", SOURCES.parent / "suites/modules/quic/server.py", f"{HOST}:8443", "servers.pem"],
+        8443: ["aioquic-python", SOURCES.parents[1] / "suites/modules/quic/server.py", f"{HOST}:8443", "servers.pem"],
         9000: ["php-fpm", "-F", "-R", "-n", "-y", files / "fpm.conf"],
         12345: ["spoa-python", files / "agent.py"],
         15000: ["pebble", "-config", files / "pebble.json", "-dnsserver", f"{HOST}:53"],
@@ -108,4 +108,4 @@ def token_with_new_key() -> str:
 
 
 def geoip_database(country: str) -> bytes:
-    return run("mmdb-python", SOURCES.parent / "suites/modules/geoip.py", country, "Country", 0)
+    return run("mmdb-python", SOURCES.parents[1] / "suites/modules/geoip.py", country, "Country", 0)

@@ -51,16 +51,16 @@ def soak(seconds: float, rate: float) -> list[str]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="tests/soak/run", description=__doc__)
+    parser = argparse.ArgumentParser(prog="tests/campaigns/soak_modules/run", description=__doc__)
     parser.add_argument("lb", type=Path, help="the binary to test")
     parser.add_argument("seconds", type=float, help=f"the duration; at least {MIN_ROUNDS} rounds of about a minute run")
     parser.add_argument("--rate", type=float, default=15, help="probes per second, in total (default: 15)")
     options = parser.parse_args()
     if not options.lb.is_file() or options.rate <= 0:
         parser.error("lb must be a file, and the rate must be positive")
-    modules = {path.name for path in (SOURCES.parents[1] / "lb-core/modules").iterdir() if path.is_dir()}
+    modules = {path.name for path in (SOURCES.parents[2] / "lb-core/modules").iterdir() if path.is_dir()}
     if missing := modules - PROBES.keys():
-        sys.exit(f"no traffic for {', '.join(sorted(missing))}: add a probe to tests/soak/probes.py")
+        sys.exit(f"no traffic for {', '.join(sorted(missing))}: add a probe to tests/campaigns/soak_modules/probes.py")
 
     directory = Path(tempfile.mkdtemp(prefix="lb-soak-"))
     log(f"logs and data are in {directory}, which remains after a failure")

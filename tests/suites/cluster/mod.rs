@@ -16,6 +16,7 @@ mod eligibility;
 mod failover;
 pub(crate) mod fixture;
 mod health;
+#[path = "../../campaigns/bench/idle_usage.rs"]
 mod idle_usage;
 mod import;
 mod invited;

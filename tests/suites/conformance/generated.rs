@@ -1,11 +1,12 @@
-//! Plays the fixed seeds and the stored examples of each generator. See `README.md`.
+//! Plays the fixed seeds and the stored examples of each generator. See
+//! `tests/campaigns/generated/README.md`.
 
 use lb_harness::debian::{self, Tool};
 use lb_harness::host::Need;
 use lb_harness::skip;
 use std::process::Command;
 
-const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/conformance/generated");
+const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/campaigns/generated");
 const PYTHON: Tool = Tool { program: "python3", package: "python3" };
 const OPENSSL: Tool = Tool { program: "openssl", package: "openssl" };
 /// A race with two outcomes passes for a difference in at most one of 8,192 runs.

@@ -1,11 +1,12 @@
-//! Checks on a few generated sites and faults that the status and trials agree with the clients. See `README.md`.
+//! Checks on a few generated sites and faults that the status and trials agree with the clients. See
+//! `tests/campaigns/generated_outages/README.md`.
 
 use lb_harness::debian;
 use lb_harness::host::Need;
 use lb_harness::skip;
 use std::process::Command;
 
-const RUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/management/generated_outages/run");
+const RUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/campaigns/generated_outages/run");
 /// A busy machine can spoil one play of a seed, but hardly each.
 const PLAYS: &str = "3";
 

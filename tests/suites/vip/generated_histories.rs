@@ -1,11 +1,12 @@
-//! Plays a few generated histories on a disturbed cluster and on one undisturbed HAProxy. See `README.md`.
+//! Plays a few generated histories on a disturbed cluster and on one undisturbed HAProxy. See
+//! `tests/campaigns/generated_histories/README.md`.
 
 use lb_harness::debian::{self, Tool};
 use lb_harness::host::Need;
 use lb_harness::skip;
 use std::process::Command;
 
-const RUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/vip/generated_histories/run");
+const RUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/campaigns/generated_histories/run");
 const OPENSSL: Tool = Tool { program: "openssl", package: "openssl" };
 const UNSHARE: Tool = Tool { program: "unshare", package: "util-linux" };
 /// A busy machine can cause a difference in one play, but hardly in each.

@@ -9,11 +9,13 @@ mod address_conflicts;
 mod backend_faults;
 mod client;
 mod cloud;
+#[path = "../../campaigns/cpu_starvation/mod.rs"]
 mod cpu_starvation;
 mod crash_under_load;
 mod disturbances;
 mod draining;
 mod fault;
+#[path = "../../campaigns/faults_by_layout/mod.rs"]
 mod faults_by_layout;
 mod firewall;
 mod fixture;
@@ -22,6 +24,7 @@ mod group_settings;
 mod guard;
 mod handshake_flood;
 mod invited;
+#[path = "../../campaigns/compare_keepalived/mod.rs"]
 mod keepalived_comparison;
 mod kubernetes;
 mod lease_metrics;
@@ -39,6 +42,7 @@ mod rolling_upgrades;
 mod routes;
 mod sessions;
 mod shared_file;
+#[path = "../../campaigns/vip_soak/mod.rs"]
 mod soak;
 mod spread;
 mod storage;

@@ -19,7 +19,7 @@ from .plays import Plays, as_stored, chunks
 from .shrink import shrink
 
 SUITE = Path(__file__).resolve().parents[1]
-TARGET = SUITE.parents[3] / "target"
+TARGET = SUITE.parents[2] / "target"
 EXIT_DIFFERS = 1
 EXIT_INCONCLUSIVE = 3
 

@@ -8,13 +8,13 @@ from typing import NamedTuple
 
 from framework.process import write_certificate
 
-PROJECT = Path(__file__).resolve().parents[5]
+PROJECT = Path(__file__).resolve().parents[4]
 # Files that HAProxy accepts too.
 PROJECT_FILES = [
     "examples/haproxy.cfg",
     "haproxy-cfg-parser/tests/cases/relay.cfg",
     "haproxy-cfg-parser/tests/cases/web.cfg",
-    "tests/suites/conformance/generated/mistakes/sections.cfg",
+    "tests/campaigns/generated/mistakes/sections.cfg",
 ]
 CERTIFICATES = ["s0.pem", "s1.pem", "s2.pem", "s3.pem", "dir0/d.pem", "dir1/d.pem"]
 LB_ONLY_BLOCK = re.compile(r"\.if feature\((CLUSTER|PINGORA)\).*?\.endif", re.DOTALL)

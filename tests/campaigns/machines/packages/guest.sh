@@ -3,7 +3,7 @@
 export DEBIAN_FRONTEND=noninteractive PATH=/usr/sbin:/usr/bin:/sbin:/bin
 site=http://127.0.0.1:8000
 scratch=/tmp
-# shellcheck source=tests/machines/checks.sh
+# shellcheck source=tests/campaigns/machines/checks.sh
 source /trial/checks.sh
 
 is() { [ "$(systemctl is-active "$1")" = "$2" ]; }

@@ -6,7 +6,7 @@ project=$scratch/ansible
 cp -rT examples/recipes/ansible "$project"
 install -D -t "$project/files" "$scratch/site.pem"
 lengthen_timeouts <examples/recipes/ansible/templates/haproxy.cfg.j2 >"$project/templates/haproxy.cfg.j2"
-sed /session-failover/d tests/machines/probes.cfg >>"$project/templates/haproxy.cfg.j2"
+sed /session-failover/d tests/campaigns/machines/probes.cfg >>"$project/templates/haproxy.cfg.j2"
 
 # play DIRECTORY: runs the playbook with the package in DIRECTORY.
 play() {

@@ -6,10 +6,10 @@ need_guest
 must "Docker starts" on lb1 systemctl start docker
 must "the base image is imported" on lb1 docker import /lab/base.tar debian:bookworm-slim
 must "the manual's command builds the image" shell lb1 "cd /lab/project; $(grep '^docker build' docs/install.md)"
-try "the image passes tests/packages/image" on lb1 env IMAGE=lb /lab/project/tests/packages/image
+try "the image passes tests/campaigns/packages/image" on lb1 env IMAGE=lb /lab/project/tests/campaigns/packages/image
 
 must "lb is installed" install_lb lb1
-put lb1 /srv/web/haproxy.cfg <tests/machines/servers.cfg
+put lb1 /srv/web/haproxy.cfg <tests/campaigns/machines/servers.cfg
 install_site lb1
 on lb1 sed -i '/session-failover/d; /server web2/d; s,server web1.*,discover docker /run/docker.sock app=web port 8080,' "$config"
 must "lb starts with Docker discovery" on lb1 systemctl start lb

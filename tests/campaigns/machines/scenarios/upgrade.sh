@@ -26,7 +26,7 @@ on lb2 "$old/lb" cluster keygen /srv/keys "${nodes[@]}" >/dev/null
 for node in "${nodes[@]}"; do
     must "$node has the previous package" install_lb "$node" "$old"
     on lb2 tar -C /srv/keys -c . | shell "$node" "mkdir -p /etc/lb; tar -C /etc/lb -xm"
-    put "$node" "$config" <tests/machines/upgrade.cfg
+    put "$node" "$config" <tests/campaigns/machines/upgrade.cfg
     printf 'NODE=%s\nEXTRAOPTS="-S /run/lb-master.sock -L %s"\n' "$node" "$node" | on "$node" tee -a /etc/default/lb >/dev/null
 done
 for node in "${nodes[@]}"; do

@@ -3,6 +3,7 @@
 mod diagnostics;
 mod edge_cases;
 pub(crate) mod http_client;
+#[path = "../../../campaigns/service_discovery/mod.rs"]
 mod registries;
 
 use crate::support::cluster::config::keygen;

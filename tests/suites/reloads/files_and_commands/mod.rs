@@ -1,7 +1,7 @@
 //! All who change a running site: editors, fail2ban, certbot, runtime commands, pushes and rollbacks.
 //!
-//! `model.py` and `tls_model.py` have the rules of `docs/changing-configuration.md`, and `run` compares lb with
-//! them. `just proxy files-and-commands` runs many more sequences, also on three nodes.
+//! `tests/campaigns/files_and_commands` compares lb with a model of the rules in `docs/changing-configuration.md`.
+//! `just proxy files-and-commands` runs many more sequences, also on three nodes.
 
 mod fleet;
 mod scenarios;
@@ -108,7 +108,7 @@ fn assert_model_holds(options: &[&str]) {
     let Some(_) = OPENSSL.require() else { return };
     let network = Network::reserve().unwrap().host(0).to_string();
     let output = Command::new(python)
-        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/reloads/files_and_commands/run"))
+        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/campaigns/files_and_commands/run"))
         .arg(crate::lb())
         .args(options)
         .args(["--logs", "--network", network.strip_suffix(".0").unwrap()])

@@ -1,6 +1,7 @@
 //! Connections whose node stops serving: their clients are reset, or with `option session-failover` continue.
 
 mod bench;
+#[path = "../../../campaigns/session_failover/mod.rs"]
 mod campaigns;
 mod pauses;
 pub(super) mod streams;
