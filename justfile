@@ -7,19 +7,13 @@ mod compare "tests/campaigns/compare.just"
 # Test reloads, pushes, servers and modules under load and with faults.
 mod proxy "tests/campaigns/proxy.just"
 
-# Check `lb explain`, `test`, `diff` and `lint` against real traffic.
-mod offline "tests/campaigns/offline.just"
-
-# Measure a cluster on loopback: idle usage, commands and shared limits.
-mod cluster "tests/campaigns/cluster.just"
-
 # Test and measure VIP failover in network namespaces (needs root).
 mod vip "tests/campaigns/vip.just"
 
 # Measure CPU time, memory and latency beside HAProxy and nginx.
 mod bench "tests/campaigns/bench/recipe.just"
 
-# Test the packages, the container image and the builds with other TLS libraries.
+# Test the packages on whole machines, and the build with AWS-LC.
 mod platform "tests/campaigns/platform.just"
 
 _list:

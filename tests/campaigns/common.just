@@ -1,4 +1,4 @@
-# Settings and build steps that every module in this directory imports.
+# Settings and build steps that every module imports.
 
 # Long-running tests and measurements use release builds and show their output.
 optimised := "cargo test --release --workspace"

@@ -31,7 +31,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 }
 
 #[test]
-#[ignore = "a measurement of a minute: just cluster idle-usage"]
+#[ignore = "a measurement of a minute: `just bench report LB cluster`"]
 fn rest() {
     let mut site = Nodes::new();
     site.append_config("election-timeout 75ms 300ms\n heartbeat 50ms\n");

@@ -14,7 +14,6 @@ from scenarios import LOG_PORT, STATS_PORT
 # Columns of `show stat` that depend neither on time nor on the thread that accepts a connection.
 COUNTERS = re.compile(r"[qs]cur|stot|bin|bout|d(req|resp|con|ses)|e(req|con|resp|int)|wre(tr|dis|w)|status|weight|act|bck"
                       r"|lbtot|hrsp_.*|(req|conn)_tot|(cli|srv)_abrt|comp_(in|byp|rsp)|intercepted|cache_(lookups|hits)")
-VARYING_ALIAS = re.compile(r"%(\{[^}]*\})?(T[a-zA-Z]?|t|tr[gl]?|ms|[cb]p|pid|rt|\[(date|uuid|rand|src_port)[^]]*\])(?![a-zA-Z])")
 MASKS = {
     r"(?<=>)\w{3} [ \d]\d [\d:]{8} (.*?)\[\d+\]": r"DATE \1[PID]",
     r"\d\d/\w{3}/\d{4}:[\d:.]+": "DATE",
@@ -41,19 +40,6 @@ class Records:
     def without_response_sizes(self) -> "Records":
         return Records([re.sub(r"(/\+?T \d{3}) \S+", r"\1 SIZE", line) for line in self.lines],
                        {name: value for name, value in self.counters.items() if "bout of" not in name})
-
-
-def deterministic(config: str) -> str:
-    """Replaces the times, ports and random values in a configuration's own log formats with a constant, and the
-    balancing algorithms whose choices vary from run to run with round robin. Adds a log if there is none."""
-    config = re.sub(r"\bbalance\s+(leastconn|random)\S*", "balance roundrobin", config)
-    if re.findall(r"(?m)^\s*(defaults|frontend|backend|listen)\b", config)[:1] != ["defaults"]:
-        config = re.sub(r"(?m)^\s*(frontend|backend|listen)\b", r"defaults\n\1", config, count=1)
-    log = "" if f":{LOG_PORT} " in config else f"\n log 127.0.0.1:{LOG_PORT} local0\n option httplog"
-    config = re.sub(r"(?m)^\s*defaults\b(?!.* from ).*", rf"\g<0>\n balance roundrobin{log}", config)
-    # The point at which a long line is cut would depend on the digits of its timers.
-    config = re.sub(rf":{LOG_PORT} (len \d+ )?", f":{LOG_PORT} len 8192 ", config)
-    return re.sub(r"(?m)^.*(log-format|unique-id-format|setenv).*", lambda line: VARYING_ALIAS.sub("0", line[0]), config)
 
 
 def masked(line: str) -> str:

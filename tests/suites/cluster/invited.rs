@@ -175,7 +175,7 @@ fn commands_reach_and_wait_for_other_nodes() {
 }
 
 #[test]
-#[ignore = "a measurement: just cluster query-latency"]
+#[ignore = "a measurement: `just bench report LB management`"]
 fn query_times() {
     let ([first, _second, third], _) = three_nodes(
         &(0..10_000).map(|number| format!(" server s{number} 127.0.0.1:9\n")).collect::<Vec<_>>().concat(),

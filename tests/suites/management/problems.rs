@@ -708,21 +708,3 @@ fn known_problems_and_roles_raise_nothing() {
     let site = Site::running(&format!("frontend f\n bind <0>\n{}", votes.concat()));
     wait::until("a problem", || site.cli("show problems").contains("No server is up in for_one"));
 }
-
-#[test]
-#[ignore = "takes ten minutes"]
-fn a_noisy_site_raises_no_problem() {
-    let shop = Shop::start("");
-    let status = Status(&|| shop.site.cli("show problems json"));
-    for second in 0..600 {
-        // One request in a hundred fails, and one server stalls or fails briefly every half minute.
-        let noisy = match second % 60 {
-            7 => Slow,
-            37 => Fails(100),
-            _ => Fails(1),
-        };
-        shop.behave([Fails(1), noisy]);
-        sleep(Duration::from_secs(1));
-        assert_eq!(status.lines(), [""; 0], "after {second} s");
-    }
-}

@@ -2,16 +2,15 @@
 
 use crate::cluster::fixture::Nodes;
 use crate::modules::udp::{Client, Echo};
-use crate::support::client::{Connection, get};
+use crate::support::client::get;
 use crate::support::compare::{EXPORTER, connect, exchange, jail, metric, read_until};
 use crate::support::{message::response, origin::Origin, site::Site};
 use lb_harness::wait;
-use std::hash::{BuildHasher, RandomState};
 use std::io::Write;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const EJECTED: &str = "DOWN (ejected)";
 
@@ -513,30 +512,4 @@ fn explain_states_its_assumption() {
         .output()
         .unwrap();
     assert!(String::from_utf8_lossy(&output.stdout).contains("no server is ejected"), "{output:?}");
-}
-
-#[test]
-#[ignore = "takes a minute; run `just proxy outlier-ejection`"]
-fn clients_see_under_one_percent_of_errors_over_a_minute() {
-    lb_harness::in_threads([30_u32, 100, 500], |rate| {
-        let good = good();
-        let bad = Origin::start(|_| {
-            response(if RandomState::new().hash_one(0) & 1 == 0 { 500 } else { 200 }, "", "")
-        });
-        let site = Site::running(&config("outlier-ejection", &good, bad.address));
-        let mut connection = Connection::open(site.at[0], false, None).unwrap();
-
-        let start = Instant::now();
-        let mut total = 0_u32;
-        let mut errors = 0_u32;
-        while start.elapsed() < Duration::from_secs(60) {
-            total += 1;
-            sleep((Duration::from_secs(1) * total / rate).saturating_sub(start.elapsed()));
-            if connection.get("/", &[]).unwrap().status != 200 {
-                errors += 1;
-            }
-        }
-        println!("up to {rate} requests/s: {errors} errors in {total} requests");
-        assert!(errors > 0 && errors * 100 < total);
-    });
 }

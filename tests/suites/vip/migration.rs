@@ -4,8 +4,8 @@
 use crate::support::cluster::Cluster;
 use crate::support::cluster::config::{DEFAULTS, LONG_TIMEOUTS, keygen};
 use crate::vip::client::{LocalClient, probe_http};
-use crate::vip::crash_under_load::Load;
 use crate::vip::fixture::{OBSERVATION_TIME, TIMEOUT, start_keepalived};
+use crate::vip::load::Load;
 use crate::vip::world::{VIP, World};
 use lb_harness::{Proxy, debian, try_get_on};
 use nix::sys::signal::{Signal, kill};

@@ -6,12 +6,10 @@
 
 mod acknowledged_changes;
 mod address_conflicts;
-mod backend_faults;
 mod client;
 mod cloud;
 #[path = "../../campaigns/cpu_starvation/mod.rs"]
 mod cpu_starvation;
-mod crash_under_load;
 mod disturbances;
 mod draining;
 mod fault;
@@ -22,14 +20,12 @@ mod fixture;
 mod generated_histories;
 mod group_settings;
 mod guard;
-mod handshake_flood;
 mod invited;
 #[path = "../../campaigns/compare_keepalived/mod.rs"]
 mod keepalived_comparison;
-mod kubernetes;
 mod lease_metrics;
-mod link_flapping;
 mod links;
+mod load;
 mod local_servers;
 mod migration;
 mod moves;

@@ -1,8 +1,8 @@
 //! A rolling upgrade from the oldest release that can share a cluster with this build.
 
 use crate::support::releases::build_earlier_release;
-use crate::vip::crash_under_load::Load;
 use crate::vip::fixture::{Failover, Lan};
+use crate::vip::load::Load;
 use crate::vip::shared_file::DENIED;
 use crate::vip::tables::status;
 use crate::vip::world::VIP;

@@ -196,36 +196,6 @@ impl World {
         self.sh(&hosts.collect::<String>());
     }
 
-    /// Adds a network of backend servers with `count` addresses, starting at 10.79.0.101.
-    pub(crate) fn add_servers(&self, count: usize) {
-        let net = self.net();
-        let servers = self.servers();
-        let mut script = format!(
-            "ip -n {net} link add br2 type bridge
-             ip -n {net} link set br2 up
-             ip netns add {servers}
-             ip -n {servers} link set lo up
-             ip -n {net} link add servers type veth peer name eth0 netns {servers}
-             ip -n {net} link set servers master br2 up
-             ip -n {servers} link set eth0 up\n"
-        );
-
-        for server in 0..count {
-            script += &format!("ip -n {servers} addr add 10.79.0.{}/24 dev eth0\n", 101 + server);
-        }
-        for host in 0..self.hosts {
-            let ns = self.host(host);
-            let number = host + 1;
-            script += &format!(
-                "ip -n {net} link add r{host} type veth peer name eth2 netns {ns}
-                 ip -n {net} link set r{host} master br2 up
-                 ip -n {ns} link set eth2 up
-                 ip -n {ns} addr add 10.79.0.{number}/24 dev eth2\n"
-            );
-        }
-        self.sh(&script);
-    }
-
     /// Returns the name of the backend servers' namespace.
     pub(crate) fn servers(&self) -> String {
         format!("{}s", self.tag)

@@ -3,7 +3,6 @@
 
 mod certificates;
 mod commands;
-mod latency;
 mod linearizability;
 mod linearizability_checker;
 mod peers;

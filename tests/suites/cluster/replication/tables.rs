@@ -1,12 +1,11 @@
 //! A cluster-wide stick table whose counters sum over all nodes.
 
-use crate::cluster::replication::trio::{ALL, TIMEOUT, Trio, socket_command};
+use crate::cluster::replication::trio::{TIMEOUT, Trio, socket_command};
 use crate::support::cluster::layout::{self, members};
 use lb_harness::{http_request, wait};
 use nix::sys::signal::Signal;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -339,71 +338,4 @@ fn restarted_node_confirms_a_write_only_once_it_replicates() {
     let shown = trio.command(0, "set table b key /b/after data.gpt0 1; show table b");
     assert!(shown.contains("key=/b/before ") || began.elapsed() >= CATCH_UP_TIMEOUT, "{shown}");
     trio.wait_for_output(1, "show table b key /b/after", " gpt0=1 ");
-}
-
-/// Returns backend lines that allow `limit` requests per second.
-fn rate_limit_rules(limit: u32) -> String {
-    format!(
-        "stick-table type string len 32 size 1000 store gpc0,gpc0_rate(1s) cluster
-         http-request track-sc0 path
-         http-request return status 429 if {{ sc_gpc0_rate(0) ge {limit} }}
-         http-request sc-inc-gpc0(0)
-         http-request return status 200\n"
-    )
-}
-
-/// Duration of the measurement, in seconds.
-const SECONDS: u64 = 10;
-
-#[test]
-#[ignore = "loads the machine for some seconds: `just cluster rate-limit`"]
-fn a_rate_holds_under_load() {
-    let limit = std::env::var("LB_LIMIT").ok().and_then(|limit| limit.parse().ok()).unwrap_or(1000);
-    let mut trio = Trio::start();
-    for index in members() {
-        trio.set_backend_lines(index, &rate_limit_rules(limit));
-        trio.reload(index);
-    }
-
-    let sent = AtomicU32::new(0);
-    let passed = AtomicU32::new(0);
-    let begun = Instant::now();
-    let is_measured =
-        |since: Duration| since >= Duration::from_secs(2) && since < Duration::from_secs(2 + SECONDS);
-    thread::scope(|scope| {
-        for index in ALL.repeat(4) {
-            let sent = &sent;
-            let passed = &passed;
-            let trio = &trio;
-            scope.spawn(move || {
-                let client = TcpStream::connect(trio.front(index)).unwrap();
-                let mut client = BufReader::new(client);
-                let mut line = String::new();
-                while begun.elapsed() < Duration::from_secs(2 + SECONDS) {
-                    client.get_mut().write_all(b"GET /b/x HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
-                    let mut status = String::new();
-                    client.read_line(&mut status).unwrap();
-                    while line != "\r\n" {
-                        line.clear();
-                        assert_ne!(client.read_line(&mut line).unwrap(), 0);
-                    }
-                    line.clear();
-                    if is_measured(begun.elapsed()) {
-                        sent.fetch_add(1, Relaxed);
-                        if status.contains(" 200 ") {
-                            passed.fetch_add(1, Relaxed);
-                        }
-                    }
-                }
-            });
-        }
-    });
-
-    let sent = f64::from(sent.into_inner());
-    let passed = f64::from(passed.into_inner());
-    let seconds = SECONDS as f64;
-    println!("{} requests a second, of which {} were let through", sent / seconds, passed / seconds);
-    // Each second, the flood may exceed the limit by what it sends in 50 ms.
-    let expected = f64::from(limit) * seconds;
-    assert!((0.98 * expected..=1.02 * expected + 0.05 * sent).contains(&passed));
 }

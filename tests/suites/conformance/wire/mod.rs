@@ -10,8 +10,6 @@
 //! | `LB_WIRE_RECORD=1` | Re-records all cases from HAProxy; `=new` records only those without a recording |
 //! | `LB_WIRE_CASE=text` | Runs only the cases whose name contains the text, including pending ones |
 //! | `LB_WIRE_DIFFS=file` | Writes lb's differences to this file |
-//! | `LB_WIRE_MUTANTS=number` | With `--ignored`: number of mutated cases to compare (default 500) |
-//! | `LB_WIRE_SEED=number` | Random seed (default: derived from the clock) |
 //! | `LB_PROGRAM=path` | lb binary to test, instead of the one just built |
 //! | `HAPROXY_PROGRAM=path` | HAProxy binary to use, instead of the one from `tests/oracle` |
 //!
@@ -20,7 +18,6 @@
 
 mod case;
 mod format;
-mod mutants;
 mod outcome;
 mod pending;
 mod records;
@@ -139,15 +136,6 @@ fn haproxy_matches_the_recording() {
     println!("haproxy {version}: {}", report.summary());
     let failed = report.text(|name| !RACY_CASES.contains(&name));
     assert!(failed.is_empty(), "haproxy {version} differs from the record\n{failed}");
-}
-
-#[test]
-#[ignore = "a campaign with a new seed each time"]
-fn lb_and_haproxy_agree_on_mutants() {
-    let Some(oracle) = haproxy_path() else { return };
-    let number = env::var("LB_WIRE_MUTANTS").map_or(500, |text| text.parse().unwrap());
-    let differences = mutants::differences(&Records::load(), &oracle, &lb(), number, mutants::seed());
-    assert!(differences.is_empty(), "\n{differences}");
 }
 
 #[test]

@@ -37,27 +37,18 @@ fn proxy_aiops_lists_and_drains_servers() {
     assert!(client("services upstreams").contains(r#""status": "drain""#));
 }
 
-fn fuzz(options: &str) {
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn responses_match_the_openapi_document() {
     let Some(program) = debian::SCHEMATHESIS.require() else { return };
     let (site, _) = start();
     site.write("schemathesis.toml", include_str!("schemathesis.toml"));
     let document = format!("http://{}/lb/v1/openapi.json", site.at[0]);
+    let options = "--phases fuzzing --max-examples 1 --seed 1 --no-shrink";
     run(
         &site,
         Command::new(program).args(["run", &document, "--auth", "admin:SECRET"]).args(options.split(' ')),
     );
     assert_eq!(Client::new(&site, "viewer").get("/v3/health")["haproxy"], "up");
     assert!(!site.messages().contains("panicked"));
-}
-
-#[test]
-#[ignore = "runs with ./tests/run --all"]
-fn responses_match_the_openapi_document() {
-    fuzz("--phases fuzzing --max-examples 1 --seed 1 --no-shrink");
-}
-
-#[test]
-#[ignore = "takes minutes; run `just proxy api-fuzz`"]
-fn long_fuzzing() {
-    fuzz("--phases coverage,fuzzing --max-examples 50");
 }

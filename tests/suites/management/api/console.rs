@@ -368,7 +368,7 @@ fn poll_of_a_removed_user_gets_no_challenge() {
 }
 
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "a measurement: `just bench report LB management`"]
 fn first_view_with_10000_servers() {
     let Some(console) = Browser::start().map(Console) else { return };
     let backends: String =

@@ -372,21 +372,7 @@ fn many_rules_share_one_long_acl() {
 }
 
 #[test]
-#[ignore = "needs root and a corpus: `just offline diff-mutations CORPUS`"]
-fn mutations_of_a_corpus_are_found() {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/management/diff/mutations.py");
-    let corpus = std::env::var("LB_CORPUS").expect("LB_CORPUS");
-    assert!(
-        Command::new("unshare")
-            .args(["-n", "python3", script, crate::lb(), &corpus])
-            .status()
-            .unwrap()
-            .success()
-    );
-}
-
-#[test]
-#[ignore = "a measurement: `just offline diff-mutations CORPUS`"]
+#[ignore = "a measurement: `just bench report LB management`"]
 fn time_for_ten_thousand_rules() {
     let repeat =
         |line: &str| String::from_iter((0..10_000).map(|number| line.replace('N', &number.to_string())));

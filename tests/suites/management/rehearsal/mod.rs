@@ -127,7 +127,7 @@ fn rehearsals_agree_with_the_running_proxy() {
     let output = Command::new(python)
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/management/rehearsal/agreement"))
         .arg(crate::lb())
-        .args(["random", "20", "0", network.strip_suffix(".0").unwrap()])
+        .args(["20", "0", network.strip_suffix(".0").unwrap()])
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));

@@ -51,7 +51,7 @@ def lines(headers):
     return [f"{name.lower()}: {value.strip()}" for name, value in headers if name.lower() not in HOP_HEADERS]
 
 
-def observe(request, preamble=b""):
+def observe(request):
     """Sends a request, which has the form of a test case, and returns what both sides have received."""
     scheme, host, port, path = re.fullmatch(r"(\w+)://([^/]*):(\d+)(.*)", request["url"]).groups()
     Server.seen, Server.response = {}, request["response"]
@@ -59,7 +59,6 @@ def observe(request, preamble=b""):
     with contextlib.ExitStack() as stack, contextlib.suppress(OSError, http.client.HTTPException):
         to, source = (request["destination"], port), (request["source"], 0)
         stream = stack.enter_context(socket.create_connection(to, TIMEOUT, source))
-        stream.sendall(preamble)
         if scheme == "https":
             stream = stack.enter_context(TLS.wrap_socket(stream, server_hostname=host))
         stream.sendall("\r\n".join(head).encode())
@@ -71,8 +70,8 @@ def observe(request, preamble=b""):
 
 
 @contextlib.contextmanager
-def running(file, env=None):
-    with subprocess.Popen([LB, "-W", "-db", "-f", file], env=env, stdout=subprocess.DEVNULL,
+def running(file):
+    with subprocess.Popen([LB, "-W", "-db", "-f", file], stdout=subprocess.DEVNULL,
                           stderr=subprocess.PIPE, text=True, errors="replace") as process:
         try:
             messages = ""
@@ -86,8 +85,8 @@ def running(file, env=None):
             process.terminate()
 
 
-def lb(*words, env=None):
-    return subprocess.run([LB, *words], env=env, capture_output=True, text=True, errors="replace")
+def lb(*words):
+    return subprocess.run([LB, *words], capture_output=True, text=True, errors="replace")
 
 
 def report(name, request, differences):
@@ -97,7 +96,7 @@ def report(name, request, differences):
         print(name, request, *differences, sep="\n    ", flush=True)
 
 
-def explain(file, request, seen, env=None, supplied=()):
+def explain(file, request, seen, supplied=()):
     """Lists the differences between `lb explain` and an observation."""
     words = [f"--src={request['source']}", f"--dst={request['destination']}", "-X", request["method"]]
     words += [f"--header={line}" for line in request["headers"]] + [f"--status={request['response']['status']}"]
@@ -105,7 +104,7 @@ def explain(file, request, seen, env=None, supplied=()):
     words += [f"--via={request['source']}"]
     words += ["-d", request["body"]] if "body" in request else []
     words += [f"--assume={name}={value}" for name, value in request.get("assume", {}).items()]
-    done = lb("explain", "--json", "-f", file, *words, *supplied, request["url"], env=env)
+    done = lb("explain", "--json", "-f", file, *words, *supplied, request["url"])
     if done.returncode:
         return [done.stderr]
     result = json.loads(done.stdout)
@@ -118,7 +117,7 @@ def explain(file, request, seen, env=None, supplied=()):
         return totals.update(["answers that assume other traffic"])
     if len(servers) > 1 and seen.get("server") in servers and not supplied:
         others = [f"--assume=srv_is_up({server})=0" for server in servers if server != seen["server"]]
-        return explain(file, request, seen, env, others)
+        return explain(file, request, seen, others)
     # A TLS client cannot read a cleartext 400.
     if result["reason"].startswith("The client speaks TLS"):
         result["status"] = None

@@ -16,14 +16,6 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// Paths that the clients request in rotation.
 const PATHS: [&str; 2] = ["/", "/api/notes?limit=5"];
 
-/// Error message for a truncated response.
-const TRUNCATED: &str = "truncated response";
-
-/// Returns whether `failure` is a truncated response.
-pub fn is_truncated(failure: &str) -> bool {
-    failure.contains(TRUNCATED)
-}
-
 #[derive(Default)]
 struct Shared {
     served: AtomicUsize,
@@ -129,7 +121,7 @@ fn request(site: SocketAddr, path: &str, kept: &mut Option<BufReader<TcpStream>>
     }
 
     let mut body = vec![0; length];
-    connection.read_exact(&mut body).map_err(|error| io::Error::new(error.kind(), TRUNCATED))?;
+    connection.read_exact(&mut body).map_err(|error| io::Error::new(error.kind(), "truncated response"))?;
     if keep_alive {
         *kept = Some(connection);
     }

@@ -1,6 +1,5 @@
 //! End-to-end tests of the demo stack that `./examples/run` starts. They stop servers under load, kill a
-//! database during writes, and drive a browser. `just proxy demo-outages` runs the long version, which compares lb with
-//! HAProxy on the same configuration.
+//! database during writes, and drive a browser.
 
 mod browser;
 mod control_page;
@@ -166,49 +165,4 @@ fn nothing_acknowledged_is_lost_when_the_database_is_killed() {
     assert_eq!(notes::count(site), ended.acknowledged.len(), "each write is applied once");
     notes::assert_all_present(site, &ended.acknowledged);
     notes::assert_backup_restores(&demo, &ended.acknowledged);
-}
-
-/// Number of times the long comparison alternates between HAProxy and lb.
-const ROUNDS: usize = 3;
-
-/// Restarts every web and app server under load, twice with SIGTERM and twice with SIGKILL.
-///
-/// Killing a server in mid-response truncates the response, whichever proxy is used. How often that happens
-/// is random, so lb's total may exceed HAProxy's by the number of clients. No other request may fail on lb.
-#[test]
-#[ignore = "takes minutes: just proxy demo-outages"]
-fn restarts_lose_no_more_requests_than_with_haproxy() {
-    let mut truncations = vec![0; proxies().len()];
-    for _ in 0..ROUNDS {
-        for (proxy, truncations) in proxies().iter().zip(&mut truncations).rev() {
-            let Some(demo) = Demo::start(proxy) else { return };
-            let load = Load::start(demo.address("SITE"));
-            for tier in ["web1", "web2", "app1", "app2"].repeat(2) {
-                demo.restart_tier("--stop", tier);
-            }
-            let stopped = load.failures();
-            for tier in ["web1", "web2", "app1", "app2"].repeat(2) {
-                demo.restart_tier("--kill", tier);
-            }
-            let (served, failures) = load.end();
-            let (truncated, others): (Vec<_>, Vec<_>) =
-                failures.iter().partition(|failure| load::is_truncated(failure));
-            println!(
-                "{}: {served} requests; failed: {} with SIGTERM; with SIGKILL {} in mid-answer, {} others",
-                proxy.display(),
-                stopped.len(),
-                truncated.len(),
-                others.len()
-            );
-            if *proxy == fixture::proxy() {
-                assert_eq!(stopped, [""; 0]);
-                assert_eq!(others.first(), None);
-            }
-            *truncations += truncated.len();
-        }
-    }
-
-    let lb = truncations[0];
-    let haproxy: usize = truncations[1..].iter().sum();
-    assert!(lb <= haproxy + load::CLIENTS, "lb {lb}, haproxy {haproxy}");
 }

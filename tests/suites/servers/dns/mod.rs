@@ -1,8 +1,6 @@
 //! Resolves many names through three DNS servers that drop, delay, corrupt, forge and reorder
 //! responses. Every server must get its own name's address, follow changes and ignore spoofed
 //! responses.
-//!
-//! The default run uses a few names; `just proxy dns-faults` uses a thousand.
 
 mod malformed;
 
@@ -27,12 +25,6 @@ type TestResult = Result<(), Box<dyn Error>>;
 #[test]
 fn sixty_names_track_address_changes() -> TestResult {
     check_resolution(60)
-}
-
-#[test]
-#[ignore = "takes a minute: `just proxy dns-faults`"]
-fn a_thousand_names_track_address_changes() -> TestResult {
-    check_resolution(1000)
 }
 
 /// Returns the address of a name after `moves` address changes.

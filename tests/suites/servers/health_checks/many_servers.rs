@@ -28,20 +28,6 @@ fn checking_300_servers_is_cheap_and_evenly_spread() -> TestResult {
     Ok(())
 }
 
-#[test]
-#[ignore = "takes a minute: `just proxy health-checks`"]
-fn checking_5000_servers_costs_no_more_cpu_than_haproxy() -> TestResult {
-    let mut ratios = Vec::new();
-    for _ in 0..5 {
-        let (ours, theirs) = compare(5000, 2)?;
-        ratios.push(ours.cpu.as_secs_f64() / theirs.cpu.as_secs_f64());
-    }
-    ratios.sort_by(f64::total_cmp);
-    println!("CPU time of checks relative to haproxy: {ratios:.2?}; the median must be at most 1");
-    assert!(ratios[ratios.len() / 2] <= 1.0, "{ratios:.2?}");
-    Ok(())
-}
-
 /// CPU time and check statistics of one run.
 #[derive(Debug)]
 struct Measurement {

@@ -1,6 +1,5 @@
 //! Health check tests, compared with HAProxy 3.2 if available: a server killed under load, email
-//! alerts, and large numbers of checked servers. The default run uses small sizes; `just proxy health-checks`
-//! uses the full ones.
+//! alerts, and large numbers of checked servers.
 
 mod email;
 mod interim_responses;

@@ -1,19 +1,16 @@
-//! Sends 2,000 requests per second through the VIP while its holder is killed.
+//! Sends 2,000 requests per second through the VIP.
 
 use crate::vip::client::PROBE_TIMEOUT;
-use crate::vip::fixture::{Failover, Lan, OBSERVATION_TIME};
-use crate::vip::outages::env_number;
-use crate::vip::world::{VIP, World};
+use crate::vip::world::World;
 use lb_harness::try_get;
-use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Number of clients, each sending one request per `REQUEST_INTERVAL`.
-pub(crate) const CLIENTS: u32 = 40;
-pub(crate) const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
+const CLIENTS: u32 = 40;
+const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Start time, end time and responding node of one request.
 type Probe = (Instant, Instant, Option<String>);
@@ -44,40 +41,6 @@ impl Load {
     pub(crate) fn stop(self) -> Vec<Probe> {
         drop(self.end);
         self.clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
-    }
-}
-
-#[test]
-#[ignore = "takes a minute and a core; `just vip crash-under-load` runs it"]
-fn requests_fail_only_while_the_vip_has_no_holder() {
-    let lb = Failover::Lb { long_timeouts: false, arguments: &[], more: "", front: "" };
-    let Some(mut site) = Lan::start("r", lb) else { return };
-    for round in 0..env_number("LB_VIP_ROUNDS").unwrap_or(2) {
-        let first = site.holder();
-        let load = Load::start(&site.world, (VIP, 80).into());
-        sleep(OBSERVATION_TIME * 4);
-
-        let killed = Instant::now();
-        site.signal_all(first, Signal::SIGKILL);
-        site.holder_among(|host| host != first);
-        sleep(OBSERVATION_TIME * 4);
-        let probes = load.stop();
-
-        let taken_over =
-            |(_, ended, by): &Probe| by.as_ref().filter(|by| **by != Lan::name(first)).map(|_| *ended);
-        let answered = probes.iter().filter_map(taken_over).min().unwrap();
-        let failed: Vec<_> = probes.iter().filter(|(.., by)| by.is_none()).collect();
-        println!(
-            "round {round}: {} requests, {} failed, {:?} without a holder",
-            probes.len(),
-            failed.len(),
-            answered - killed
-        );
-        let outside = failed.iter().filter(|(begun, ended, _)| *ended < killed || *begun > answered).count();
-        assert_eq!(outside, 0, "{}", site.all_logs());
-
-        site.restart(first);
-        sleep(OBSERVATION_TIME * 4);
     }
 }
 

@@ -1,1 +1,0 @@
-../../suites/management/rehearsal/corpus.py
