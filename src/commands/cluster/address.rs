@@ -6,10 +6,10 @@ use haproxy_cfg_parser::model::{Address, Config, Host};
 use lb_vip::kernel::InterfaceAddress;
 use lb_vip::pair::{PROBE_INTERVAL, PROBES_PER_SWEEP, Probe, ProbeEvent, Prober};
 use lb_vip::tie_breaker;
+use lb_wire::net::routes::{ip_of, source_for};
 use nix::ifaddrs::getifaddrs;
-use nix::sys::socket::SockaddrStorage;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
 pub(super) const DEFAULT_PORT: u16 = 7000;
 /// Number of ports from [`DEFAULT_PORT`] on that `init` tries.
@@ -56,15 +56,6 @@ impl Requested {
         let network = Network::read();
         if network.is_unstable(source) { network.source_for(peer).ok_or(NEEDS_ADDRESS) } else { Ok(source) }
     }
-}
-
-/// Returns the local address from which the kernel would reach `ip`. Sends nothing.
-fn source_for(ip: IpAddr) -> io::Result<IpAddr> {
-    const DISCARD_PORT: u16 = 9;
-    let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0))?;
-    socket.connect((ip, DISCARD_PORT))?;
-    Ok(socket.local_addr()?.ip())
 }
 
 fn try_bind(address: SocketAddr) -> io::Result<()> {
@@ -114,11 +105,8 @@ pub(super) fn free_port(ip: IpAddr, config: &Config, vips: &[IpAddr]) -> Option<
 
 /// Fails if `vip` is an address of this machine, which another program then manages.
 pub(super) fn require_absent(vip: IpAddr) -> Result<(), String> {
-    let is_vip = |address: SockaddrStorage| {
-        address.as_sockaddr_in().is_some_and(|own| own.ip() == vip)
-            || address.as_sockaddr_in6().is_some_and(|own| own.ip() == vip)
-    };
-    match getifaddrs().into_iter().flatten().find(|entry| entry.address.is_some_and(is_vip)) {
+    match getifaddrs().into_iter().flatten().find(|entry| entry.address.as_ref().and_then(ip_of) == Some(vip))
+    {
         Some(entry) => Err(format!(
             "{vip} is already an address of {}. Stop the program that manages it, or remove it.",
             entry.interface_name.split(':').next().unwrap_or_default()

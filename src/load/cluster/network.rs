@@ -1,23 +1,19 @@
 //! A snapshot of this machine's addresses and routes, and the selection of interfaces and addresses from it.
 
+use lb_wire::net::routes::{self, Route, Subnet, ip_of};
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
-use nix::sys::socket::SockaddrStorage;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::Read;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 /// Maximum number of bytes read from a table in `/proc/net`. A router can have a million routes.
 const MAX_TABLE_SIZE: u64 = 4 << 20;
-/// `RTF_REJECT` and `RTF_LOCAL`: the route leads to no other machine.
-const UNUSABLE_ROUTE: u32 = 0x200 | 0x8000_0000;
 /// `IFA_F_TEMPORARY`, `IFA_F_DADFAILED` and `IFA_F_DEPRECATED`.
 const UNSTABLE_ADDRESS: u32 = 0x01 | 0x08 | 0x20;
 /// Shortest prefix of a route to a LAN. Tunnels replace the default route with shorter ones.
-const MIN_LAN_PREFIX: u32 = 8;
+const MIN_LAN_PREFIX: u8 = 8;
 
 /// The interfaces other than the loopback interface, with their addresses and the routes of the main table.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -27,26 +23,11 @@ pub(crate) struct Network {
     routes: Vec<Route>,
 }
 
-/// An address with a prefix length, on an interface.
-#[derive(Debug, Serialize, Deserialize)]
-struct Subnet {
-    interface: String,
-    ip: IpAddr,
-    prefix: u32,
-}
-
 #[derive(Debug, Serialize, Deserialize)]
 struct LocalAddress {
     subnet: Subnet,
     /// False for an IPv6 address that the kernel will remove, such as a temporary one (RFC 8981).
     is_stable: bool,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-struct Route {
-    destination: Subnet,
-    gateway: Option<IpAddr>,
-    metric: u32,
 }
 
 /// The interface that a node has selected for a VIP.
@@ -57,24 +38,10 @@ pub(crate) struct Placement {
     pub(super) is_in_subnet: bool,
 }
 
-impl Subnet {
-    fn contains(&self, ip: IpAddr) -> bool {
-        common_prefix(self.ip, ip).is_some_and(|length| length >= self.prefix)
-    }
-}
-
-impl Route {
-    /// Creates a route. The kernel lists an unspecified `gateway` for a directly connected network.
-    fn new(destination: Subnet, gateway: IpAddr, metric: u32) -> Self {
-        let gateway = if gateway.is_unspecified() { None } else { Some(gateway) };
-        Self { destination, gateway, metric }
-    }
-}
-
 impl Network {
     /// Reads the kernel's tables. One that is unreadable counts as empty.
     pub(crate) fn read() -> Self {
-        let unstable = unstable_addresses(&read_table("/proc/net/if_inet6"));
+        let unstable = unstable_addresses(&routes::read_table("/proc/net/if_inet6", MAX_TABLE_SIZE));
         let mut network = Self::default();
         for entry in getifaddrs().into_iter().flatten() {
             if entry.flags.contains(InterfaceFlags::IFF_LOOPBACK) {
@@ -83,20 +50,19 @@ impl Network {
             // An IPv4 address has its label, such as `eth0:1`, in place of the interface's name.
             let interface = entry.interface_name.split(':').next().unwrap_or_default().to_owned();
             network.interfaces.insert(interface.clone());
-            if let Some(ip) = entry.address.and_then(ip_of)
-                && let Some(mask) = entry.netmask.and_then(ip_of)
+            if let Some(ip) = entry.address.as_ref().and_then(ip_of)
+                && let Some(mask) = entry.netmask.as_ref().and_then(ip_of)
             {
                 let prefix = match mask {
                     IpAddr::V4(mask) => mask.to_bits().count_ones(),
                     IpAddr::V6(mask) => mask.to_bits().count_ones(),
                 };
-                let subnet = Subnet { interface, ip, prefix };
+                let subnet = Subnet { interface, ip, prefix: prefix as u8 };
                 network.addresses.push(LocalAddress { subnet, is_stable: !unstable.contains(&ip) });
             }
         }
 
-        let tables = read_table("/proc/net/route") + "\n" + &read_table("/proc/net/ipv6_route");
-        let routes = tables.lines().filter_map(parse_route);
+        let routes = routes::read(MAX_TABLE_SIZE).into_iter();
         network.routes =
             routes.filter(|route| network.interfaces.contains(&route.destination.interface)).collect();
         network
@@ -173,7 +139,7 @@ impl Network {
         let usable = usable.filter(|own| own.ip.is_ipv4() == peer.is_ipv4() && !is_link_local(own.ip));
         // Prefer the route's interface, then the next hop's subnet, then the longest common prefix.
         let best = usable.min_by_key(|own| {
-            let closeness = common_prefix(own.ip, peer).map(|length| length.min(own.prefix));
+            let closeness = common_prefix(own.ip, peer).map(|length| length.min(own.prefix.into()));
             (own.interface != route.destination.interface, !own.contains(next_hop), Reverse(closeness))
         });
         best.map(|own| own.ip)
@@ -201,54 +167,15 @@ pub(super) fn is_link_local(ip: IpAddr) -> bool {
     }
 }
 
-fn ip_of(address: SockaddrStorage) -> Option<IpAddr> {
-    let v4 = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
-    v4.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
-}
-
-fn read_table(path: &str) -> String {
-    let mut bytes = Vec::new();
-    // A missing table, as on a machine without IPv6, counts as empty.
-    let _ = File::open(path).and_then(|file| file.take(MAX_TABLE_SIZE).read_to_end(&mut bytes));
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
-fn hex(text: &str) -> Option<u32> {
-    u32::from_str_radix(text, 16).ok()
-}
-
-fn hex_ipv6(text: &str) -> Option<IpAddr> {
-    Some(IpAddr::V6(Ipv6Addr::from(u128::from_str_radix(text, 16).ok()?)))
-}
-
 /// Lists the temporary, deprecated and duplicate addresses in `/proc/net/if_inet6`.
 fn unstable_addresses(table: &str) -> Vec<IpAddr> {
     let parse = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        [ip, _, _, _, flags, _] if hex(flags)? & UNSTABLE_ADDRESS != 0 => hex_ipv6(ip),
+        [ip, _, _, _, flags, _] if u32::from_str_radix(flags, 16).ok()? & UNSTABLE_ADDRESS != 0 => {
+            Some(IpAddr::V6(u128::from_str_radix(ip, 16).ok()?.into()))
+        }
         _ => None,
     };
     table.lines().filter_map(parse).collect()
-}
-
-/// Parses a line of `/proc/net/route` or `/proc/net/ipv6_route`.
-fn parse_route(line: &str) -> Option<Route> {
-    let ipv4 = |text: &str| Some(IpAddr::V4(Ipv4Addr::from(hex(text)?.to_ne_bytes())));
-    let columns: Vec<_> = line.split_whitespace().collect();
-    let (route, flags) = match columns[..] {
-        [name, net, via, flags, _, _, metric, mask, _, _, _] => {
-            let destination =
-                Subnet { interface: name.to_owned(), ip: ipv4(net)?, prefix: hex(mask)?.count_ones() };
-            (Route::new(destination, ipv4(via)?, metric.parse().unwrap_or(u32::MAX)), flags)
-        }
-        [net, prefix, _, _, via, metric, _, _, flags, name] => {
-            let destination = Subnet { interface: name.to_owned(), ip: hex_ipv6(net)?, prefix: hex(prefix)? };
-            (Route::new(destination, hex_ipv6(via)?, hex(metric)?), flags)
-        }
-        _ => return None,
-    };
-
-    let is_usable = hex(flags)? & UNUSABLE_ROUTE == 0;
-    is_usable.then_some(route)
 }
 
 #[cfg(test)]

@@ -10,10 +10,10 @@ use lb_proxy::compile::Plan;
 use lb_proxy::model::check::script::Action;
 use lb_proxy::model::check::{CheckSpec, Method};
 use lb_vip::kernel::internal_bridges;
-use lb_wire::net::ServerAddress;
+use lb_wire::net::{ServerAddress, routes};
 use std::collections::{HashMap, HashSet};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -120,7 +120,7 @@ impl Locality {
         let (source, expiry) = self.sources.entry(ip).or_default();
         if now >= *expiry {
             // Losing the route does not change where the server is.
-            *source = route_source(ip).ok().or(*source);
+            *source = routes::source_for(ip).ok().or(*source);
             *expiry = now + CACHE_TTL;
         }
         source.filter(|source| !self.vips.contains(source) && !self.anycast.contains(source))
@@ -167,15 +167,6 @@ fn is_link_local_or_wildcard(ip: IpAddr) -> bool {
     is_link_local || ip.is_unspecified()
 }
 
-/// Returns the source address of the route to `ip`. Connecting a UDP socket sends nothing.
-fn route_source(ip: IpAddr) -> io::Result<IpAddr> {
-    const DISCARD_PORT: u16 = 9;
-    let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0))?;
-    socket.connect((ip, DISCARD_PORT))?;
-    Ok(socket.local_addr()?.ip())
-}
-
 /// Returns whether `source` is on a bridge that has neither an uplink nor the cluster address `node`.
 fn is_on_internal_bridge(source: IpAddr, node: IpAddr) -> io::Result<bool> {
     let bridges = internal_bridges()?;
@@ -186,11 +177,9 @@ fn is_on_internal_bridge(source: IpAddr, node: IpAddr) -> io::Result<bool> {
     let mut interfaces = HashMap::new();
     for entry in nix::ifaddrs::getifaddrs()? {
         let Some(address) = entry.address else { continue };
-        let v4 = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
-        let ip = v4.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())));
         // An address with a label is listed under `INTERFACE:LABEL`.
         let name = entry.interface_name.split(':').next().unwrap_or_default().to_owned();
-        if let Some(ip) = ip {
+        if let Some(ip) = routes::ip_of(&address) {
             interfaces.insert(ip, name);
         }
     }

@@ -9,6 +9,7 @@
 
 use super::netlink::{MessageBuffer, Socket, attributes};
 use super::nftables::{TCP, octets};
+use lb_wire::net::routes::ip_of;
 use nix::sys::socket::SockProtocol;
 use std::collections::BTreeSet;
 use std::io;
@@ -223,11 +224,7 @@ pub(super) fn tracks_connections() -> bool {
 }
 
 pub(super) fn own_addresses() -> io::Result<BTreeSet<IpAddr>> {
-    let addresses = nix::ifaddrs::getifaddrs()?.filter_map(|entry| {
-        let address = entry.address?;
-        let ipv4 = address.as_sockaddr_in().map(|address| IpAddr::from(address.ip()));
-        ipv4.or_else(|| address.as_sockaddr_in6().map(|address| address.ip().into()))
-    });
+    let addresses = nix::ifaddrs::getifaddrs()?.filter_map(|entry| ip_of(&entry.address?));
     Ok(addresses.collect())
 }
 

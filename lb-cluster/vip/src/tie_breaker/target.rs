@@ -1,7 +1,8 @@
 //! Tests one path to the tie-breaker: by ping and, because routers limit or filter pings, by ARP or NDP.
 
-use super::topology::{Link, Mac, Path, ip_of};
+use super::topology::{Link, Mac, Path};
 use crate::kernel::frames;
+use lb_wire::net::routes::ip_of;
 use nix::sys::socket::{SockaddrStorage, recvfrom};
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 use std::io;

@@ -1,15 +1,16 @@
 //! Looks up the local interfaces and the path to the tie-breaker, which may change while lb runs.
 
 use crate::kernel::InterfaceAddress;
+use lb_wire::net::routes::{self, Route, ip_of};
 use nix::net::if_::InterfaceFlags;
 use std::collections::{BTreeMap, HashSet};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 pub(super) type Mac = [u8; 6];
 
-/// `RTF_REJECT`, the flag of `unreachable` and `prohibit` routes.
-const REJECT: u32 = 0x200;
+/// Maximum number of bytes read from a routing table. The default route may follow all routes of the Internet.
+const MAX_TABLE_SIZE: u64 = 256 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Link {
@@ -58,7 +59,7 @@ impl Lookup {
     pub(super) fn run(&self) -> io::Result<Topology> {
         let mut paths = Vec::new();
         if self.is_pair {
-            paths = select_paths(&routes(), self.interface.as_deref(), self.tie_breaker);
+            paths = select_paths(&routes::read(MAX_TABLE_SIZE), self.interface.as_deref(), self.tie_breaker);
         }
         Ok(Topology { links: links(&self.vips)?, paths })
     }
@@ -87,44 +88,8 @@ pub(super) fn links(vips: &HashSet<IpAddr>) -> io::Result<BTreeMap<String, Link>
 
 /// Returns the interface and the gateway of each default route.
 pub(super) fn default_gateways() -> Vec<(String, IpAddr)> {
-    routes().into_iter().filter(Route::is_default).map(|route| (route.interface, route.gateway)).collect()
-}
-
-fn routes() -> Vec<Route> {
-    let read = |file| std::fs::read_to_string(file).unwrap_or_default();
-    parse_routes(&read("/proc/net/route"), &read("/proc/net/ipv6_route"))
-}
-
-pub(super) fn ip_of(address: &nix::sys::socket::SockaddrStorage) -> Option<IpAddr> {
-    let v4 = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
-    v4.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
-}
-
-#[derive(Debug)]
-struct Route {
-    destination: IpAddr,
-    prefix: u32,
-    /// The unspecified address for a directly connected network.
-    gateway: IpAddr,
-    interface: String,
-}
-
-impl Route {
-    fn is_default(&self) -> bool {
-        self.prefix == 0 && !self.gateway.is_unspecified()
-    }
-
-    fn contains(&self, ip: IpAddr) -> bool {
-        match (self.destination, ip) {
-            (IpAddr::V4(net), IpAddr::V4(ip)) => {
-                (net.to_bits() ^ ip.to_bits()).leading_zeros() >= self.prefix
-            }
-            (IpAddr::V6(net), IpAddr::V6(ip)) => {
-                (net.to_bits() ^ ip.to_bits()).leading_zeros() >= self.prefix
-            }
-            _ => false,
-        }
-    }
+    let defaults = routes::read(MAX_TABLE_SIZE).into_iter().filter(|route| route.destination.prefix == 0);
+    defaults.filter_map(|route| Some((route.destination.interface, route.gateway?))).collect()
 }
 
 /// Selects the paths to `tie_breaker`, or else to a default gateway. Uses another interface than the VIP's only if
@@ -135,20 +100,22 @@ fn select_paths(routes: &[Route], interface: Option<&str>, tie_breaker: Option<I
         return vec![Path { ip, interface: "lo".to_owned(), is_neighbour: false }];
     }
 
-    let is_elsewhere = |route: &Route| interface.is_some_and(|name| name != route.interface);
+    let is_elsewhere = |route: &Route| interface.is_some_and(|name| name != route.destination.interface);
     let is_usable = |route: &&Route| match tie_breaker {
-        Some(ip) => route.contains(ip),
-        None => route.is_default(),
+        Some(ip) => route.destination.contains(ip),
+        None => route.destination.prefix == 0 && route.gateway.is_some(),
     };
     let usable = routes.iter().filter(is_usable);
-    let best = usable.min_by_key(|route| (is_elsewhere(route), std::cmp::Reverse(route.prefix)));
+    let best = usable.min_by_key(|route| (is_elsewhere(route), std::cmp::Reverse(route.destination.prefix)));
 
     let mut paths = Vec::new();
-    if let Some(route) = best {
+    if let Some(route) = best
+        && let Some(ip) = tie_breaker.or(route.gateway)
+    {
         paths.push(Path {
-            ip: tie_breaker.unwrap_or(route.gateway),
-            interface: route.interface.clone(),
-            is_neighbour: route.gateway.is_unspecified() || tie_breaker.is_none_or(|ip| ip == route.gateway),
+            ip,
+            interface: route.destination.interface.clone(),
+            is_neighbour: route.gateway.is_none_or(|gateway| gateway == ip),
         });
     }
     // Policy routing may reach the tie-breaker through the VIP's interface although the main table does not.
@@ -159,35 +126,6 @@ fn select_paths(routes: &[Route], interface: Option<&str>, tie_breaker: Option<I
         paths.push(Path { ip, interface: name.to_owned(), is_neighbour: false });
     }
     paths
-}
-
-/// Parses `/proc/net/route` and `/proc/net/ipv6_route`, which list equal destinations by ascending metric.
-fn parse_routes(ipv4: &str, ipv6: &str) -> Vec<Route> {
-    ipv4.lines().chain(ipv6.lines()).filter_map(parse_route).collect()
-}
-
-/// Parses a line of either file, which differ in their number of columns. Skips routes that reject packets.
-fn parse_route(line: &str) -> Option<Route> {
-    let hex = |text: &str| u32::from_str_radix(text, 16).ok();
-    let v4 = |text: &str| Some(IpAddr::V4(Ipv4Addr::from(hex(text)?.to_ne_bytes())));
-    let v6 = |text: &str| Some(IpAddr::V6(Ipv6Addr::from(u128::from_str_radix(text, 16).ok()?)));
-
-    let columns: Vec<&str> = line.split_whitespace().collect();
-    match columns[..] {
-        [name, net, via, flags, _, _, _, mask, _, _, _] if hex(flags)? & REJECT == 0 => Some(Route {
-            destination: v4(net)?,
-            prefix: hex(mask)?.count_ones(),
-            gateway: v4(via)?,
-            interface: name.to_owned(),
-        }),
-        [net, prefix, _, _, via, _, _, _, flags, name] if hex(flags)? & REJECT == 0 => Some(Route {
-            destination: v6(net)?,
-            prefix: hex(prefix)?,
-            gateway: v6(via)?,
-            interface: name.to_owned(),
-        }),
-        _ => None,
-    }
 }
 
 #[cfg(test)]
@@ -205,7 +143,8 @@ mod tests {
         let any = "0".repeat(32);
         let ipv6 = format!("{any} 00 {any} 00 fe800000000000000000000000000001 00000400 1 0 00000003 eth2\n");
         let interface = Some(interface).filter(|name| !name.is_empty());
-        let paths = select_paths(&parse_routes(&ipv4, &ipv6), interface, tie_breaker.parse().ok());
+        let routes = Vec::from_iter(ipv4.lines().chain(ipv6.lines()).filter_map(routes::parse));
+        let paths = select_paths(&routes, interface, tie_breaker.parse().ok());
         paths.iter().map(|path| format!("{} {} {}", path.ip, path.interface, path.is_neighbour)).collect()
     }
 

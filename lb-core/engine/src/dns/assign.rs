@@ -3,6 +3,7 @@
 use super::cache;
 use haproxy_cfg_parser::model::ResolveOptions;
 use lb_proxy::model::resolve::Service;
+use lb_wire::net::routes::network_contains;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Instant;
@@ -26,7 +27,7 @@ pub(super) fn address(
         if !options.allow_duplicates && !free {
             continue;
         }
-        let preferred = options.networks.iter().any(|&(network, bits)| contains(network, bits, ip));
+        let preferred = options.networks.iter().any(|&(network, bits)| network_contains(network, bits, ip));
         let score = (preferred, free, current == Some(ip));
         if best.is_none_or(|(best_score, _)| score > best_score) {
             best = Some((score, ip));
@@ -47,19 +48,6 @@ pub(super) fn additional_address(
     let first = options.prefer_ipv4;
     address(of_family(first), current, &is_taken, options)
         .or_else(|| address(of_family(!first), current, &is_taken, options))
-}
-
-/// Returns whether `ip` is in the network `network`/`bits`.
-fn contains(network: IpAddr, bits: u8, ip: IpAddr) -> bool {
-    let (network, ip, width) = match (network, ip) {
-        (IpAddr::V4(network), IpAddr::V4(ip)) => {
-            (u128::from(network.to_bits()), u128::from(ip.to_bits()), 32)
-        }
-        (IpAddr::V6(network), IpAddr::V6(ip)) => (network.to_bits(), ip.to_bits(), 128),
-        _ => return false,
-    };
-    let shift = u32::from(width - bits.min(width));
-    network.checked_shr(shift).unwrap_or(0) == ip.checked_shr(shift).unwrap_or(0)
 }
 
 /// A change to a server's SRV record assignment. The number is the server's index.
@@ -172,15 +160,6 @@ mod tests {
         assert_eq!(additional_address(&service, Some(ip(2)), |_| false, &four), Some(ip(2)));
         assert_eq!(additional_address(&service, None, |one| one.is_ipv4(), &four), Some(six));
         assert_eq!(additional_address(&record(80), None, |_| false, &any), None);
-    }
-
-    #[test]
-    fn networks_hold_addresses() {
-        assert!(contains(ip(0), 8, ip(77)));
-        assert!(!contains(ip(0), 30, ip(4)));
-        assert!(contains(ip(0), 0, [9, 9, 9, 9].into()));
-        assert!(contains("::".parse().unwrap(), 0, "fe80::1".parse().unwrap()));
-        assert!(!contains("::".parse().unwrap(), 0, ip(1)));
     }
 
     fn record(port: u16) -> Service {

@@ -12,6 +12,7 @@ mod lazy;
 mod marking;
 mod probes;
 mod record_limit;
+pub mod routes;
 mod socket_options;
 mod tls;
 

@@ -24,12 +24,11 @@ mod virtual_server;
 
 use crate::cli::Fallible;
 use haproxy_cfg_parser::{Severity, Source, SystemWorld};
+use lb_wire::net::routes::ip_of;
 use machine::Machine;
-use nix::sys::socket::SockaddrStorage;
 use nodes::LocalAddress;
 use notes::{Notes, comment};
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::path::Path;
 
 pub(super) const USAGE: &str = "\
@@ -139,16 +138,12 @@ fn comment_out_rejected_lines(text: &str) -> Result<String, String> {
 }
 
 fn local_addresses() -> Vec<LocalAddress> {
-    let ip = |address: SockaddrStorage| {
-        let ipv4 = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
-        ipv4.or(address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
-    };
     let Ok(entries) = nix::ifaddrs::getifaddrs() else { return Vec::new() };
     entries
         .filter_map(|entry| {
             Some(LocalAddress {
-                ip: ip(entry.address?)?,
-                netmask: ip(entry.netmask?)?,
+                ip: ip_of(&entry.address?)?,
+                netmask: ip_of(&entry.netmask?)?,
                 interface: entry.interface_name,
             })
         })

@@ -2,6 +2,7 @@
 
 use crate::model::proxy::{Backend, ForwardFor, Frontend};
 use crate::serve::http::exchange::Run;
+use lb_wire::net::routes::network_contains;
 use std::io::Write;
 use std::net::IpAddr;
 
@@ -53,8 +54,9 @@ impl Run<'_> {
         let Some(option) = backend.or(frontend) else { return };
         let Some(address) = address else { return };
 
-        let excepts =
-            |option: &ForwardFor| option.except.iter().any(|(net, bits)| contains(*net, *bits, address));
+        let excepts = |option: &ForwardFor| {
+            option.except.iter().any(|(net, bits)| network_contains(*net, *bits, address))
+        };
         let excepted = frontend.is_some_and(excepts) || backend.is_some_and(excepts);
         // If both the frontend and the backend set `option forwardfor` (or both set `option originalto`),
         // `if-none` only applies if both specify it.
@@ -98,19 +100,6 @@ fn format_address(address: IpAddr, text: &mut [u8; 48]) -> &[u8] {
     &text[..length]
 }
 
-/// Returns whether `address` is in the network `net`/`bits`.
-fn contains(net: IpAddr, bits: u8, address: IpAddr) -> bool {
-    let (net, address, width) = match (net, address) {
-        (IpAddr::V4(net), IpAddr::V4(address)) => {
-            (u128::from(net.to_bits()), u128::from(address.to_bits()), 32)
-        }
-        (IpAddr::V6(net), IpAddr::V6(address)) => (net.to_bits(), address.to_bits(), 128),
-        _ => return false,
-    };
-    let shift = width - u32::from(bits).min(width);
-    shift >= 128 || (net >> shift) == (address >> shift)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,15 +110,5 @@ mod tests {
         for address in v4.chain([IpAddr::from([0xffff_u16; 8]), IpAddr::from([0_u16; 8])]) {
             assert_eq!(format_address(address, &mut [0; 48]), address.to_string().as_bytes());
         }
-    }
-
-    #[test]
-    fn network_contains_addresses_by_prefix() {
-        let ip = |text: &str| text.parse::<IpAddr>().unwrap_or(IpAddr::V4(0.into()));
-        assert!(contains(ip("10.0.0.0"), 8, ip("10.1.2.3")));
-        assert!(!contains(ip("10.0.0.0"), 8, ip("11.1.2.3")));
-        assert!(contains(ip("0.0.0.0"), 0, ip("11.1.2.3")));
-        assert!(contains(ip("::1"), 128, ip("::1")));
-        assert!(!contains(ip("::1"), 128, ip("127.0.0.1")));
     }
 }
