@@ -122,7 +122,7 @@ impl Secrets {
             value.escape_debug().to_string(),
             printable(value.as_bytes()),
             basic(value).trim_start_matches("Basic ").trim_end_matches('=').to_owned(),
-            value.bytes().map(|byte| format!("{byte:02X}")).collect(),
+            hex::encode_upper(value),
         ];
         if value.len() >= MIN_SECRET_LENGTH {
             self.lock().extend(forms.map(|form| (form, mask.to_owned())));

@@ -2,7 +2,6 @@
 //! "ssl_fc_cipherlist_bin", "ssl_fc_client_random", 3.2 "tune.ssl.keylog").
 
 use super::context::find_presented;
-use super::ocsp;
 use super::pair::CertifiedKey;
 use crate::sys;
 use openssl::error::ErrorStack;
@@ -162,7 +161,7 @@ fn completed_hello(state: &CaptureState, session: &SslRef) -> Option<CapturedHel
 fn cipher_names(session: &SslRef, ciphers: &[u8]) -> String {
     let name = |number: &[u8]| {
         let known = sys::library::cipher_name(session, number);
-        known.unwrap_or_else(|| format!("UNKNOWN({})", ocsp::hex(number, false)))
+        known.unwrap_or_else(|| format!("UNKNOWN({})", hex::encode(number)))
     };
     ciphers.chunks_exact(2).map(name).collect::<Vec<_>>().join(",")
 }

@@ -81,7 +81,6 @@ pub use endpoint::{Endpoint, EndpointError, EndpointUse};
 pub use failure::LibraryError;
 pub use failure::{Failure, HandshakeError};
 pub use list::CrtListLine;
-pub use ocsp::hex;
 pub use ocsp::text as response_text;
 pub use pair::CertifiedKey;
 pub use passphrase::{decrypt_key, has_encrypted_key};

@@ -92,11 +92,6 @@ pub(crate) fn parts(id: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     Some((name_hash.content, key_hash.content, serial.content))
 }
 
-/// Encodes bytes as hexadecimal.
-pub fn hex(bytes: &[u8], upper_case: bool) -> String {
-    bytes.iter().map(|byte| if upper_case { format!("{byte:02X}") } else { format!("{byte:02x}") }).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -106,6 +101,5 @@ mod tests {
         let id = b"\x30\x0f\x30\x02\x05\x00\x04\x02ab\x04\x02cd\x02\x01\x09";
         assert_eq!(parts(id), Some((&b"ab"[..], &b"cd"[..], &b"\x09"[..])));
         assert_eq!(parts(&id[..9]), None);
-        assert_eq!(hex(b"\x0a\xff", true), "0AFF");
     }
 }

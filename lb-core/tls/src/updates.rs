@@ -1,6 +1,6 @@
 //! Schedules OCSP response updates and records their results (manual 3.12.1 "ocsp-update").
 
-use super::ocsp::{self, hex};
+use super::ocsp;
 use super::pair::CertifiedKey;
 use super::store::Store;
 use crate::clock::unix_seconds;
@@ -137,7 +137,7 @@ impl Entry {
         let url = pair.certificate.ocsp_responders().ok()?.iter().next()?.to_string();
         let mut request = OcspRequest::new().ok()?;
         request.add_id(pair.ocsp_cert_id()?).ok()?;
-        let id = hex(&crate::sys::ocsp_id(&*pair.ocsp_cert_id()?)?, false);
+        let id = hex::encode(crate::sys::ocsp_id(&*pair.ocsp_cert_id()?)?);
         let request = request.to_der().ok()?;
         Some(Self {
             is_one_off: false,

@@ -14,7 +14,7 @@
 use crate::state::NodeId;
 use openssl::sha::sha256;
 use serde::{Deserialize, Serialize};
-use std::fmt::{self, Write};
+use std::fmt;
 
 /// Cluster-wide ID of a configuration push: the node that started it, and a number unique on that node.
 pub type PushId = (NodeId, u64);
@@ -32,12 +32,7 @@ pub struct Digest(String);
 impl Digest {
     /// Computes the digest of `text`.
     pub fn of(text: &[u8]) -> Self {
-        let mut hex = String::with_capacity(HEX_LENGTH);
-        for byte in sha256(text) {
-            // Writing to a string cannot fail.
-            let _ = write!(hex, "{byte:02x}");
-        }
-        Self(hex)
+        Self(hex::encode(sha256(text)))
     }
 
     /// Returns the digest in hexadecimal, which is safe as a file name. Returns `None` if a peer sent a malformed one.

@@ -88,11 +88,7 @@ pub(super) fn certificate(file: &str, chain: &[X509]) -> Certificate {
     let addresses: Vec<String> =
         names.iter().filter_map(|name| Some(ip(name.ipaddress()?)?.to_string())).collect();
 
-    let fingerprint = |digest| {
-        leaf.digest(digest)
-            .ok()
-            .map(|bytes| bytes.iter().map(|byte| format!("{byte:02X}")).collect::<String>())
-    };
+    let fingerprint = |digest| leaf.digest(digest).ok().map(hex::encode_upper);
     let algorithm = leaf.public_key().ok().and_then(|key| match key.id() {
         Id::RSA => Some(format!("RSA{}", key.bits())),
         Id::EC => Some(format!("EC{}", key.bits())),

@@ -55,9 +55,7 @@ fn encode(value: Sample<'_>) -> Vec<u8> {
         Sample::Bool(value) => value.to_string().into_bytes(),
         Sample::Int(value) => value.to_string().into_bytes(),
         Sample::Ip(value) => value.to_string().into_bytes(),
-        Sample::Bin(bytes) => {
-            bytes.iter().fold("x".to_owned(), |text, byte| text + &format!("{byte:02x}")).into_bytes()
-        }
+        Sample::Bin(bytes) => format!("x{}", hex::encode(bytes)).into_bytes(),
         Sample::Str(_) | Sample::Method(..) => {
             let mut out = vec![b'"'];
             for byte in value.into_bytes().iter() {

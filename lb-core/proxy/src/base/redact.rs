@@ -10,7 +10,7 @@ const HASH_LEN: usize = 4;
 /// Returns the start of what `sha256sum` prints for `text`.
 fn hash(text: &str) -> String {
     let digest = Sha256::digest(raw::bytes(text));
-    let digits: String = digest.iter().take(HASH_LEN).map(|byte| format!("{byte:02x}")).collect();
+    let digits = hex::encode(&digest[..HASH_LEN]);
     format!("sha256:{digits}")
 }
 

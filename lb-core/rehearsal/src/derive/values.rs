@@ -23,9 +23,7 @@ pub(super) fn values_around(matcher: &str, pattern: &str) -> Vec<Value> {
         "ip" => addresses(pattern).unwrap_or_default().into_iter().map(|ip| Whole(ip.to_string())).collect(),
         "reg" | "regm" => around_regex(pattern),
         "bin" => Vec::from_iter(
-            lb_proxy::base::sample::unhex(pattern.as_bytes())
-                .and_then(|bytes| String::from_utf8(bytes).ok())
-                .map(Whole),
+            hex::decode(pattern.as_bytes()).ok().and_then(|bytes| String::from_utf8(bytes).ok()).map(Whole),
         ),
         "beg" => vec![Prefix(same.clone()), Whole(same), Whole(suffixed), Whole(other_case)],
         "end" | "sub" | "dir" | "dom" => {

@@ -2,7 +2,7 @@
 //! commands).
 
 use super::super::certificate::{DnSelector, Side, sha1};
-use super::super::ocsp::{self, hex};
+use super::super::ocsp;
 use super::super::pair::CertificateDraft;
 use super::edit::Kind;
 use super::{Store, StoredCertificate};
@@ -71,7 +71,7 @@ impl Store {
             "Unused"
         };
         write_certificate(parts, status, &mut out);
-        let ocsp_id = stored.pair().and_then(|pair| pair.ocsp_id.get()).map(|id| hex(id, false));
+        let ocsp_id = stored.pair().and_then(|pair| pair.ocsp_id.get()).map(hex::encode);
         let _ = writeln!(out, "OCSP Response Key: {}", ocsp_id.unwrap_or_default());
         Some(out)
     }
@@ -205,10 +205,10 @@ impl Store {
                 out,
                 "Certificate ID key : {}\nCertificate path : {name}\n Certificate ID:\n   Issuer Name Hash: {}\n   \
                  Issuer Key Hash: {}\n   Serial Number: {}",
-                hex(id, false),
-                hex(issuer, true),
-                hex(key, true),
-                hex(serial, true)
+                hex::encode(id),
+                hex::encode_upper(issuer),
+                hex::encode_upper(key),
+                hex::encode_upper(serial)
             );
         }
         out
@@ -225,7 +225,7 @@ impl Store {
 
         let files = self.files();
         let pair = files.certificates.get(name).and_then(StoredCertificate::pair).cloned().or_else(|| {
-            let has_id = |id: &Vec<u8>| hex(id, false).eq_ignore_ascii_case(name);
+            let has_id = |id: &Vec<u8>| hex::encode(id).eq_ignore_ascii_case(name);
             let mut pairs = files.certificates.values().filter_map(StoredCertificate::pair);
             pairs.find(|pair| pair.ocsp_id.get().is_some_and(has_id)).cloned()
         })?;
@@ -307,7 +307,7 @@ fn write_certificate(draft: &CertificateDraft, status: &str, out: &mut String) {
 
 fn write_details(certificate: &X509, out: &mut String) {
     let serial = certificate.serial_number().to_bn().map(|number| number.to_vec()).unwrap_or_default();
-    let _ = writeln!(out, "Serial: {}", hex(&serial, true));
+    let _ = writeln!(out, "Serial: {}", hex::encode_upper(&serial));
     let _ = writeln!(out, "notBefore: {}", time(certificate.not_before()));
     let _ = writeln!(out, "notAfter: {}", time(certificate.not_after()));
     let _ = writeln!(
@@ -324,7 +324,7 @@ fn write_details(certificate: &X509, out: &mut String) {
         _ => "",
     });
     let _ = writeln!(out, "Algorithm: {}{}", kind.unwrap_or_default(), key.map_or(0, |key| key.bits()));
-    let _ = writeln!(out, "SHA1 FingerPrint: {}", hex(&sha1(certificate).unwrap_or_default(), true));
+    let _ = writeln!(out, "SHA1 FingerPrint: {}", hex::encode_upper(sha1(certificate).unwrap_or_default()));
 
     let name = |side| DnSelector::new(None, None, None).ok()?.read(certificate, side);
     let _ = writeln!(out, "Subject: {}", escape_controls(&name(Side::Subject).unwrap_or_default()));
@@ -343,7 +343,7 @@ fn format_crl(crl: &X509Crl) -> String {
     out.push_str("Revoked Certificates:\n");
     for entry in revoked {
         let serial = entry.serial_number().to_bn().map(|number| number.to_vec()).unwrap_or_default();
-        let _ = writeln!(out, "    Serial Number: {}", hex(&serial, true));
+        let _ = writeln!(out, "    Serial Number: {}", hex::encode_upper(&serial));
         let _ = writeln!(out, "        Revocation Date: {}", time(entry.revocation_date()));
     }
     out

@@ -1,6 +1,6 @@
 //! Parses `http-check expect` and `tcp-check expect` rules.
 
-use super::step::{hex, value};
+use super::step::{binary_string, value};
 use super::{format, sample};
 use crate::context::{Args, Cx};
 use crate::model::{
@@ -162,7 +162,7 @@ impl<'a> OptionCursor<'a, '_> {
             ("rstring", _) => CheckPattern::Regex(regex()?.into()),
             ("string-lf", _) => CheckPattern::Format(format(cx, text()?)?),
             ("binary", false) => CheckPattern::Binary(
-                hex(text()?).map_err(|error| format!("invalid binary string ({error})"))?,
+                binary_string(text()?).map_err(|error| format!("invalid binary string ({error})"))?,
             ),
             ("rbinary", false) => CheckPattern::BinaryRegex(regex()?.into()),
             ("binary-lf", false) => CheckPattern::BinaryFormat(format(cx, text()?)?),

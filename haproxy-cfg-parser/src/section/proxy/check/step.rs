@@ -106,7 +106,8 @@ pub(super) fn send(cx: &mut Cx<'_>, args: &Args<'_>) -> Result<CheckStep, String
     let action = if word.ends_with("-lf") {
         CheckAction::SendFormat(format(cx, data)?, binary)
     } else if binary {
-        let bytes = hex(data).map_err(|error| format!("'{data}' invalid binary string ({error}).\n"))?;
+        let bytes =
+            binary_string(data).map_err(|error| format!("'{data}' invalid binary string ({error}).\n"))?;
         CheckAction::Send(bytes)
     } else {
         CheckAction::Send(crate::raw::bytes(data).into_owned())
@@ -114,19 +115,12 @@ pub(super) fn send(cx: &mut Cx<'_>, args: &Args<'_>) -> Result<CheckStep, String
     Ok(CheckStep { action, comment, place: cx.place.clone() })
 }
 
-/// Decodes a hexadecimal string.
-pub(super) fn hex(text: &str) -> Result<Vec<u8>, &'static str> {
-    if !text.len().is_multiple_of(2) {
-        return Err("an even number of hex digit is expected");
-    }
-
-    let digit = |byte: u8| char::from(byte).to_digit(16).ok_or("an hex digit is expected");
-    let (pairs, _) = text.as_bytes().as_chunks();
-    let mut bytes = Vec::new();
-    for &[high, low] in pairs {
-        bytes.push((digit(high)? << 4 | digit(low)?) as u8);
-    }
-    Ok(bytes)
+/// Decodes a hexadecimal string. The errors have HAProxy's wording.
+pub(super) fn binary_string(text: &str) -> Result<Vec<u8>, &'static str> {
+    hex::decode(text).map_err(|error| match error {
+        hex::FromHexError::OddLength => "an even number of hex digit is expected",
+        _ => "an hex digit is expected",
+    })
 }
 
 /// Parses `set-var(NAME) EXPR`, `set-var-fmt(NAME) FORMAT` or `unset-var(NAME)`.

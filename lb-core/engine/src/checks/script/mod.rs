@@ -11,7 +11,6 @@ use super::udp::UdpCheck;
 use haproxy_cfg_parser::model::{HttpReuse, Timeouts};
 use lb_proxy::base::check::{Report, Status};
 use lb_proxy::base::peeked::Peeked;
-use lb_proxy::base::sample::unhex;
 use lb_proxy::model::check::script::{Action, Expect, ExpectInput, Script, Send, Step, Verdict};
 use lb_proxy::model::exchange::Exchange;
 use lb_proxy::model::server::{Operational, Server};
@@ -235,7 +234,7 @@ impl RunningCheck<'_> {
         match send {
             Send::Bytes(bytes) => Ok(bytes.clone()),
             Send::Format(format) => Ok(text(format)),
-            Send::Binary(format) => unhex(&text(format)).ok_or_else(|| {
+            Send::Binary(format) => hex::decode(text(format)).map_err(|_| {
                 let text =
                     format!("tcp-check send : failed to build log-format string at step {}", step.number);
                 Report::new(Status::L7Response, text)

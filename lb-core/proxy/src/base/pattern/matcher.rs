@@ -189,8 +189,8 @@ fn bytes(patterns: &[&str]) -> Vec<Vec<u8>> {
 
 fn unhex(patterns: &[&str]) -> Result<Vec<Vec<u8>>, String> {
     let parse = |pattern: &&str| {
-        crate::base::sample::unhex(pattern.as_bytes())
-            .ok_or_else(|| format!("'{pattern}' is not a hexadecimal string with two digits per byte"))
+        hex::decode(pattern.as_bytes())
+            .map_err(|_| format!("'{pattern}' is not a hexadecimal string with two digits per byte"))
     };
     patterns.iter().map(parse).collect()
 }

@@ -244,7 +244,7 @@ fn expand(template: &[u8], text: &[u8], groups: &Groups, out: &mut Vec<u8>) {
                 out.extend_from_slice(groups.get(usize::from(digit - b'0'), text).unwrap_or_default());
             }
             Some(b'x') => {
-                let digits = bytes.as_slice().get(..2).and_then(crate::base::sample::unhex);
+                let digits = bytes.as_slice().get(..2).and_then(|digits| hex::decode(digits).ok());
                 if let Some([byte]) = digits.as_deref() {
                     out.push(*byte);
                     bytes.nth(1);

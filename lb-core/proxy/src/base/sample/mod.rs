@@ -6,7 +6,6 @@ mod place;
 pub(crate) mod printf;
 pub(crate) mod value;
 
-pub use encoding::unhex;
 pub use number::parse_address;
 pub(crate) use number::parse_int;
 pub use place::{Needs, Place};

@@ -1,7 +1,6 @@
 //! Converters for base64, hexadecimal and other text encodings of bytes.
 
 use crate::base::sample::encoding::{BASE64, BASE64_URL};
-use crate::base::sample::value::hex;
 use crate::base::sample::{Sample, Type};
 use crate::model::sample::converter::{Built, ConverterSpec, convert, plain, with};
 use crate::model::sample::fetch::Args;
@@ -21,7 +20,9 @@ pub(super) const ROWS: &[ConverterSpec] = &[
     convert("ub64dec", Type::Str, Type::Bin, |_, _| {
         plain(|input| Some(Sample::Bin(BASE64_URL.decode(input.into_bytes()).ok()?.into())))
     }),
-    convert("hex", Type::Bin, Type::Str, |_, _| plain(|input| Some(Sample::owned(hex(&input.into_bin()?))))),
+    convert("hex", Type::Bin, Type::Str, |_, _| {
+        plain(|input| Some(Sample::owned(hex::encode_upper(input.into_bin()?).into_bytes())))
+    }),
     convert("hex2i", Type::Str, Type::Int, |_, _| {
         plain(|input| {
             let text = input.into_bytes();
@@ -55,7 +56,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[
         })
     }),
     convert("be2hex", Type::Bin, Type::Str, |args, _| {
-        chunks(args, usize::MAX, |chunk, out| out.extend(hex(chunk)))
+        chunks(args, usize::MAX, |chunk, out| out.extend(hex::encode_upper(chunk).bytes()))
     }),
 ];
 

@@ -83,7 +83,7 @@ fn encode(text: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
             out.push(*byte);
         } else {
             out.push(b'%');
-            out.extend(crate::base::sample::value::hex(&[*byte]));
+            out.extend(hex::encode_upper([*byte]).bytes());
         }
     }
     Cow::Owned(out)

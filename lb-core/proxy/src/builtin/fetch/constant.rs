@@ -1,7 +1,7 @@
 //! Fetches for constants and process-wide values (HAProxy manual 7.3.1).
 
 use crate::base::sample::Needs::Nothing;
-use crate::base::sample::{Sample, Type, unhex};
+use crate::base::sample::{Sample, Type};
 use crate::model::sample::fetch::{Built, FetchSpec, fetch, never, plain, with};
 use haproxy_cfg_parser::raw;
 use lb_wire::process;
@@ -33,7 +33,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
     }),
     fetch("bin", Type::Bin, Nothing, |args, _| {
         let text = args.required(0)?;
-        let bytes = unhex(text.as_bytes()).ok_or("expects a hexadecimal string with two digits per byte")?;
+        let bytes = hex::decode(text.as_bytes())
+            .map_err(|_| "expects a hexadecimal string with two digits per byte")?;
         constant(Sample::Bin(bytes.into()))
     }),
     fetch("meth", Type::Method, Nothing, |args, _| {

@@ -9,7 +9,7 @@ use crate::base::sample::Needs::{Client, Server};
 use crate::base::sample::{Sample, Type};
 use crate::model::exchange::Exchange;
 use crate::model::sample::fetch::{Args, Built, FetchSpec, fetch, plain, with};
-use lb_tls::{CapturedData, CapturedHello, SessionInfo, hex};
+use lb_tls::{CapturedData, CapturedHello, SessionInfo};
 
 /// Function that selects the client or server TLS session of an exchange.
 type Session = fn(&Exchange) -> Option<&SessionInfo>;
@@ -71,7 +71,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("ssl_fc_cipherlist_hex", Type::Bin, Client, |args, _| {
         with(args.int(0)? == Some(1), |skip_grease, exchange| {
             let ciphers = without_grease(&hello(exchange)?.ciphers, *skip_grease);
-            Some(Sample::Str(hex(&ciphers, true).into_bytes().into()))
+            Some(Sample::Str(hex::encode_upper(&ciphers).into_bytes().into()))
         })
     }),
     fetch("ssl_fc_cipherlist_str", Type::Str, Client, |args, _| {

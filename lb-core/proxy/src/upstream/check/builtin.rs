@@ -264,13 +264,7 @@ mod tests {
         assert_eq!(pgsql_hello("abc").len(), 18);
         let expected =
             "25000001008200000080000121000000000000000000000000000000000000000000000061626300000100000001";
-        assert_eq!(
-            crate::model::check::script::request::hex(&mysql_hello("abc", false)),
-            expected.to_uppercase().as_bytes()
-        );
-        assert_eq!(
-            crate::model::check::script::request::hex(&mysql_hello("abc", true)),
-            b"0A000001008000000161626300000100000001"
-        );
+        assert_eq!(hex::encode(mysql_hello("abc", false)), expected);
+        assert_eq!(hex::encode(mysql_hello("abc", true)), "0a000001008000000161626300000100000001");
     }
 }

@@ -3,9 +3,8 @@
 use super::response::Answer;
 use crate::base::check::{Report, Status};
 use crate::base::pattern::{MatchError, Pattern};
-use crate::base::sample::{Type, unhex};
+use crate::base::sample::Type;
 use crate::model::check::Script;
-use crate::model::check::script::request::hex;
 use crate::model::check::script::{Code, Expect, ExpectInput, ExpectPattern, Match, Step, Text, Verdict};
 use memchr::memmem;
 
@@ -69,7 +68,7 @@ impl Script {
         let found = match &expect.pattern {
             ExpectPattern::Text(text) | ExpectPattern::Binary(text) => contains(input, text),
             ExpectPattern::Regex(regex) => regex.is_match(input)?,
-            ExpectPattern::BinaryRegex(regex) => regex.is_match(&hex(input))?,
+            ExpectPattern::BinaryRegex(regex) => regex.is_match(hex::encode_upper(input).as_bytes())?,
             ExpectPattern::Format(format) | ExpectPattern::BinaryFormat(format) => {
                 let mut text = match received.exchange {
                     Some(exchange) => format.text(exchange),
@@ -82,7 +81,7 @@ impl Script {
                     ));
                 }
                 if matches!(expect.pattern, ExpectPattern::BinaryFormat(_)) {
-                    text = unhex(&text).ok_or_else(|| {
+                    text = hex::decode(&text).map_err(|_| {
                         Mismatch::new(
                             Status::L7Response,
                             "Failed to parse hexastring resulting of eval of a log-format string",
@@ -276,7 +275,7 @@ impl Expect {
         let quoted = |kind: &str, text: &[u8]| [b" (expect ", kind.as_bytes(), b" '", text, b"')"].concat();
         match &self.pattern {
             ExpectPattern::Text(text) => quoted("string", text),
-            ExpectPattern::Binary(text) => quoted("binary", &hex(text)),
+            ExpectPattern::Binary(text) => quoted("binary", hex::encode_upper(text).as_bytes()),
             ExpectPattern::Regex(_) => b" (expect regex)".to_vec(),
             ExpectPattern::BinaryRegex(_) => b" (expect binary regex)".to_vec(),
             ExpectPattern::Format(_) => b" (expect log-format string)".to_vec(),

@@ -6,7 +6,6 @@ use crate::model::log::Format;
 use crate::model::server::{Operational, Server};
 use lb_wire::http::Method;
 use lb_wire::net::ServerAddress;
-use std::io::Write;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// A compiled request.
@@ -169,14 +168,4 @@ impl Template {
     pub(crate) fn is_dynamic(&self) -> bool {
         matches!(self, Self::Format(format) if format.constant().is_none())
     }
-}
-
-/// Encodes bytes as upper-case hexadecimal.
-pub(crate) fn hex(bytes: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        // Writing to memory cannot fail.
-        let _ = write!(out, "{byte:02X}");
-    }
-    out
 }
