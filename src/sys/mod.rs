@@ -10,7 +10,7 @@ use haproxy_cfg_parser::raw;
 pub(crate) use lb_wire::sys::descriptors::duplicate as inherited;
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::ForkResult;
-use std::ffi::{CStr, OsStr};
+use std::ffi::{CStr, CString, OsStr};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -26,6 +26,16 @@ pub(crate) fn fork() -> io::Result<ForkResult> {
     // SAFETY: the process is single-threaded, so all locks and the allocator are in a consistent
     // state in the child.
     Ok(unsafe { nix::unistd::fork() }?)
+}
+
+/// Returns whether a file name matches a shell pattern. As in glob(3), a wildcard does not match the leading dot of a
+/// hidden file.
+pub(crate) fn matches_file_name(pattern: &str, name: &OsStr) -> bool {
+    let (Ok(pattern), Ok(name)) = (CString::new(pattern), CString::new(name.as_bytes())) else {
+        return false;
+    };
+    // SAFETY: both strings end with a NUL byte and outlive the call.
+    unsafe { libc::fnmatch(pattern.as_ptr(), name.as_ptr(), libc::FNM_PERIOD) == 0 }
 }
 
 /// Replaces the whole environment with `variables`.

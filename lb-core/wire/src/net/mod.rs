@@ -3,7 +3,6 @@
 mod abstract_name;
 mod address;
 mod buffer;
-pub mod checksum;
 mod closing;
 mod deadline;
 mod fault;

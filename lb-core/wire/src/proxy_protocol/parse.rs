@@ -4,7 +4,6 @@ use super::{
     COMMAND_LOCAL, COMMAND_PROXY, Header, Refusal, SIGNATURE, TCP_OVER_IPV4, TCP_OVER_IPV6, V2_PREFIX_LEN,
     VERSION_2, tlv,
 };
-use crate::net::checksum::crc32c;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Maximum length of a version 1 line, including CRLF.
@@ -166,7 +165,7 @@ fn is_checksum_valid(header: &[u8], mut at: usize) -> bool {
             let Some(Ok(checksum)) = header.get(start..end).map(<[u8; 4]>::try_from) else { return false };
             let mut zeroed = header.to_vec();
             zeroed[start..end].fill(0);
-            return crc32c(&zeroed) == u32::from_be_bytes(checksum);
+            return crc32c::crc32c(&zeroed) == u32::from_be_bytes(checksum);
         }
         at = end;
     }

@@ -4,7 +4,6 @@ use super::{
     COMMAND_LOCAL, COMMAND_PROXY, SIGNATURE, TCP_OVER_IPV4, TCP_OVER_IPV6, UNSPEC, V2_PREFIX_LEN, VERSION_2,
     tlv,
 };
-use crate::net::checksum::crc32c;
 use haproxy_cfg_parser::model::ServerLine;
 use haproxy_cfg_parser::setting;
 use std::io::Write;
@@ -101,7 +100,7 @@ pub fn write<'a>(
     let length = u16::try_from(out.len() - start - V2_PREFIX_LEN).unwrap_or(u16::MAX);
     overwrite(out, start + V2_PREFIX_LEN - size_of::<u16>(), &length.to_be_bytes());
     if let Some(at) = checksum_offset {
-        let sum = crc32c(out.get(start..).unwrap_or_default());
+        let sum = crc32c::crc32c(out.get(start..).unwrap_or_default());
         overwrite(out, at, &sum.to_be_bytes());
     }
 }

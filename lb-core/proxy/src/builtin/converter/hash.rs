@@ -5,7 +5,8 @@ pub(crate) use crate::base::hash::{avalanche, djb2, sdbm, wt6};
 use crate::base::sample::{Sample, Type};
 use crate::model::sample::converter::{Built, ConverterSpec, convert, with};
 use crate::model::sample::fetch::Args;
-use lb_wire::net::checksum::{crc32, crc32c};
+use crc32c::crc32c;
+use crc32fast::hash as crc32;
 
 pub(super) const ROWS: &[ConverterSpec] = &[
     convert("sdbm", Type::Bin, Type::Int, |args, _| hash32(args, sdbm)),
