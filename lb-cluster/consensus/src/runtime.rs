@@ -53,6 +53,11 @@ pub fn wall_millis() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Returns the wall-clock time in whole seconds since the Unix epoch.
+pub fn wall_seconds() -> i64 {
+    (wall_millis() / 1000).cast_signed()
+}
+
 /// Returns a time-based identifier that distinguishes this run of the node from its other runs.
 pub fn incarnation_id() -> u64 {
     let since = time_of_day().duration_since(UNIX_EPOCH).unwrap_or_default();

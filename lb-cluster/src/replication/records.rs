@@ -16,7 +16,7 @@ mod store;
 use crate::control::View;
 use crate::messages::secrets::{Body, Record, SyncMessage, Version};
 use crate::peer_tasks::PeerTasks;
-use crate::runtime::{Tasks, now, since, sleep, sleep_coarse, timeout, wall_millis};
+use crate::runtime::{Tasks, now, since, sleep, sleep_coarse, timeout, wall_millis, wall_seconds};
 use crate::state::NodeId;
 use broadcasts::Broadcasts;
 use lb_consensus::raft::{Line, Node, Role};
@@ -282,7 +282,7 @@ impl SecretReplicator {
         let Some(seeds) = own.or_else(random_seeds) else { return };
         let count = u64::from(u32::MAX).saturating_sub(wall_millis() / 1000);
         let version = Version { count, node: self.0.me.lock().unwrap_or_default() };
-        let body = Body::Seeds(seeds, unix_seconds());
+        let body = Body::Seeds(seeds, wall_seconds());
 
         let record = Record { version, body: body.clone() };
         let is_stored = self.0.records.lock().put(TICKET_SEEDS_RECORD.to_owned(), record);
@@ -294,7 +294,7 @@ impl SecretReplicator {
 
     /// Creates the cluster's ticket secrets, or rotates them if due. `age` is the time since this node became leader.
     fn rotate(&self, age: Duration) {
-        let now = unix_seconds();
+        let now = wall_seconds();
         let current = self.0.records.lock().get(TICKET_SEEDS_RECORD).cloned();
         let Some(Body::Seeds([_, second, last], created)) = current else {
             self.share_own_seeds();
@@ -315,10 +315,6 @@ impl SecretReplicator {
 
 fn random_seeds() -> Option<Seeds> {
     Some([lb_tls::secret()?, lb_tls::secret()?, lb_tls::secret()?])
-}
-
-fn unix_seconds() -> i64 {
-    i64::try_from(wall_millis() / 1000).unwrap_or(i64::MAX)
 }
 
 /// Applies the pending certificates, certificate lists and ticket secrets to the running proxy.

@@ -7,8 +7,9 @@ use super::config::ConfigComparison;
 use super::{Observer, Report, role_name};
 use crate::state::Difference;
 use lb_consensus::raft::Defects;
+use lb_consensus::runtime::wall_millis;
 use lb_engine::status;
-use lb_proxy::base::problems::{Problem, codes, unix_seconds};
+use lb_proxy::base::problems::{Problem, codes};
 use lb_proxy::base::table::MOST_NODES;
 use lb_proxy::base::timeline::summary;
 use serde::{Deserialize, Serialize};
@@ -442,7 +443,7 @@ impl Node {
             return vec![warning(codes::ONE_WAY, text)];
         }
         if !self.is_up {
-            let since = silence.map(|millis| unix_seconds().saturating_sub(millis / 1000));
+            let since = silence.map(|millis| wall_millis().saturating_sub(millis) / 1000);
             return vec![Problem {
                 since,
                 ..warning(codes::NODE_DOWN, format!("{name} ({}) does not answer.", self.address))

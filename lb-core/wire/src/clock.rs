@@ -150,10 +150,14 @@ fn renew_anchor() -> Anchor {
     anchor
 }
 
-/// Returns whole seconds since the Unix epoch, for comparison with certificate times.
+/// Returns whole seconds since the Unix epoch. The result is signed, like the times in certificates.
 pub fn unix_seconds() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
+    i64::try_from(seconds_since_epoch(SystemTime::now())).unwrap_or(i64::MAX)
+}
+
+/// Converts `time` to whole seconds since the Unix epoch, or to 0 if it is earlier.
+pub fn seconds_since_epoch(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 /// Converts a duration to whole milliseconds, saturating on overflow.

@@ -44,15 +44,14 @@ impl Files {
 }
 
 fn object_to_certificate(name: &str, new: &[u8], old: &[u8]) -> Option<String> {
-    let now = lb_proxy::base::problems::unix_seconds().cast_signed();
+    let now = lb_wire::clock::unix_seconds();
     let defect = lb_tls::audit::regression(new, old, now)?;
     Some(format!("clients would reject the certificate. {}", defect.describe(name)))
 }
 
 fn object_to_crls(name: &str, new: &[u8], in_force: &[u8]) -> Option<String> {
     const REJECTS: &str = "valid certificates would be rejected.";
-    let (flaw, issuer) =
-        crl::find_flaw(new, in_force, lb_proxy::base::problems::unix_seconds().cast_signed())?;
+    let (flaw, issuer) = crl::find_flaw(new, in_force, lb_wire::clock::unix_seconds())?;
     Some(match flaw {
         Flaw::Expired => format!("{REJECTS} The CRL of '{issuer}' in {name} has expired."),
         Flaw::NotYetValid => format!("{REJECTS} The CRL of '{issuer}' in {name} is not valid yet."),

@@ -1,10 +1,11 @@
 //! Reports the certificate chains, CA files and CRLs in use that are incomplete, have expired or are about to.
 
-use lb_proxy::base::problems::{Problem, State, codes, unix_seconds};
+use lb_proxy::base::problems::{Problem, State, codes};
 use lb_proxy::compile::Plan;
 use lb_proxy::model::module::{Metric, Reading};
 use lb_tls::FormerChains;
 use lb_tls::audit::{Defect, Flaw};
+use lb_wire::clock::unix_seconds;
 
 /// Limit on the series of [`expiry_metric`], because a site can have many thousands of certificates.
 const MAX_EXPIRY_SERIES: usize = 100;
@@ -21,7 +22,7 @@ pub(super) fn expiry_metric(plan: &Plan) -> Metric {
 }
 
 pub(super) fn find(plan: &Plan, former: &mut FormerChains) -> Vec<Problem> {
-    let defects = plan.store.defects(former, unix_seconds().cast_signed());
+    let defects = plan.store.defects(former, unix_seconds());
     let mut all: Vec<Problem> = defects.iter().map(|(file, defect)| describe(file, defect)).collect();
     all.sort_by_key(|problem| problem.since);
 

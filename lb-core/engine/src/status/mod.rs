@@ -173,7 +173,8 @@ impl Tracker {
         let mut found = limit_per_code(found, Settings::of(plan).as_deref());
 
         let now = Instant::now();
-        let new_problems = self.episodes.record(&mut found, now, problems::unix_seconds());
+        let new_problems =
+            self.episodes.record(&mut found, now, lb_wire::clock::unix_seconds().cast_unsigned());
         for problem in Report::new(new_problems, Settings::of(plan).as_deref()).problems {
             let severity =
                 if problem.severity == State::Critical { Severity::Alert } else { Severity::Warning };

@@ -21,7 +21,7 @@ use lb_wire::http::Method;
 use lb_wire::net::{Buffer, Deadline, Fail, Io, ServerAddress};
 use lb_wire::proxy_protocol::Style;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 /// Target and limits of one check.
 pub(crate) struct CheckTarget<'a> {
@@ -240,7 +240,7 @@ impl RunningCheck<'_> {
                 Report::new(Status::L7Response, text)
             }),
             Send::Hello => {
-                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+                let now = lb_wire::clock::unix_seconds();
                 Ok(builtin::ssl_hello(u32::try_from(now).unwrap_or(u32::MAX)))
             }
         }

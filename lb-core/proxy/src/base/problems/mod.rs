@@ -7,11 +7,12 @@ mod failures;
 pub use codes::Code;
 pub use failures::FailureWatch;
 
+use lb_wire::clock::unix_seconds;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 /// The severity of a problem. The discriminants are the exit codes of a Nagios plugin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -80,7 +81,9 @@ impl Problem {
     pub fn raise(self) -> Raised {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let id = NEXT_ID.fetch_add(1, Relaxed);
-        RAISED.lock().insert(id, Entry { problem: self.since(unix_seconds()), expires: None });
+        RAISED
+            .lock()
+            .insert(id, Entry { problem: self.since(unix_seconds().cast_unsigned()), expires: None });
         Raised(id)
     }
 }
@@ -146,8 +149,4 @@ pub fn raised() -> Vec<Problem> {
     let mut seen = BTreeSet::new();
     all.retain(|problem| seen.insert((problem.object.clone(), problem.text.clone())));
     all
-}
-
-pub fn unix_seconds() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }

@@ -15,7 +15,7 @@ mod service;
 mod transfer;
 
 pub(super) use local::Local;
-pub(super) use server::{Forwarded, aborts_on_close, unix_seconds};
+pub(super) use server::{Forwarded, aborts_on_close};
 
 use crate::model::exchange::Exchange;
 use crate::serve::http::relay::Pump;

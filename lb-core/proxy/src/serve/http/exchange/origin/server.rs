@@ -28,7 +28,7 @@ use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// Conditions for retrying a request.
 #[derive(Clone, Copy)]
@@ -239,7 +239,7 @@ impl Run<'_> {
             &mut self.exchange.request,
             is_overridden,
             uses_down_servers,
-            unix_seconds(self.exchange.times.began_at + self.exchange.times.idle),
+            clock::seconds_since_epoch(self.exchange.times.began_at + self.exchange.times.idle),
         );
         self.exchange.termination.request_cookie = found.flag;
         found
@@ -487,11 +487,6 @@ impl Run<'_> {
             Some(key) => pool::take_named(server, requirement, key),
         }
     }
-}
-
-/// Converts `time` to whole seconds since the Unix epoch.
-pub(crate) fn unix_seconds(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
 /// Returns whether a client's half-close aborts the request (`option abortonclose`).

@@ -5,11 +5,11 @@ use crate::model::exchange::Exchange;
 use crate::model::log::LEVEL_ALERT;
 use crate::model::proxy::{Backend, Persist};
 use crate::model::rule::{Kind, Reply, error_reply};
-use crate::serve::http::exchange::origin::{Source, unix_seconds};
+use crate::serve::http::exchange::origin::Source;
 use crate::serve::http::exchange::{Run, Stop};
 use crate::upstream::persistence::{self, Cacheable};
 use haproxy_cfg_parser::Severity;
-use lb_wire::process;
+use lb_wire::{clock, process};
 use std::sync::Arc;
 
 impl Run<'_> {
@@ -52,7 +52,7 @@ impl Run<'_> {
             direct,
             self.original_method,
             &mut self.exchange.response,
-            unix_seconds(std::time::SystemTime::now()),
+            clock::unix_seconds().cast_unsigned(),
         );
 
         // As in HAProxy, `nocache` also applies if the response was cacheable before `set-status` changed it.
