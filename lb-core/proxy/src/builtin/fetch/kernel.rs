@@ -29,14 +29,18 @@ fn info(exchange: &Exchange) -> Option<libc::tcp_info> {
     sys::tcp_info(&*exchange.session.socket.upgrade()?).ok()
 }
 
-/// Compiles a fetch of a `TCP_INFO` duration such as `fc_rtt`. The result is in milliseconds unless the
-/// argument is `us`.
+/// Returns the microseconds per unit of a time fetch, whose result is in milliseconds unless the argument is `us`.
+pub(super) fn micros_per_unit(args: &Args<'_>) -> Result<u32, String> {
+    match args.text(0) {
+        None | Some("" | "ms") => Ok(1000),
+        Some("us") => Ok(1),
+        Some(unit) => Err(format!("expects 'us' or 'ms', got '{unit}'")),
+    }
+}
+
+/// Compiles a fetch of a `TCP_INFO` duration such as `fc_rtt`.
 fn time(args: &Args<'_>, field: Field) -> Built {
-    let divisor = match args.text(0) {
-        None | Some("" | "ms") => 1000,
-        Some("us") => 1,
-        Some(unit) => return Err(format!("expects 'us' or 'ms', got '{unit}'")),
-    };
+    let divisor = micros_per_unit(args)?;
     with((field, divisor), |(field, divisor), exchange| Some(Sample::int(field(&info(exchange)?) / *divisor)))
 }
 

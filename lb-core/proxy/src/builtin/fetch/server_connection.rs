@@ -36,11 +36,7 @@ fn fault(exchange: &Exchange) -> Option<Option<&'static Fault>> {
 
 /// Compiles a time fetch, in milliseconds unless the argument is `us`.
 fn time(args: &Args<'_>, field: fn(&ServerConnection) -> Option<u32>) -> Built {
-    let divisor = match args.text(0) {
-        None | Some("" | "ms") => 1000,
-        Some("us") => 1,
-        Some(unit) => return Err(format!("expects 'us' or 'ms', got '{unit}'")),
-    };
+    let divisor = super::kernel::micros_per_unit(args)?;
     with((field, divisor), |(field, divisor), exchange| {
         field(&exchange.server_connection).map(|micros| Sample::int(micros / *divisor))
     })

@@ -11,11 +11,11 @@ pub(crate) use crypt::constant_time_eq;
 use crate::base::sample::encoding::BASE64;
 use crate::model::exchange::Exchange;
 use crate::model::plan::Context;
-use crate::model::sample::fetch::header_values::element_end;
 use base64::Engine as _;
 use haproxy_cfg_parser::model::Userlist;
 use haproxy_cfg_parser::raw;
 use lb_wire::http::HeaderId;
+use lb_wire::http::header::list_element_end;
 use password::Password;
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
@@ -39,7 +39,7 @@ impl Exchange {
 
 /// Splits the first element of an authorization header into scheme and credentials.
 pub(crate) fn split(value: &[u8]) -> Option<(&[u8], &[u8])> {
-    let value = value.get(..element_end(value))?;
+    let value = value.get(..list_element_end(value))?;
     let space = memchr::memchr(b' ', value)?;
     Some((value.get(..space)?, value.get(space..)?.trim_ascii()))
 }

@@ -5,8 +5,8 @@ use crate::base::sample::Sample;
 use crate::base::sample::number::ipv4_at_start;
 use crate::model::exchange::Exchange;
 use haproxy_cfg_parser::raw;
+use lb_wire::http::header::list_element_end;
 use lb_wire::http::{HeaderKey, Headers};
-use memchr::memchr;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -121,31 +121,10 @@ impl<'a, I: Iterator<Item = &'a [u8]>> Iterator for ValueIter<'a, I> {
             // A value set by a rule may have surrounding whitespace.
             return Some(text.trim_ascii());
         }
-        let end = element_end(text);
+        let end = list_element_end(text);
         self.rest = text.get(end + 1..);
         Some(text.get(..end).unwrap_or_default().trim_ascii())
     }
-}
-
-/// Returns the end of the first list element: the first comma outside quotes, or the end of the
-/// text.
-pub(crate) fn element_end(text: &[u8]) -> usize {
-    if memchr(b'"', text).is_none() {
-        return memchr(b',', text).unwrap_or(text.len());
-    }
-
-    let mut quoted = false;
-    let mut escaped = false;
-    for (index, byte) in text.iter().enumerate() {
-        match byte {
-            _ if escaped => escaped = false,
-            b'\\' if quoted => escaped = true,
-            b'"' => quoted = !quoted,
-            b',' if !quoted => return index,
-            _ => {}
-        }
-    }
-    text.len()
 }
 
 impl Fetch for Values {
