@@ -341,7 +341,7 @@ impl ConfigWriter {
             }
         }
 
-        let written = self.file()?.install_with(version, text, install_options)?;
+        let written = self.file()?.install(version, text, install_options)?;
         let mut applied = match self.load(written.stored, host) {
             Ok(warnings) => Applied { warnings, notes: written.notes },
             Err(mut failure) => {
@@ -366,7 +366,7 @@ impl ConfigWriter {
         // If an earlier attempt has restored the files but failed to load them, only the load is repeated.
         if self.status_before_rollback.is_none() {
             let status = self.file()?.status().ok();
-            written = self.file()?.restore_files()?;
+            written = self.file()?.restore()?;
             if self.is_in_cluster {
                 self.status_before_rollback = status;
             }

@@ -201,7 +201,7 @@ impl Resources {
         let mut backends = Vec::new();
         for (lease, group) in self.plan.permits.all().zip(helpers.groups) {
             let backend = DefaultVipBackend::new(lease.clone(), group.agent)
-                .watching_with(watch.clone())
+                .watching(watch.clone())
                 .with_sessions(group.sessions, self.plan.threads)
                 .with_prober(group.prober)
                 .with_policy(group.policy);

@@ -62,14 +62,9 @@ impl DefaultVipBackend {
         }
     }
 
-    /// Makes the node healthy only while the `track-script` commands monitored by `watch` pass.
-    fn watching(self, watch: Option<Watch>) -> Self {
-        self.watching_with(watch.map(|watch| Arc::new(Mutex::new(watch))))
-    }
-
     /// Makes the node healthy only while the `track-script` commands monitored by `watch` pass. The
     /// backends of other VIP groups may share `watch`.
-    pub fn watching_with(mut self, watch: Option<Arc<Mutex<Watch>>>) -> Self {
+    pub fn watching(mut self, watch: Option<Arc<Mutex<Watch>>>) -> Self {
         self.scripts = watch;
         self
     }

@@ -392,16 +392,12 @@ impl Endpoint {
     }
 
     /// Starts the handshake of a new QUIC client, in which lb sends the transport `parameters`.
+    /// It resumes only sessions that had the same `limits`: the encoded transport limits that a client remembers with
+    /// its ticket and applies to early data.
     ///
     /// # Errors
     /// Fails if the TLS library runs out of memory or does not support QUIC.
-    pub(crate) fn quic_handshake(&self, parameters: Vec<u8>) -> Result<QuicHandshake, ErrorStack> {
-        self.quic_handshake_with_limits(parameters, Vec::new(), None)
-    }
-
-    /// Starts a handshake like [`Self::quic_handshake`], but resumes only sessions that had the same `limits`.
-    /// These are the encoded transport limits that a client remembers with its ticket and applies to early data.
-    pub fn quic_handshake_with_limits(
+    pub fn quic_handshake(
         &self,
         parameters: Vec<u8>,
         limits: Vec<u8>,

@@ -16,7 +16,7 @@ use crate::load::cluster::{enrollment, host, kept};
 use haproxy_cfg_parser::model::Holding;
 use lb_consensus::state::Member;
 use lb_consensus::transport::Error;
-use lb_consensus::transport::join::{Enrollment, Token, redeem_as};
+use lb_consensus::transport::join::{self, Enrollment, Token};
 use lb_proxy::change::deploy::{Bundle, Stored, is_file_name};
 use lb_push::disk::tree::{Tree, write_private};
 use lexopt::prelude::*;
@@ -226,7 +226,7 @@ fn redeem(
     let attempt = Attempt { token: token.encode(), draft };
     write_private(attempt_path, &serde_json::to_vec(&attempt)?)?;
 
-    let error = match redeem_as(token, attempt.draft) {
+    let error = match join::redeem(token, attempt.draft) {
         Ok(joined) => return Ok(joined),
         Err(error) => error,
     };

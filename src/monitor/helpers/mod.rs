@@ -70,7 +70,7 @@ struct AgentSetup {
 
 impl AgentSetup {
     fn start(self) -> io::Result<Service> {
-        Service::start_with_updates(self.socket, self.kernel, self.lease, self.updates)
+        Service::start(self.socket, self.kernel, self.lease, self.updates)
     }
 }
 
@@ -84,7 +84,7 @@ struct RunnerSetup {
 
 impl RunnerSetup {
     fn start(self) -> io::Result<Runner> {
-        Runner::start_as(self.socket, self.command, self.verification, self.account)
+        Runner::start(self.socket, self.command, self.verification, self.account)
     }
 }
 
@@ -96,7 +96,7 @@ struct TrackerSetup {
 
 impl TrackerSetup {
     fn start(self) -> io::Result<Tracker> {
-        Tracker::start_as(self.socket, self.scripts)
+        Tracker::start(self.socket, self.scripts)
     }
 }
 

@@ -113,21 +113,12 @@ pub struct Welcome {
     pub stored: Stored,
 }
 
-/// Redeems `token` for a node at `address`. Returns its enrollment and the cluster's configuration.
+/// Redeems `token` with the key and address of `draft`. Returns its enrollment and the cluster's configuration.
+/// A used token can be redeemed again with the same `draft`, so an interrupted join can be retried.
 ///
 /// # Errors
 /// Fails if the inviting node is unreachable, has another key or refuses.
-fn redeem(token: &Token, address: SocketAddr) -> Result<(Enrollment, Stored), Error> {
-    let draft = Enrollment::new(Member { name: token.name.clone(), address, witness: false })?;
-    redeem_as(token, draft)
-}
-
-/// Like [`redeem`], with the key and address of `draft`. A used token can be redeemed again with the same `draft`, so
-/// an interrupted join can be retried.
-///
-/// # Errors
-/// See [`redeem`].
-pub fn redeem_as(token: &Token, draft: Enrollment) -> Result<(Enrollment, Stored), Error> {
+pub fn redeem(token: &Token, draft: Enrollment) -> Result<(Enrollment, Stored), Error> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let welcome = runtime
         .block_on(async { tokio::time::timeout(TRANSFER_TIMEOUT, request_welcome(token, &draft)).await });

@@ -327,7 +327,7 @@ mod tests {
         config_file.check_replaceable().unwrap();
         assert_eq!(config_file.status().unwrap().version(), (0, false));
         for (number, text) in [(1, "second"), (2, "third")] {
-            config_file.install(number, text.as_bytes()).unwrap();
+            config_file.install(number, text.as_bytes(), &Default::default()).unwrap();
             config_file.settle().unwrap();
             config_file.loaded();
             assert_eq!(fs::read_to_string(&path).unwrap(), text);
@@ -351,7 +351,7 @@ mod tests {
         let config_file = config_file(home.path());
         let path = home.path().join("haproxy.cfg");
         fs::write(&path, "second").unwrap();
-        config_file.install(1, b"second").unwrap();
+        config_file.install(1, b"second", &Default::default()).unwrap();
         config_file.restore().unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "first");
         assert_eq!(config_file.status().unwrap().mark, None);
@@ -365,7 +365,7 @@ mod tests {
         fs::write(&real, "first").unwrap();
         std::os::unix::fs::symlink(&real, &link).unwrap();
         let config_file = ConfigFile::new(&link, home.path());
-        config_file.install(1, b"second").unwrap();
+        config_file.install(1, b"second", &Default::default()).unwrap();
         assert_eq!(fs::read_to_string(&real).unwrap(), "second");
         assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
         // Simulate a crash after the new configuration version was recorded on disk but before the
@@ -380,6 +380,6 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let config_file = ConfigFile::new(home.path(), home.path());
         assert!(config_file.check_replaceable().unwrap_err().contains("not a regular file"));
-        assert!(config_file.install(1, b"").is_err());
+        assert!(config_file.install(1, b"", &Default::default()).is_err());
     }
 }

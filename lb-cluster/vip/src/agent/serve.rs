@@ -34,19 +34,11 @@ pub struct Service(JoinHandle<()>);
 
 impl Service {
     /// Spawns the VIP agent's thread. `lease` is the longest time for which one command may let VIP traffic
-    /// through the packet filter.
+    /// through the packet filter. A reload changes the VIPs through `updates`.
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
-    fn start(socket: OwnedFd, linux: Linux, lease: Duration) -> io::Result<Self> {
-        Self::start_with_updates(socket, linux, lease, VipUpdates::new()?)
-    }
-
-    /// Like [`Self::start`], for an agent whose VIPs a reload can change.
-    ///
-    /// # Errors
-    /// Fails if the thread cannot be spawned.
-    pub fn start_with_updates(
+    pub fn start(
         socket: OwnedFd,
         mut linux: Linux,
         lease: Duration,

@@ -125,16 +125,11 @@ pub struct Runner(JoinHandle<()>);
 impl Runner {
     /// Spawns the thread that runs `command` for the notifications received on `notices`. The thread exits
     /// once the sender has disconnected and all queued notifications have been processed.
+    /// `verify` is the `notify-verify` command. Both commands run under `account`.
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
-    fn start(notices: OwnedFd, command: Command) -> io::Result<Self> {
-        Self::start_as(notices, command, None, None)
-    }
-
-    /// Like [`Self::start`], with the optional `notify-verify` command and the account under which both
-    /// commands run.
-    pub fn start_as(
+    pub fn start(
         notices: OwnedFd,
         command: Command,
         verify: Option<Verification>,
@@ -407,7 +402,7 @@ mod tests {
 
     fn notify_all(command: Command, notices: &[(bool, u64)]) {
         let (sender, socket) = pair().unwrap();
-        let sender = sender.with(Runner::start(socket, command).unwrap());
+        let sender = sender.with(Runner::start(socket, command, None, None).unwrap());
         for &(acquired, term) in notices {
             sender.notify(Notice { acquired, term });
             if acquired {
@@ -422,7 +417,7 @@ mod tests {
         let log = home.path().join("log");
         let script = format!("echo $1 >> {}; [ $1 = released ] || sleep 600", log.display());
         let (sender, socket) = pair().unwrap();
-        Runner::start(socket, command(home.path(), &script, Duration::from_secs(600))).unwrap();
+        Runner::start(socket, command(home.path(), &script, Duration::from_secs(600)), None, None).unwrap();
         for (acquired, expected) in [(true, "acquired\n"), (false, "acquired\nreleased\n")] {
             sender.notify(Notice { acquired, term: 3 });
             wait::for_value(expected, || fs::read_to_string(&log).unwrap_or_default());
@@ -467,7 +462,7 @@ mod tests {
         let script = format!("echo $1 >> {}; exit 1", log.display());
         let (sender, socket) = pair().unwrap();
         let command = command(home.path(), &script, wait::TIMEOUT);
-        let sender = sender.with(Runner::start(socket, command).unwrap());
+        let sender = sender.with(Runner::start(socket, command, None, None).unwrap());
         for _ in 0..2 {
             sender.notify(Notice { acquired: true, term: 3 });
             wait::for_value(Some(RunnerEvent::Due(3)), || sender.event());
@@ -482,7 +477,7 @@ mod tests {
         let command = command(home.path(), "[ $1 != verify ] || exit 75", wait::TIMEOUT);
         let verify = Verification { program: command.program.clone(), interval: wait::TIMEOUT };
         let (sender, socket) = pair().unwrap();
-        let sender = sender.with(Runner::start_as(socket, command, Some(verify), None).unwrap());
+        let sender = sender.with(Runner::start(socket, command, Some(verify), None).unwrap());
         for expected in [RunnerEvent::Due(3), RunnerEvent::Unverified(true)] {
             sender.notify(Notice { acquired: true, term: 3 });
             assert_eq!(wait::for_some("the next event", || sender.event()), expected);

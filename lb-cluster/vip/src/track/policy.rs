@@ -129,7 +129,7 @@ impl PolicyService {
     pub fn start(self) -> io::Result<PolicyThreads> {
         let mut threads = PolicyThreads { tracker: None, states: None };
         if let Some(track_socket) = self.track_socket {
-            threads.tracker = Some(Tracker::start_as(track_socket, self.tracked)?);
+            threads.tracker = Some(Tracker::start(track_socket, self.tracked)?);
         }
         if let Some(runner) = self.states {
             threads.states = Some(thread::Builder::new().name("lb-state".into()).spawn(|| runner.run())?);

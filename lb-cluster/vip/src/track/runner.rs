@@ -95,16 +95,12 @@ impl Drop for Watch {
 pub struct Tracker(Vec<JoinHandle<()>>);
 
 impl Tracker {
-    /// Spawns one thread per script. The threads exit when the node closes its end of the channel.
+    /// Spawns one thread per script, which runs it under its account. The threads exit when the node closes its end
+    /// of the channel.
     ///
     /// # Errors
     /// Fails if a thread cannot be spawned.
-    fn start(watch: OwnedFd, scripts: Vec<Script>) -> io::Result<Self> {
-        Self::start_as(watch, scripts.into_iter().map(|script| (script, None)).collect())
-    }
-
-    /// Like [`Self::start`], with the account under which each script runs.
-    pub fn start_as(watch: OwnedFd, scripts: Vec<(Script, Option<Account>)>) -> io::Result<Self> {
+    pub fn start(watch: OwnedFd, scripts: Vec<(Script, Option<Account>)>) -> io::Result<Self> {
         let watch = Arc::new(Channel::new(watch));
         let failing = Arc::<Mutex<u8>>::default();
         let never_passed = Arc::new(AtomicUsize::new(scripts.len()));
@@ -202,6 +198,10 @@ mod tests {
         Script { words, interval: Duration::from_millis(5), limit, rise: 1, fall: 1 }
     }
 
+    fn start(watch: OwnedFd, scripts: Vec<Script>) -> Tracker {
+        Tracker::start(watch, scripts.into_iter().map(|script| (script, None)).collect()).unwrap()
+    }
+
     #[test]
     fn failures_and_recoveries_are_reported() {
         let home = tempfile::tempdir().unwrap();
@@ -211,7 +211,7 @@ mod tests {
             script(&test, Duration::from_secs(30))
         });
         let (watch, theirs) = pair().unwrap();
-        let mut watch = watch.with(Tracker::start(theirs, scripts.to_vec()).unwrap());
+        let mut watch = watch.with(start(theirs, scripts.to_vec()));
         assert!(watch.is_passing());
         std::fs::write(&first, "").unwrap();
         wait::until("the script fails", || !watch.is_passing());
@@ -228,11 +228,11 @@ mod tests {
     fn hung_script_fails_and_is_killed_on_shutdown() {
         let (watch, theirs) = pair().unwrap();
         let hangs = vec![script("sleep 600", Duration::from_millis(20))];
-        let mut watch = watch.with(Tracker::start(theirs, hangs).unwrap());
+        let mut watch = watch.with(start(theirs, hangs));
         wait::until("the script fails", || !watch.is_passing());
         drop(watch);
         let (watch, theirs) = pair().unwrap();
         let hangs = vec![script("sleep 600", Duration::from_secs(600))];
-        drop(watch.with(Tracker::start(theirs, hangs).unwrap()));
+        drop(watch.with(start(theirs, hangs)));
     }
 }

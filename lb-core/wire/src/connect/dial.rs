@@ -80,13 +80,18 @@ impl<'a> DialOptions<'a> {
         Self { initial_data, delay_ack: !initial_data.is_empty(), ..Self::default() }
     }
 
-    /// Returns the options for a short-lived connection, such as a health check; see [`dial_briefly`].
+    /// Returns the options for a short-lived connection, such as a health check. Its socket is registered with the event
+    /// loop only once an operation would block.
+    ///
+    /// Set `delay_ack` if data is sent right away, so that the handshake's final ACK travels with it, or if the check
+    /// only connects and closes, so that the server is never woken.
     #[inline]
     pub fn brief(initial_data: &'a [u8], delay_ack: bool) -> Self {
         Self { initial_data, delay_ack, probes_connection: true, ..Self::default() }
     }
 
-    /// Returns the options for a caller that writes as soon as it is connected; see [`dial_to_write`].
+    /// Returns the options for a caller that writes as soon as it is connected. The handshake's final ACK travels
+    /// with that data.
     #[inline]
     pub fn before_writing() -> Self {
         Self { delay_only_handshake_ack: true, ..Self::default() }
@@ -105,34 +110,6 @@ pub(super) async fn dial(
     deadline: &mut Deadline,
 ) -> Result<(Io, usize), ConnectError> {
     dial_with(route, DialOptions::sending(initial_data), deadline).await
-}
-
-/// Like [`dial`], but registers the socket with the event loop only once an operation would block. Meant for
-/// health checks, which may finish without blocking.
-///
-/// `delay_ack` delays the final ACK of the TCP handshake. If data is sent right away, the ACK travels with
-/// it. If the check only connects and closes, the server is never woken. Set it in these two cases.
-///
-/// # Errors
-/// Fails like [`dial`].
-pub(super) async fn dial_briefly(
-    route: &Route<'_>,
-    initial_data: &[u8],
-    delay_ack: bool,
-    deadline: &mut Deadline,
-) -> Result<(Io, usize), ConnectError> {
-    dial_with(route, DialOptions::brief(initial_data, delay_ack), deadline).await
-}
-
-/// Like [`dial`], for a caller that writes as soon as it is connected. The handshake's final ACK travels with that data.
-///
-/// # Errors
-/// Fails like [`dial`].
-pub(super) async fn dial_to_write(
-    route: &Route<'_>,
-    deadline: &mut Deadline,
-) -> Result<(Io, usize), ConnectError> {
-    dial_with(route, DialOptions::before_writing(), deadline).await
 }
 
 /// Like [`dial`], with any `options`.

@@ -13,21 +13,11 @@ use crate::messages::config::Digest;
 use lb_proxy::change::deploy::{Bundle, Files, ORIGINS};
 
 impl ConfigFile {
-    /// Backs up the running configuration and installs `text` as version `number`.
+    /// Backs up the running configuration and installs `text` as version `number`. Returns what it has written.
     ///
     /// # Errors
     /// Fails on an I/O error, leaving the file unchanged.
-    pub(super) fn install(&self, number: u64, text: &[u8]) -> Result<(), String> {
-        self.install_with(number, text, &InstallOptions::default()).map(drop)
-    }
-
-    /// Like [`Self::install`], but takes `options` and returns what it has written.
-    pub fn install_with(
-        &self,
-        number: u64,
-        text: &[u8],
-        options: &InstallOptions,
-    ) -> Result<Written, String> {
+    pub fn install(&self, number: u64, text: &[u8], options: &InstallOptions) -> Result<Written, String> {
         let running = self.running_for_backup()?;
 
         let previous = self

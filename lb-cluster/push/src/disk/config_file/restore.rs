@@ -11,16 +11,11 @@ use lb_proxy::change::deploy::Bundle;
 use std::fs;
 
 impl ConfigFile {
-    /// Restores the configuration that ran before the last install.
+    /// Restores the configuration that ran before the last install. Returns what it has written.
     ///
     /// # Errors
     /// Fails if there is no valid backup or a write fails. The file is never partly written.
-    pub fn restore(&self) -> Result<(), String> {
-        self.restore_files().map(drop)
-    }
-
-    /// Like [`Self::restore`], and returns what it has written.
-    pub fn restore_files(&self) -> Result<Written, String> {
+    pub fn restore(&self) -> Result<Written, String> {
         let Some(install_record) = self.install_record()? else {
             return Err("no pushed version is installed".to_owned());
         };

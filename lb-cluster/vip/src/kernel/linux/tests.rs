@@ -334,7 +334,7 @@ fn new_vip_list_applies_in_place() {
         let linux = Linux::open("edge", vec![kept.clone(), dropped], GuardKind::Kernel).unwrap();
         let (remote, orders) = agent::pair().unwrap();
         let updates = VipUpdates::new().unwrap();
-        let service = Service::start_with_updates(orders, linux, 10 * TIMEOUT, updates.clone()).unwrap();
+        let service = Service::start(orders, linux, 10 * TIMEOUT, updates.clone()).unwrap();
         let mut remote = remote.with(service);
         let far = Far::new(ARP);
 

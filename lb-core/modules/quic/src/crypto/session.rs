@@ -122,9 +122,7 @@ impl Tls {
         // The settings that a client reuses for early data (RFC 9000, section 7.4.1; RFC 9114, section 7.2.4.2).
         let reused = [streams, windows.early(), windows.stream, self.max_head_size as u32];
         let encoded = super::parameters::encode(parameters, windows.unread_stream())?;
-        endpoint
-            .quic_handshake_with_limits(encoded, reused.map(u32::to_be_bytes).concat(), self.destination)
-            .ok()
+        endpoint.quic_handshake(encoded, reused.map(u32::to_be_bytes).concat(), self.destination).ok()
     }
 }
 

@@ -386,14 +386,9 @@ impl Ruleset {
 
     /// Like [`Self::run`], but on possibly incomplete data. Returns `None` if a rule needs more
     /// data (HAProxy manual 4.2, `tcp-request content`).
-    fn inspect(&self, exchange: &mut Exchange) -> Option<Verdict> {
-        self.inspect_from(&mut 0, exchange)
-    }
-
-    /// Like [`Self::inspect`], but starts at the rule with index `first`. If an action returns
-    /// [`Verdict::Wait`], `first` is advanced past its rule, so that the next call does not repeat the
-    /// action.
-    pub(crate) fn inspect_from(&self, first: &mut usize, exchange: &mut Exchange) -> Option<Verdict> {
+    /// Starts at the rule with index `first`. If an action returns [`Verdict::Wait`], `first` is advanced past its rule,
+    /// so that the next call does not repeat the action.
+    pub(crate) fn inspect(&self, first: &mut usize, exchange: &mut Exchange) -> Option<Verdict> {
         let recorded = exchange.recorder.as_ref().map_or(0, |recorder| recorder.lock().steps.len());
         let verdict = self.inspect_once(first, exchange);
         // The rules will run again with more data, so discard the steps that this pass recorded.

@@ -141,7 +141,7 @@ impl TcpSession {
                 peeked.read_http(self.plan.max_headers, &mut self.exchange.request);
             }
 
-            verdict = rules.inspect_from(&mut next_rule, &mut self.exchange);
+            verdict = rules.inspect(&mut next_rule, &mut self.exchange);
             match verdict {
                 // An action is suspended. If it finishes with `Continue`, the evaluation resumes.
                 Some(Verdict::Wait(wait)) => {

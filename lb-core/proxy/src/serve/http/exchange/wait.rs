@@ -63,7 +63,7 @@ impl Run<'_> {
             if clock::now() < end && !buffer.is_full() && !has_closed {
                 self.exchange.inspection.open(awaits_body);
             }
-            let verdict = rules.inspect_from(&mut next, &mut self.exchange);
+            let verdict = rules.inspect(&mut next, &mut self.exchange);
             self.exchange.inspection.close();
 
             let verdict = match verdict {
