@@ -22,7 +22,12 @@ pub(crate) enum Message {
 
     /// To a worker or to its monitor: reload in place. With `hard`, close the existing sessions. A worker also receives
     /// the descriptors of the configuration snapshot and of the new listening sockets.
-    Reload { hard: bool },
+    Reload {
+        hard: bool,
+        /// The reload's number, for the log. A master of 0.7 sends none.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        number: Option<u64>,
+    },
     /// To a worker: serve a runtime API session on the attached socket, whose first bytes are `buffered`. No reply.
     Session {
         #[serde(with = "LevelNames")]

@@ -3,6 +3,7 @@
 use super::transcript::Transcript;
 use super::version;
 use haproxy_cfg_parser::{Diagnostic, DiagnosticKind, Severity, raw};
+use lb_proxy::base::operation;
 use nix::sys::stat::fstat;
 use std::fs::File;
 use std::io::{Seek, Write};
@@ -89,14 +90,28 @@ impl Messages {
         }
 
         let message = Transcript::from_message(severity, text);
-        self.add_to_record(&message);
+        self.capture(&message);
+        self.log(severity, &message);
+    }
+
+    /// Prints a step of a reload, for which HAProxy has no message. The line on stderr has the reload's number. The
+    /// recorded one does not, because it goes to whoever requested that reload.
+    pub(crate) fn progress(&self, severity: Severity, text: &str) {
+        self.capture(&Transcript::from_message(severity, text));
+        self.log(severity, &Transcript::from_message(severity, &operation::label(text)));
+    }
+
+    fn capture(&self, message: &Transcript) {
+        self.add_to_record(message);
         if let Ok(mut startup_log) = self.startup_log.lock()
             && let Some(file) = &mut *startup_log
             && file.stream_position().is_ok_and(|length| length < MAX_RECORD_BYTES as u64)
         {
             let _ = file.write_all(message.text.as_bytes()); // the message still goes to stderr
         }
+    }
 
+    fn log(&self, severity: Severity, message: &Transcript) {
         if self.is_quiet() {
             return;
         }

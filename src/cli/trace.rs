@@ -2,6 +2,7 @@
 //! line per request.
 
 use lb_engine::stats::json_text;
+use lb_proxy::base::operation::{Operation, Recorder};
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tracing::field::{Field, Visit};
@@ -52,15 +53,15 @@ impl Trace {
             Targets::new().with_default(self.level).with_target("openraft::core::heartbeat", Level::ERROR);
         // Ignore the error: it only means that an earlier call has already installed the subscriber.
         let _ = if self.json {
-            plain.event_format(Json).finish().with(filter).try_init()
+            plain.event_format(Json).finish().with(Recorder).with(filter).try_init()
         } else {
-            plain.finish().with(filter).try_init()
+            plain.finish().with(Recorder).with(filter).try_init()
         };
     }
 }
 
 /// Formats each event as a JSON line with `time` (seconds since the Unix epoch), `level`, `target`,
-/// `message` and the event's fields.
+/// `message`, the event's fields, and an object such as `"push":{"version":3}` for each [`Operation`].
 struct Json;
 
 impl<S, N> FormatEvent<S, N> for Json
@@ -70,7 +71,7 @@ where
 {
     fn format_event(
         &self,
-        _: &FmtContext<'_, S, N>,
+        context: &FmtContext<'_, S, N>,
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
@@ -83,6 +84,12 @@ where
         let mut fields = Fields { writer: &mut writer, result: Ok(()) };
         event.record(&mut fields);
         fields.result?;
+        for span in context.event_scope().into_iter().flatten() {
+            let operation = span.extensions().get::<Operation>().copied();
+            if let Some(Operation { name, field, value }) = operation {
+                write!(writer, ",\"{name}\":{{\"{field}\":{value}}}")?;
+            }
+        }
         writeln!(writer, "}}")
     }
 }

@@ -60,8 +60,9 @@ fn load_and_run(options: &Arc<Options>, master: Option<&str>, messages: &Arc<Mes
         crate::sys::memory::openssl::share_allocator();
     }
     let debug_trace = (options.debug || options.verbose).then_some(Trace::ALL);
-    if let Some(trace) = options.trace.or(debug_trace) {
-        trace.start();
+    match options.trace.or(debug_trace) {
+        Some(trace) => trace.start(),
+        None => lb_proxy::base::operation::track(),
     }
 
     // For `show startup-logs`.

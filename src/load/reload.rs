@@ -309,12 +309,13 @@ pub(crate) fn run_yielding<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     // A failed spawn drops its closure, so the work stays here until one of the threads takes it.
     let work = Mutex::new(Some(work));
     let take = || work.lock().take();
+    let span = tracing::Span::current();
     let done = std::thread::scope(|scope| {
         let builder = std::thread::Builder::new().name("lb-reload".into()).stack_size(RELOAD_STACK_SIZE);
         let thread = builder.spawn_scoped(scope, || {
             sys::shorten_time_slice();
             let _yielding = Yielding::begin();
-            take().map(|work| work())
+            take().map(|work| span.in_scope(work))
         });
         thread.ok()?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     });

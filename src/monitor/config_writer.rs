@@ -25,6 +25,7 @@ use crate::load::restricted::Protected;
 use crate::load::{HostWorld, LoadKind, SavedFile, restricted};
 use haproxy_cfg_parser::model::Config;
 use haproxy_cfg_parser::setting::SharedConfig;
+use lb_proxy::base::operation;
 use lb_proxy::change::deploy::{Bundle, is_file_name};
 use lb_push::disk::config_file::{ConfigFile, InstallOptions, Written};
 use lb_push::disk::tree::{Tree, write_private};
@@ -333,6 +334,7 @@ impl ConfigWriter {
         install_options: &InstallOptions,
         host: &mut dyn ConfigHost,
     ) -> Result<Applied, Failure> {
+        let _push = operation::push(version).entered();
         if self.is_restricted || self.is_in_cluster {
             // A node that was down during the push has not validated it.
             let validated_digest = self.validated_digest.take();
@@ -362,10 +364,15 @@ impl ConfigWriter {
 
     /// Undoes the last installation.
     fn restore(&mut self, host: &mut dyn ConfigHost) -> Result<Applied, Failure> {
+        let status = match &self.status_before_rollback {
+            Some(status) => Some(status.clone()),
+            None => self.file()?.status().ok(),
+        };
+        let _push = status.as_ref().map(|status| operation::push(status.installed_version()).entered());
+
         let mut written = Written::default();
         // If an earlier attempt has restored the files but failed to load them, only the load is repeated.
         if self.status_before_rollback.is_none() {
-            let status = self.file()?.status().ok();
             written = self.file()?.restore()?;
             if self.is_in_cluster {
                 self.status_before_rollback = status;

@@ -15,6 +15,7 @@ use crate::sys;
 use crate::sys::signals::{Signals, take_blocked_stop_signal, wait};
 use haproxy_cfg_parser::Severity;
 use lb_engine::listen::SocketFiles;
+use lb_proxy::base::operation;
 use lb_proxy::change::deploy::FilesVerdict;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -143,7 +144,8 @@ impl WorkerMonitor<'_> {
         let request = self.master.read()?.ok_or(io::ErrorKind::UnexpectedEof)?;
         let reply = match request.message {
             Message::Reloaded { success, logs } => return Ok(Some(ReloadOutcome { success, logs })),
-            Message::Reload { hard } => {
+            Message::Reload { hard, number } => {
+                let _reload = number.map(|number| operation::reload(number).entered());
                 let (result, logs) = self
                     .messages
                     .record(|| self.supervisor.reload(&self.channel, kind, hard, &mut self.signals));

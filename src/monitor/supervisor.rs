@@ -12,8 +12,10 @@ use crate::channel::{Control, LOAD_TIMEOUT, PushHandler};
 use crate::load::reload::{PRIVILEGED_SCRIPT, Reloader, run_yielding};
 use crate::load::{self, HostWorld, LoadKind, Loaded, ReloadError, limits, restricted};
 use crate::sys::signals::Signals;
+use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model::Config;
 use lb_engine::listen;
+use lb_proxy::base::operation;
 use lb_proxy::base::privileged::Broker;
 use std::ops::ControlFlow;
 
@@ -50,7 +52,7 @@ impl Supervisor {
             ControlFlow::Break(reason) => return Ok(Attempt::NeedsWorker(reason)),
         };
 
-        reloader.messages.notice("Reloading in place.");
+        reloader.messages.progress(Severity::Notice, "Reloading in place.");
         limits::apply(&loaded.limits, &loaded.config, &reloader.messages)
             .map_err(|error| error.to_string())?;
         let mut fds = vec![snapshot.into_file().map_err(failed)?];
@@ -68,12 +70,13 @@ impl Supervisor {
         let cluster_section = Config { cluster: loaded.config.cluster.clone(), ..Config::default() };
         run_yielding(|| load::free(loaded));
 
-        let reply = worker.call(Message::Reload { hard }, fds, LOAD_TIMEOUT, signals)?;
+        let request = Message::Reload { hard, number: operation::reload_number() };
+        let reply = worker.call(request, fds, LOAD_TIMEOUT, signals)?;
         match reply.message {
             // The worker has declined to reload in place.
             Message::Attempted { result, .. } => return result,
             // The worker has reloaded, and has preserved changes made through the runtime API.
-            Message::Kept(runtime_changes) => reloader.messages.notice(&runtime_changes),
+            Message::Kept(runtime_changes) => reloader.messages.progress(Severity::Notice, &runtime_changes),
             // The worker has reloaded (`Done`). `call` returns `Failed` as an error.
             _ => {}
         }

@@ -28,9 +28,11 @@ use crate::cli::message::{Messages, cannot};
 use crate::cli::transcript::Transcript;
 use crate::load::{LoadKind, ReloadError};
 use crate::sys::signals::{Signals, die_by, wait};
+use haproxy_cfg_parser::Severity;
 use inheritance::{Increments, Links, VipConnections};
 use lb_cluster::Cluster;
 use lb_engine::engine::Engine;
+use lb_proxy::base::operation;
 use lb_proxy::change::deploy::FilesVerdict;
 use lb_proxy::transfer;
 use lb_wire::process::live;
@@ -209,7 +211,8 @@ impl Worker<'_> {
                 reply(monitor, id, decline_reload(Attempt::NeedsWorker("a thread is stuck".to_owned())));
                 return true;
             }
-            Message::Reload { hard } if !fds.is_empty() => {
+            Message::Reload { hard, number } if !fds.is_empty() => {
+                let _reload = number.map(|number| operation::reload(number).entered());
                 let snapshot = fds.remove(0);
                 match self.reload(snapshot, fds, hard) {
                     Message::Done => Ok(Vec::new()),
@@ -364,7 +367,8 @@ impl Worker<'_> {
     /// Reloads a process that has no monitor, after a signal or `lb --reload`.
     fn reload_for_operator(&mut self) -> ReloadOutcome {
         let messages = self.messages;
-        messages.notice("Reloading.");
+        let _reload = operation::next_reload().entered();
+        messages.progress(Severity::Notice, "Reloading.");
         let mut host =
             InProcessHost { reloader: self.reloader, engine: self.engine, reclaimer: &mut self.reclaimer };
         let (result, logs) = messages.record(|| host.reload_and_log(&LoadKind::Full));
@@ -485,7 +489,7 @@ impl InProcessHost<'_> {
             Ok(()) => messages.notice("Loading success."),
             Err(error) => {
                 messages.alert(&error.to_string());
-                messages.warning("Loading failure! Keeping the running configuration.");
+                messages.progress(Severity::Warning, "Loading failure! Keeping the running configuration.");
             }
         }
         outcome
@@ -503,7 +507,8 @@ impl ConfigHost for InProcessHost<'_> {
 
     fn reload(&mut self, kind: &LoadKind) -> ReloadOutcome {
         let messages = Arc::clone(&self.reloader.shared.messages);
-        messages.notice("Reloading.");
+        let _reload = operation::next_reload().entered();
+        messages.progress(Severity::Notice, "Reloading.");
         let (success, logs) = messages.record(|| self.reload_and_log(kind).is_ok());
         ReloadOutcome { success, logs }
     }

@@ -63,7 +63,7 @@ impl WorkerReloader {
         socket_files.commit();
         self.commit(engine, loaded);
         if let Some(text) = describe_changes(&engine.plan()) {
-            self.shared.messages.notice(&text);
+            self.shared.messages.progress(Severity::Notice, &text);
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use crate::runtime::time_of_day;
 use lb_proxy::base::problems::{Problem, codes};
-use lb_proxy::base::timeline;
+use lb_proxy::base::{operation, timeline};
 use lb_wire::process::{self, Severity};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -51,17 +51,20 @@ impl Events {
         Self { quiet: true, ..Self::default() }
     }
 
-    /// Logs an event and appends it to the history.
+    /// Logs an event and appends it to the history, with the labels of the current spans.
     pub fn record(&self, severity: Severity, text: String) {
         if self.quiet {
             tracing::debug!("cluster: {text}");
             return;
         }
 
+        // Shorten the timeline's text first, so that it keeps the labels.
+        let summary = operation::label(&timeline::summary(&text));
+        let text = operation::label(&text);
         if let Some(simulator) = crate::simulation::current() {
             simulator.log(&text);
         } else {
-            timeline::record(timeline::Kind::Cluster, severity, &text);
+            timeline::record(timeline::Kind::Cluster, severity, &summary);
             process::report(severity, &format!("cluster: {text}"));
         }
 

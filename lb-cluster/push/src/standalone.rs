@@ -23,7 +23,7 @@ use crate::trial::traffic::is_baseline_complete;
 use async_trait::async_trait;
 use lb_engine::admin::management;
 use lb_engine::extension::{CommandResult, Extension};
-use lb_proxy::base::timeline;
+use lb_proxy::base::{operation, timeline};
 use lb_proxy::change::deploy::DeployError::{Conflict, Rejected, Unavailable};
 use lb_proxy::change::deploy::{
     Accepted, Bundle, ConfigStore, DeployError, Deployment, FilesVerdict, Revision, RollbackOn, Selection,
@@ -36,6 +36,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+use tracing::Instrument;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for which a change waits for the `deploying` lock, which [`Standalone::resume`] holds briefly after a start.
@@ -155,13 +156,14 @@ impl Standalone {
 
         let register = register.tried(trial.clone());
         self.save_state(&register).await?;
+        let span = operation::push(number);
         // A single node misses no versions, so the number of the installed one is irrelevant and passed as 0.
-        if let Err(failure) = files.install(&trial.version, text, 0).await {
+        if let Err(failure) = files.install(&trial.version, text, 0).instrument(span.clone()).await {
             let reason = format!("this node cannot load it:\n{}", failure.text);
             self.save_state(&register.rolled_back(&reason)).await?;
             return Err(Rejected(format!("Rolled back version {number}: {reason}")));
         }
-        Ok(self.run_trial(&register, &trial).await?.with_warnings(&warnings))
+        Ok(self.run_trial(&register, &trial).instrument(span).await?.with_warnings(&warnings))
     }
 
     /// Returns the number for a new `version` with content `text`. First adds manual edits of the file to the history,
@@ -264,7 +266,7 @@ impl Standalone {
             }
             Err(error) => format!("Cannot roll back version {number}, although {reason} {error}"),
         };
-        process::report(Severity::Warning, &text);
+        process::report(Severity::Warning, &operation::label(&text));
         timeline::record(timeline::Kind::Reload, Severity::Warning, &text);
         if result.is_ok() { Ok(text) } else { Err(Conflict(text)) }
     }
@@ -295,17 +297,18 @@ impl Standalone {
         let (register, results) = self.read_state().await?;
         let file_status = self.file_status().await?;
         let installed = file_status.installed_version();
+        let span = operation::push(installed);
         match (&register.trial, &register.undone) {
             (Some(trial), _) if trial.version.number == installed => {
                 self.files.staging().results = results;
-                self.files.report_inherited_notes(installed).await;
-                self.run_trial(&register, trial).await.map(drop)
+                self.files.report_inherited_notes(installed).instrument(span.clone()).await;
+                self.run_trial(&register, trial).instrument(span).await.map(drop)
             }
             (Some(_), _) => {
                 self.save_state(&register.rolled_back("lb stopped before it was installed.")).await
             }
             (None, Some(undone)) if undone.number == installed && !file_status.is_edited() => {
-                self.restore(installed, &undone.why, false).await.map(drop)
+                self.restore(installed, &undone.why, false).instrument(span).await.map(drop)
             }
             _ => Ok(()),
         }

@@ -40,7 +40,7 @@ function stepsOf({ version, node }, events) {
   // Without a cluster, the reload is the only step.
   if (!node) return reloads.slice(0, 1);
 
-  const loads = events.filter(({ text }) => text.startsWith(`loaded configuration version ${version},`));
+  const loads = events.filter(({ text }) => text.startsWith("loaded ") && text.endsWith(`[push version=${version}]`));
   // A second load on a node is a rollback to this version.
   const firstLoads = loads.filter((load) => load === loads.find((other) => other.node === load.node));
   return firstLoads.flatMap((load) => {

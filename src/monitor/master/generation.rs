@@ -12,6 +12,7 @@ use crate::monitor::master_cli::WorkerInfo;
 use crate::monitor::supervisor::Supervisor;
 use crate::sys::signals::{Signals, is_readable};
 use crate::sys::{FileId, memory_file};
+use lb_proxy::base::operation;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::io;
@@ -176,7 +177,8 @@ impl Generation {
                 return supervisor.reload(&self.channel, kind, hard, signals);
             }
             SupervisorLink::Remote(monitor) => {
-                Some(monitor.call(Message::Reload { hard }, Vec::new(), 2 * LOAD_TIMEOUT, signals)?.message)
+                let request = Message::Reload { hard, number: operation::reload_number() };
+                Some(monitor.call(request, Vec::new(), 2 * LOAD_TIMEOUT, signals)?.message)
             }
             SupervisorLink::Gone => None,
         };

@@ -27,6 +27,7 @@ use crate::sys::file_id;
 use crate::sys::signals::{Signals, die_by, is_readable, wait_for};
 use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model::Level;
+use lb_proxy::base::operation;
 use lb_proxy::change::deploy::FilesVerdict;
 use nix::poll::PollFlags;
 use nix::sys::signal::Signal;
@@ -312,6 +313,7 @@ impl Monitor<'_> {
             return ReloadOutcome { success: false, logs };
         }
 
+        let _reload = operation::next_reload().entered();
         self.notify.reloading();
         messages.notice("Reloading HAProxy");
         let (result, logs) = messages.record(|| {
@@ -319,6 +321,7 @@ impl Monitor<'_> {
             match &result {
                 Ok(_) => messages.notice("Loading success."),
                 Err(error) => {
+                    tracing::error!(why = error.as_str(), "configuration reload failed");
                     messages.alert(error);
                     messages.warning("Loading failure!");
                 }
@@ -366,7 +369,8 @@ impl Monitor<'_> {
         match attempt {
             Attempt::Applied(settings) => Ok(settings),
             Attempt::NeedsWorker(reason) => {
-                self.messages.notice(&format!("Starting a new worker, because {reason}."));
+                self.messages
+                    .progress(Severity::Notice, &format!("Starting a new worker, because {reason}."));
                 // The new worker checks its cluster settings against the running ones, except after a push.
                 let rejoin_settings = match origin {
                     ReloadOrigin::Operator => self.settings.terms.clone(),

@@ -16,6 +16,7 @@ use crate::load::fixed::RejoinSettings;
 use crate::load::{SavedFile, limits};
 use crate::monitor::exit::WorkerExit;
 use crate::sys::{file_id, memory_file};
+use haproxy_cfg_parser::Severity;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
@@ -52,13 +53,15 @@ impl Monitor<'_> {
         } else if self.current.has_left_cluster && !self.signals.has_stop_signal() {
             // A worker cannot restart its cluster node, so another successor starts the running binary with the running
             // configuration. The reload still counts as failed.
-            self.messages.warning("Restarting the cluster node with the previous configuration.");
+            self.messages
+                .progress(Severity::Warning, "Restarting the cluster node with the previous configuration.");
             let load = self.load_request(self.settings.cluster_sources.clone(), None);
             match self.hand_over_to(&running, load, false) {
                 Ok(_) => self.current.binary = running_id,
-                Err(error) => self
-                    .messages
-                    .alert(&format!("{error} This node stays out of the cluster until a reload succeeds.")),
+                Err(error) => self.messages.progress(
+                    Severity::Alert,
+                    &format!("{error} This node stays out of the cluster until a reload succeeds."),
+                ),
             }
         }
         result

@@ -96,9 +96,9 @@ fn soak(name: &str, hosts: usize) {
 /// Asserts that no two nodes held the VIPs in the same term.
 fn assert_terms(logs: &str) {
     let mut holders: HashMap<&str, usize> = HashMap::new();
-    for line in logs.lines().filter(|line| line.contains("this node holds the VIPs, term ")) {
+    for line in logs.lines().filter(|line| line.contains("this node holds the VIPs. [election term=")) {
         let process = line.split(['(', ')']).nth(1).unwrap_or_default();
-        let term = line.rsplit("term ").next().unwrap_or_default();
+        let term = line.rsplit("term=").next().unwrap_or_default();
         let holder: usize = process.parse().unwrap();
         assert_eq!(*holders.entry(term).or_insert(holder), holder, "term {term}\n{logs}");
     }

@@ -29,12 +29,37 @@ fn vip_fails_over_on_sigkill_and_is_handed_over_on_sigterm() {
     // Restarting the killed node does not move the VIP.
     let watch = Watch::start(site.front);
     site.start_node(killed);
-    site.wait_for_log(killed, " is the leader, term ");
+    site.wait_for_log(killed, " is the leader. ");
     let holder = site.holder();
     watch.wait_for_responses(&Nodes::name(holder));
     watch.stop().assert_all_by(&Nodes::name(holder));
     assert_ne!(holder, killed);
     assert_failover(&mut site, Signal::SIGTERM);
+}
+
+#[test]
+fn lines_of_an_election_and_a_handover_have_their_terms() {
+    let site = Nodes::start();
+    let term_of = |holder: usize| {
+        site.wait_for_log(holder, "cluster: this node holds ");
+        let log = site.log(holder);
+        let line = log.lines().rfind(|line| line.contains("cluster: this node holds ")).unwrap();
+        let (_, term) = line.split_once(". [election term=").unwrap();
+        term.strip_suffix(']').unwrap().parse::<u64>().unwrap()
+    };
+
+    let first = site.holder();
+    let old_term = term_of(first);
+    let second = site.step_down(first);
+    let new_term = term_of(second);
+    assert!(new_term > old_term, "{}", site.all_logs());
+
+    let released = format!("this node released the VIPs: planned handover. [handover term={old_term}]\n");
+    let elected = format!("{} is the leader. [election term={new_term}]\n", Nodes::name(second));
+    for line in [released, elected] {
+        site.wait_for_log(first, &format!(" : cluster: {line}"));
+        site.wait_for_output(first, "show cluster events", &line);
+    }
 }
 
 #[test]

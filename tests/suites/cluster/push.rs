@@ -136,6 +136,23 @@ fn push_to_socket(socket: &Path, text: &str, watch: u32) -> io::Result<String> {
 }
 
 #[test]
+fn lines_of_a_push_have_its_version() {
+    let fleet = Fleet::start(&["-W"]);
+    // The second push logs the same text as the first, which must not count as a repetition.
+    for (version, word) in [(1, "two"), (2, "three")] {
+        fleet.push_ok(0, &fleet.config(word, ""), "--watch 1");
+        let label = format!("[push version={version}]");
+        for index in members() {
+            fleet.wait_for_log(index, &format!(" : Reloading in place. {label} [reload number={version}]\n"));
+            fleet.wait_for_log(
+                index,
+                &format!(" : cluster: loaded the configuration pushed via lb1. {label}\n"),
+            );
+        }
+    }
+}
+
+#[test]
 fn push_applies_to_all_nodes_or_none() {
     let fleet = Fleet::start(&[]);
     let all = if layout::is_pair() { "lb1 and lb2" } else { "lb1, lb2 and lb3" };

@@ -6,9 +6,9 @@ use nix::sys::signal::Signal;
 
 /// Returns the highest Raft term in a node's log output.
 fn highest_term(output: &str) -> u64 {
-    let terms = output
-        .lines()
-        .filter_map(|line| line.rsplit_once(" is the leader, term ")?.1.trim_end_matches('.').parse().ok());
+    let terms = output.lines().filter_map(|line| {
+        line.rsplit_once(" is the leader. [election term=")?.1.trim_end_matches(']').parse().ok()
+    });
     terms.max().unwrap_or(0)
 }
 

@@ -15,12 +15,14 @@ use crate::raft::{Line, Node, Replica, Role, View};
 use crate::register::{Register, Trial, Version};
 use crate::runtime::{now, sleep, timeout};
 use crate::{Files, MAX_TEXT};
+use lb_proxy::base::operation;
 use lb_proxy::change::deploy::{Bundle, Selection};
 use lb_wire::backoff::Backoff;
 use lb_wire::process::Severity;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
+use tracing::Instrument;
 
 /// Timeout for a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -113,11 +115,17 @@ pub(crate) async fn follow(node: &Node, files: &Files, me: &str, view: watch::Re
 
 /// Waits for this node to rejoin the cluster after it has restarted with a new version. If it does not rejoin in time,
 /// restores the previous files: the version may have cut the node off, so that the cluster's rollback cannot reach it.
-async fn rejoin_or_restore(node: &Node, files: &Files, mut view: watch::Receiver<Option<View>>) {
+async fn rejoin_or_restore(node: &Node, files: &Files, view: watch::Receiver<Option<View>>) {
     let restarted_for = files.staging().results.restarted_for.take();
     // After a crash, only the stored log shows that the installed version was still on trial.
     let on_trial = || files.register().trial.map(|trial| trial.version.number);
-    let Some(number) = restarted_for.or_else(on_trial) else { return };
+    if let Some(number) = restarted_for.or_else(on_trial) {
+        await_rejoin(node, files, view, number).instrument(operation::push(number)).await;
+    }
+}
+
+/// Performs [`rejoin_or_restore`] if version `number` is installed.
+async fn await_rejoin(node: &Node, files: &Files, mut view: watch::Receiver<Option<View>>, number: u64) {
     let is_installed = async || {
         inspect_file(files).await.is_ok_and(|file| file.installed_version() == number && !file.is_edited())
     };
@@ -138,13 +146,11 @@ async fn rejoin_or_restore(node: &Node, files: &Files, mut view: watch::Receiver
     }
 
     let reason = format!("the node did not rejoin the cluster within {} s", limit.as_secs());
-    let text =
-        format!("restoring the files from before configuration version {number}, with which {reason}.");
+    let text = format!("restoring the files from before the pushed configuration, with which {reason}.");
     files.0.events.record(Severity::Alert, text);
     files.staging().results.failed = Some((number, format!("With that version, {reason}.")));
     if let Err(Failure { text: error, .. }) = files.restore().await {
-        let text =
-            format!("cannot roll back configuration version {number} on this node: {}", error.trim_end());
+        let text = format!("cannot roll back the pushed configuration on this node: {}", error.trim_end());
         files.0.events.record(Severity::Alert, text);
     }
 }
@@ -176,7 +182,7 @@ struct Follower<'a> {
     files: &'a Files,
     me: &'a str,
     replica: &'a Replica,
-    /// Last message logged, to suppress repeats.
+    /// Last message logged, with the label of its version, to suppress repeats.
     last_logged: Option<String>,
 }
 
@@ -238,9 +244,14 @@ impl Follower<'_> {
 
         match step {
             Step::Idle => Progress::Done,
-            Step::Edited(version) => self.install_over_edit(&version, &file_status, accepted).await,
-            Step::Restore => self.restore(register, installed).await,
-            Step::Install(version) => self.install(&version).await,
+            Step::Edited(version) => {
+                let span = operation::push(version.number);
+                self.install_over_edit(&version, &file_status, accepted).instrument(span).await
+            }
+            Step::Restore => self.restore(register, installed).instrument(operation::push(installed)).await,
+            Step::Install(version) => {
+                self.install(&version).instrument(operation::push(version.number)).await
+            }
         }
     }
 
@@ -259,9 +270,8 @@ impl Follower<'_> {
 
         let path = &file_status.path;
         let text = format!(
-            "{path} was edited locally, so this node does not install configuration version {}; push \
-             that file, or undo the edit and push again.",
-            version.number
+            "{path} was edited locally, so this node does not install the pushed configuration; push \
+             that file, or undo the edit and push again."
         );
         self.log_once(Severity::Warning, text);
         if file_status.installed_version() < accepted {
@@ -275,7 +285,7 @@ impl Follower<'_> {
         let notes = match self.files.restore().await {
             Ok(notes) => notes,
             Err(error) => {
-                let text = format!("cannot roll back configuration version {version} on this node: {error}.");
+                let text = format!("cannot roll back the pushed configuration on this node: {error}.");
                 self.log_once(Severity::Alert, text);
                 return stuck(register.accepted_number(), &error.cause);
             }
@@ -284,7 +294,7 @@ impl Follower<'_> {
         // The server availability from before the trial is no longer needed.
         self.files.staging().results.before = None;
         let reason = register.undone.as_ref().map_or("", |undone| &undone.why);
-        let text = format!("rolled back configuration version {version} on this node: {reason}");
+        let text = format!("rolled back the pushed configuration on this node: {reason}");
         self.log_once(Severity::Warning, text);
         for note in notes.lines() {
             self.log_once(Severity::Warning, note.to_owned());
@@ -330,12 +340,12 @@ impl Follower<'_> {
                 if let Some(trial) = self.trial_of(number) {
                     files.watch_traffic(&trial);
                 }
-                let text = format!("loaded configuration version {number}, pushed via {}.", version.asked);
+                let text = format!("loaded the configuration pushed via {}.", version.asked);
                 self.log_once(Severity::Notice, text);
             }
             Err(failure) => {
                 let text = format!(
-                    "cannot load configuration version {number}, keeping the running configuration: {}",
+                    "cannot load the pushed configuration, keeping the running configuration: {}",
                     failure.text.trim_end()
                 );
                 self.log_once(Severity::Alert, text);
@@ -351,10 +361,8 @@ impl Follower<'_> {
         }
         // That is normal for a witness, which gets a version only from a node that has loaded it.
         if !self.files.0.is_witness {
-            let text = format!(
-                "no reachable node has configuration version {number}; this node keeps its current configuration."
-            );
-            self.log_once(Severity::Warning, text);
+            let text = "no reachable node has the pushed configuration; this node keeps its current one.";
+            self.log_once(Severity::Warning, text.to_owned());
         }
         Progress::RetryLater
     }
@@ -368,9 +376,10 @@ impl Follower<'_> {
     }
 
     fn log_once(&mut self, severity: Severity, text: String) {
-        if self.last_logged.as_ref() != Some(&text) {
-            self.files.0.events.record(severity, text.clone());
-            self.last_logged = Some(text);
+        let line = Some(operation::label(&text));
+        if self.last_logged != line {
+            self.files.0.events.record(severity, text);
+            self.last_logged = line;
         }
     }
 }

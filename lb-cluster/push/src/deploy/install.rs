@@ -14,6 +14,7 @@ use crate::merge::version::{self, EditsByList};
 use crate::merge::{TlsRole, pem};
 use crate::register::Version;
 use crate::{Files, MAX_TEXT};
+use lb_proxy::base::operation;
 use lb_proxy::change::deploy::Bundle;
 use lb_wire::process::{self, Severity};
 use std::collections::{BTreeMap, BTreeSet};
@@ -204,7 +205,7 @@ impl Files {
 
     fn report_notes(&self, number: u64, mut notes: Vec<String>) {
         for note in &notes {
-            process::report(Severity::Warning, &format!("configuration version {number}: {note}"));
+            process::report(Severity::Warning, &operation::label(&format!("pushed configuration: {note}")));
         }
         // The load has already logged these.
         let ended = std::mem::take(&mut self.staging().ended_tls_edits);

@@ -63,7 +63,8 @@ impl FileStatus {
         }
     }
 
-    pub(crate) fn installed_version(&self) -> u64 {
+    /// Returns the number of the pushed version that was installed last.
+    pub fn installed_version(&self) -> u64 {
         let (number, _) = self.version();
         number
     }

@@ -5,6 +5,7 @@ use crate::control::{CommandReply, DriverCommand, ServeAloneError};
 use crate::runtime::{now, timeout};
 use crate::state::{Record, State};
 use lb_consensus::raft::{Error, Node, Role};
+use lb_proxy::base::operation;
 use lb_vip::VipCommand;
 use lb_wire::process::Severity;
 use std::sync::Arc;
@@ -50,6 +51,7 @@ impl Driver {
     fn request_step_down(&mut self) {
         let status = self.node.status();
         if status.role == Role::Leader && self.reachable_peers(&status).next().is_none() {
+            let _handover = operation::handover(status.term).entered();
             let text = "cannot step down: no other node that can hold the VIPs is reachable.";
             self.config.events.record(Severity::Warning, text.to_owned());
             self.config.flags.step_down_has_successor.send_replace(false);

@@ -14,6 +14,7 @@ use super::{Driver, is_warning_due};
 use crate::runtime::{self, now, since, sleep, timeout};
 use crate::state::NodeId;
 use lb_consensus::raft::{HandoverMessage, Line, Node, Status};
+use lb_proxy::base::operation;
 use lb_vip::VipCommand;
 use lb_vip::handover::{Action, Cause, Handover, Inputs, Preparation, Takeover};
 use lb_vip::kernel::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
@@ -23,6 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
+use tracing::Instrument;
 use verification::Verification;
 
 /// Timeout for the test that precedes a VIP handover. In the test, the successor and a quorum must write a
@@ -98,10 +100,15 @@ impl OutgoingHandover {
 impl Driver {
     /// Steps the handover state machine and executes its actions.
     pub(super) fn advance_handover(&mut self, status: &Status, leader_term: Option<u64>) {
+        // A drain that this worker has inherited has no term.
+        let drain_term = self.handover.drain.as_ref().map(|drain| drain.term).filter(|term| *term > 0);
+        let drain_span = drain_term.map(|term| operation::handover(term).entered());
         self.collect_listing(status);
         self.collect_verdicts();
         let now = since(self.origin);
         let request = self.handover_request(status, leader_term);
+        let _handover =
+            drain_span.or_else(|| request.is_some().then(|| operation::handover(status.term).entered()));
         // Postpone the handover while the previous holder may still resume from a pause (see `grace`), because the next
         // holder would reset that node's connections.
         let awaits_return = self.grace.awaited_predecessor().is_some()
@@ -335,7 +342,8 @@ impl Driver {
                 let (leftovers, receiver) = oneshot::channel();
                 let earlier = self.handover.leftovers.insert(seat.node, receiver);
                 let list = sender.subscribe();
-                self.tasks.spawn(registration::register(line, locations.clone(), list, earlier, leftovers));
+                let registration = registration::register(line, locations.clone(), list, earlier, leftovers);
+                self.tasks.spawn(registration.in_current_span());
             }
         }
     }

@@ -15,6 +15,7 @@ use crate::replication::tables::TableReplicator;
 use crate::runtime::{since, timeout};
 use crate::state::{Decision, LeaseTerm, NodeId};
 use lb_consensus::raft::{Rank, Role, Status};
+use lb_proxy::base::operation;
 use lb_vip::handover::Cause;
 use lb_vip::notify::Notice;
 use lb_vip::{Action, Inputs, Lease, Moment, Reason, VipCommand, VipStatus};
@@ -260,12 +261,12 @@ impl Driver {
     }
 
     fn on_acquired(&mut self, status: &Status, term: u64) {
+        let _election = operation::election(term).entered();
         let lease = LeaseTerm { node: status.node, term };
         self.unrecorded_release = None;
         self.config.counts.acquired.inc();
         self.record_takeover();
-        let text = format!("this node holds {}, term {}.", self.config.vip_label, lease.term);
-        self.config.events.record(Severity::Notice, text);
+        self.config.events.record(Severity::Notice, format!("this node holds {}.", self.config.vip_label));
         self.notify(true, lease.term);
 
         // A leader that acquires the VIPs without a quorum uses a `term` above its Raft term, to which it may return
@@ -280,6 +281,10 @@ impl Driver {
         self.config.counts.released.inc();
         let addresses = &self.config.vip_label;
         let term = lease.term;
+        let _span = match reason {
+            Reason::Lapsed | Reason::Unguarded => operation::election(term).entered(),
+            Reason::Unfit | Reason::Leaving => operation::handover(term).entered(),
+        };
         let (severity, explanation) = match (reason, cause) {
             (Reason::Lapsed, _) => (Severity::Warning, "the lease expired"),
             (Reason::Unguarded, _) => (Severity::Warning, "the nftables guard was lost"),
@@ -287,7 +292,7 @@ impl Driver {
             (_, Some(Cause::Maintenance)) => (Severity::Notice, "this node is in maintenance"),
             (Reason::Leaving, _) => (Severity::Notice, "planned handover"),
         };
-        let text = format!("this node released {addresses} held in term {term}: {explanation}.");
+        let text = format!("this node released {addresses}: {explanation}.");
         if cause == Some(Cause::Preferred) {
             let text = format!("a preferred node is healthy and stable: handing over {addresses}.");
             self.config.events.record(Severity::Notice, text);

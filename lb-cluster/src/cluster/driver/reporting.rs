@@ -5,7 +5,7 @@ use crate::control::HOW_TO_REJOIN;
 use crate::runtime::{now, since};
 use crate::state::NodeId;
 use lb_consensus::raft::{Role, Status};
-use lb_proxy::base::timeline;
+use lb_proxy::base::{operation, timeline};
 use lb_wire::process::Severity;
 use std::time::{Duration, Instant};
 
@@ -118,8 +118,8 @@ impl Driver {
         {
             let is_new = reported.leader != Some((leader, status.term));
             if is_new || reported.outage.is_some() {
-                let text = format!("{} is the leader, term {}.", status.name(leader), status.term);
-                config.events.record(Severity::Notice, text);
+                let _election = operation::election(status.term).entered();
+                config.events.record(Severity::Notice, format!("{} is the leader.", status.name(leader)));
             }
             if is_new {
                 config.counts.leader_changes.inc();

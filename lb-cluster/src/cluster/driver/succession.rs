@@ -4,9 +4,11 @@ use super::Driver;
 use crate::runtime::{now, since};
 use crate::state::NodeId;
 use lb_consensus::raft::{DEFAULT_ELECTION_TIMEOUT, Rank, Role, Status};
+use lb_proxy::base::operation;
 use lb_vip::Preference;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tracing::Instrument;
 
 /// Safety margin added before starting an election, because the old leader's lease expires at a slightly
 /// different time on each voter.
@@ -103,7 +105,11 @@ impl Driver {
         {
             self.last_campaign = Some(now());
             let node = Arc::clone(&self.node);
-            self.tasks.spawn(async move { node.campaign().await });
+            let campaign = async move {
+                tracing::info!("cluster: campaigning to replace the leader");
+                node.campaign().await;
+            };
+            self.tasks.spawn(campaign.instrument(operation::election(status.term + 1)));
         }
         true
     }
@@ -127,11 +133,14 @@ impl Driver {
         self.transfer =
             Some(Transfer { last_attempt: Some(now()), last_target: Some(successor), ..transfer });
         let node = Arc::clone(&self.node);
-        self.tasks.spawn(async move {
+        let name = status.name(successor);
+        let request = async move {
+            tracing::info!("cluster: transferring the leadership to {name}");
             if let Err(error) = node.transfer(successor).await {
                 tracing::debug!("cluster: {error}");
             }
-        });
+        };
+        self.tasks.spawn(request.instrument(operation::handover(transfer.term)));
     }
 
     fn choose_successor(&self, status: &Status, transfer: Transfer) -> Option<NodeId> {

@@ -8,6 +8,7 @@ pub mod http;
 pub mod lease;
 pub mod log;
 pub(crate) mod md5_crypt;
+pub mod operation;
 pub mod pattern;
 pub mod peeked;
 pub mod privileged;

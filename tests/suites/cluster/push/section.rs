@@ -54,7 +54,10 @@ fn node_that_a_version_cuts_off_restores_the_previous_one() {
     for index in members() {
         fleet.wait_for_status(index, "quorum: yes");
     }
-    assert!(fleet.all_logs().contains("restoring the files from before configuration version 2"));
+    let is_restoration = |line: &str| {
+        line.contains("restoring the files from before the pushed") && line.ends_with("[push version=2]")
+    };
+    assert!(fleet.all_logs().lines().any(is_restoration));
 }
 
 #[test]

@@ -190,9 +190,9 @@ fn check_rows_of_a_ban(console: &Console) {
     let events = json!([
         {"id": 6, "node": "lb1", "text": "Reloaded the configuration."},
         {"id": 5, "node": "lb1", "text": "API: deploy: PUT storage/maps/banned.acl version 1: 202"},
-        {"id": 4, "node": "lb2", "text": "loaded configuration version 1, pushed via lb1."},
+        {"id": 4, "node": "lb2", "text": "loaded the configuration pushed via lb1. [push version=1]"},
         {"id": 3, "node": "lb2", "text": "Reloaded the configuration."},
-        {"id": 2, "node": "lb1", "text": "loaded configuration version 1, pushed via lb1."},
+        {"id": 2, "node": "lb1", "text": "loaded the configuration pushed via lb1. [push version=1]"},
         {"id": 1, "node": "lb1", "text": "Reloaded the configuration."},
     ]);
     let version = json!({"version": 1, "at": "1970-01-01T00:00:00Z", "by": "deploy", "node": "lb1"});

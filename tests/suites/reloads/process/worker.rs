@@ -60,6 +60,43 @@ fn a_reload_applies_and_removes_the_user_root_and_thread_count() {
 }
 
 #[test]
+fn only_lines_that_haproxy_lacks_have_the_number_of_their_reload() {
+    if !needs_lb() {
+        return;
+    }
+
+    let sandbox = Sandbox::new();
+    let master = start_master(&sandbox, &config(&sandbox, "node a", "one"));
+    assert!(reload(&sandbox).contains(" : Reloading in place.\n"));
+    reload_with(&sandbox, &config(&sandbox, "node b", "two"));
+    // The new worker's own monitor logs this reload.
+    reload_with(&sandbox, &config(&sandbox, "node b", "three"));
+
+    wait::for_text(" : Reloading in place. [reload number=3]\n", || master.stderr());
+    wait::for_value(4, || master.stderr().matches(" : Loading success.\n").count());
+    let log = master.stderr();
+    assert!(log.contains(" : Reloading in place. [reload number=1]\n"), "{log}");
+    assert!(log.contains("because 'node' has changed. [reload number=2]\n"), "{log}");
+    assert_eq!(log.matches(" : Reloading HAProxy\n").count(), 3, "{log}");
+}
+
+#[test]
+fn json_events_have_the_number_of_their_reload() {
+    if !needs_lb() {
+        return;
+    }
+
+    let sandbox = Sandbox::new();
+    let file = sandbox.write("lb.cfg", &config(&sandbox, "", "one"));
+    let master = sandbox.start(["-W", "--trace", "info,json", "-f", file.to_str().unwrap()]);
+    wait::for_text("Loading success.", || master.stderr());
+    kill(Pid::from_raw(master.pid()), Signal::SIGUSR2).unwrap();
+
+    wait::for_text(r#""message":"reloaded","reload":{"number":1}}"#, || master.stderr());
+    wait::for_text(" : Reloading in place. [reload number=1]\n", || master.stderr());
+}
+
+#[test]
 fn a_new_worker_keeps_runtime_changes_and_reloads_in_place() {
     if !needs_lb() {
         return;

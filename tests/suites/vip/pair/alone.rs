@@ -15,8 +15,9 @@ fn command(site: &Lan, host: usize, line: &str) -> String {
 
 /// Returns the term in which `host` last acquired the VIPs.
 fn acquired_term(site: &Lan, host: usize) -> u64 {
-    let term =
-        |line: &str| line.split_once("this node holds the VIPs, term ")?.1.trim_end_matches('.').parse().ok();
+    let term = |line: &str| {
+        line.split_once("this node holds the VIPs. [election term=")?.1.trim_end_matches(']').parse().ok()
+    };
     site.log(host).lines().rev().find_map(term).unwrap_or_default()
 }
 

@@ -10,9 +10,11 @@ use crate::register::{Register, Trial};
 use crate::runtime::{now, sleep};
 use crate::trial::{TrialMonitor, Verdict};
 use futures_util::future::join_all;
+use lb_proxy::base::operation;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tracing::Instrument;
 
 /// Interval at which the leader polls the nodes while it monitors a pushed configuration.
 const TRIAL_POLL_INTERVAL: Duration = Duration::from_millis(150);
@@ -68,7 +70,9 @@ pub(crate) async fn supervise_trials(
             cluster = cluster.filter(|cluster| cluster.number == number);
             let cluster_trial = cluster.get_or_insert_with(|| ClusterTrial::new(node, me, &trial));
             if let Some(verdict) = cluster_trial.evaluate(files, me, &trial).await {
-                commit_verdict(node, files, me, &register, &trial, verdict).await;
+                commit_verdict(node, files, me, &register, &trial, verdict)
+                    .instrument(operation::push(number))
+                    .await;
             }
         } else {
             cluster = None;
@@ -86,6 +90,7 @@ async fn commit_verdict(
     trial: &Trial,
     verdict: Verdict,
 ) {
+    tracing::info!(?verdict, "cluster: the trial has ended");
     let updated = match verdict {
         Verdict::Keep => register.settled_with(&super::traffic::findings(node, files, me, trial).await),
         Verdict::Undo(reason) => register.rolled_back(&reason),
