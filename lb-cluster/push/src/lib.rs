@@ -69,7 +69,7 @@ pub use register::Register;
 pub use standalone::Standalone;
 
 use crate::events::Events;
-use crate::messages::config::{CHUNK_SIZE, ConfigRequest, ConfigResponse, TrialStatus};
+use crate::messages::config::{CHUNK_SIZE, ConfigRequest, ConfigResponse, TrialFailure, TrialStatus};
 use crate::raft::{Node, Replica, View};
 use crate::runtime::now;
 use deploy::staging::{Candidate, InstallResults, StagingArea, Text};
@@ -224,7 +224,7 @@ impl Files {
     fn reject(&self, number: u64, reason: &str) {
         let rejected = &mut self.staging().results.rejected;
         if rejected.as_ref().is_none_or(|(earlier, _)| *earlier < number) {
-            *rejected = Some((number, format!("{}{reason}", trial::REJECTED)));
+            *rejected = Some((number, TrialFailure::Rejected(reason.to_owned())));
         }
     }
 
@@ -475,9 +475,13 @@ impl Files {
             regression = availability.find_regression(results.before.as_ref(), min_up);
         }
 
-        let failures = [&results.abandoned, &results.rejected, &results.failed];
+        let not_loaded = |failure: &Option<(u64, String)>| {
+            failure.clone().map(|(number, error)| (number, TrialFailure::NotLoaded(error)))
+        };
+        let failures =
+            [not_loaded(&results.abandoned), results.rejected.clone(), not_loaded(&results.failed)];
         let latest_failure = failures.into_iter().flatten().max_by_key(|(number, _)| *number);
-        TrialStatus { version: *version, failed: latest_failure.cloned(), low: regression }
+        TrialStatus { version: *version, failed: latest_failure, low: regression }
     }
 }
 

@@ -8,7 +8,7 @@ pub(crate) mod availability;
 pub(crate) mod traffic;
 
 use super::register::Trial;
-use crate::messages::config::TrialStatus;
+use crate::messages::config::{TrialFailure, TrialStatus};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -20,10 +20,6 @@ const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A pushed configuration is rolled back if too few servers are up for a sixth of its trial period. A
 /// shorter shortage is tolerated, because some servers count as up only after their first health checks.
 pub(super) const LOW_AVAILABILITY_DIVISOR: u32 = 6;
-
-/// Prefix of a failure in a [`TrialStatus`] that was detected after a successful load. Such failures share a field
-/// with load errors.
-pub(super) const REJECTED: &str = "The trial has failed: ";
 
 /// Outcome of a configuration trial.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,12 +72,12 @@ impl TrialMonitor {
             };
             self.last_response.insert(node.clone(), now);
 
-            if let Some((failed, reason)) = &status.failed
+            if let Some((failed, failure)) = &status.failed
                 && *failed == number
             {
-                return Some(Verdict::Undo(match reason.strip_prefix(REJECTED) {
-                    Some(reason) => format!("on {node}, {reason}"),
-                    None => format!("{node} cannot load it:\n{}", reason.trim_end()),
+                return Some(Verdict::Undo(match failure {
+                    TrialFailure::Rejected(reason) => format!("on {node}, {reason}"),
+                    TrialFailure::NotLoaded(error) => format!("{node} cannot load it:\n{}", error.trim_end()),
                 }));
             }
 
@@ -153,10 +149,11 @@ mod tests {
         assert_eq!(after(&runs(1)), (61, Verdict::Keep));
         let low = TrialStatus { version: 1, low: Some("all are down".into()), failed: None };
         assert_eq!(after(&Some(low)), (20, Verdict::Undo("as lb2 sees it, all are down.".into())));
-        let failed = TrialStatus { version: 0, failed: Some((1, "[ALERT] x\n".into())), low: None };
+        let error = TrialFailure::NotLoaded("[ALERT] x\n".into());
+        let failed = TrialStatus { version: 0, failed: Some((1, error.clone())), low: None };
         assert_eq!(after(&Some(failed)), (10, Verdict::Undo("lb2 cannot load it:\n[ALERT] x".into())));
         assert_eq!(after(&None), (25, Verdict::Undo("lb2 does not answer any more.".into())));
-        let earlier = TrialStatus { version: 0, failed: Some((0, String::new())), low: Some("x".into()) };
+        let earlier = TrialStatus { version: 0, failed: Some((0, error)), low: Some("x".into()) };
         assert!(matches!(after(&Some(earlier)), (301, Verdict::Undo(_))));
     }
 

@@ -151,7 +151,36 @@ pub struct TrafficReport {
     /// Number of traffic samples taken so far, while the node is still collecting its baseline.
     pub samples: usize,
     /// Descriptions of the errors and denials that have become more frequent.
-    pub notes: Vec<String>,
+    pub notes: Vec<TrafficNote>,
+}
+
+/// One finding in a [`TrafficReport`]. It travels as one string, which is the form that 0.7 exchanges.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub enum TrafficNote {
+    /// A lockout of clients that the trial's level has tolerated.
+    Lockout(String),
+    Other(String),
+}
+
+const LOCKOUT_TAG: &str = "a lockout was tolerated: ";
+
+impl From<String> for TrafficNote {
+    fn from(encoded: String) -> Self {
+        match encoded.strip_prefix(LOCKOUT_TAG) {
+            Some(text) => Self::Lockout(text.to_owned()),
+            None => Self::Other(encoded),
+        }
+    }
+}
+
+impl From<TrafficNote> for String {
+    fn from(note: TrafficNote) -> Self {
+        match note {
+            TrafficNote::Lockout(text) => format!("{LOCKOUT_TAG}{text}"),
+            TrafficNote::Other(text) => text,
+        }
+    }
 }
 
 /// Result of validating a configuration on one node.
@@ -174,8 +203,57 @@ pub struct CheckResult {
 pub struct TrialStatus {
     /// Number of the configuration version that the node runs.
     pub version: u64,
-    /// Number of the configuration version that the node failed to load, with the error.
-    pub failed: Option<(u64, String)>,
+    /// Number of the last configuration version that has failed on the node, with the cause.
+    pub failed: Option<(u64, TrialFailure)>,
     /// Description of a backend that is low on servers: too few of them are up with the new configuration.
     pub low: Option<String>,
+}
+
+/// The reason why a version has failed on a node. It is sent and stored as one string, which is the form of 0.7.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub enum TrialFailure {
+    /// The node cannot run the version, with this error.
+    NotLoaded(String),
+    /// The node has loaded the version, but its traffic or an operator has ended the trial.
+    Rejected(String),
+}
+
+const REJECTED_TAG: &str = "The trial has failed: ";
+
+impl From<String> for TrialFailure {
+    fn from(encoded: String) -> Self {
+        match encoded.strip_prefix(REJECTED_TAG) {
+            Some(reason) => Self::Rejected(reason.to_owned()),
+            None => Self::NotLoaded(encoded),
+        }
+    }
+}
+
+impl From<TrialFailure> for String {
+    fn from(failure: TrialFailure) -> Self {
+        match failure {
+            TrialFailure::NotLoaded(error) => error,
+            TrialFailure::Rejected(reason) => format!("{REJECTED_TAG}{reason}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn failures_and_notes_are_encoded_as_strings() {
+        let values = [
+            (TrialFailure::Rejected("a".into()), TrafficNote::Lockout("b".into())),
+            (TrialFailure::NotLoaded("c".into()), TrafficNote::Other("d".into())),
+        ];
+        let strings = [("The trial has failed: a", "a lockout was tolerated: b"), ("c", "d")];
+
+        let encoded = postcard::to_allocvec(&strings).unwrap();
+        assert_eq!(postcard::to_allocvec(&values).unwrap(), encoded);
+        assert_eq!(postcard::from_bytes::<[(TrialFailure, TrafficNote); 2]>(&encoded).unwrap(), values);
+    }
 }

@@ -5,7 +5,7 @@
 //! back. They include the state of the servers and traffic before its installation, with which the trial compares.
 
 use super::lists::{LoadNotice, VersionLoad};
-use crate::messages::config::{CheckResult, ConfigResponse, Digest, PushId};
+use crate::messages::config::{CheckResult, ConfigResponse, Digest, PushId, TrialFailure};
 use crate::trial::availability::Availability;
 use crate::trial::traffic::{Baseline, ChangeScope, ClientBaseline, Hashes, History, UsedListener};
 use serde::{Deserialize, Serialize};
@@ -110,7 +110,7 @@ pub struct InstallResults {
     /// The backend servers that existed before the last installation.
     pub(crate) servers: Option<lb_proxy::serve::outcomes::KnownServers>,
     /// Version whose trial has failed because of this node's traffic or by an operator's command, with the reason.
-    pub(crate) rejected: Option<(u64, String)>,
+    pub(crate) rejected: Option<(u64, TrialFailure)>,
 }
 
 impl StagingArea {

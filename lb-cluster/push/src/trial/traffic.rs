@@ -34,7 +34,7 @@ pub(crate) use sharing::Observations;
 pub(crate) use watch::Baseline;
 
 use crate::Files;
-use crate::messages::config::TrafficReport;
+use crate::messages::config::{TrafficNote, TrafficReport};
 use crate::register::{Findings, Trial};
 use crate::runtime::{now, since, sleep};
 use haproxy_cfg_parser::setting::RollbackLevel;
@@ -62,9 +62,6 @@ const MAX_BASELINE_TIME: Duration = Duration::from_secs(5);
 const TARGET_SAMPLES: usize = 150;
 /// Time for which outlier ejections are deferred. It lets `watch` evaluate three batches of the maximum length.
 const EJECTION_DEFERRAL: Duration = Duration::from_secs(30);
-/// Start of the note in a [`TrafficReport`] that describes a tolerated lockout. The report has no field for that, because
-/// older nodes must decode it.
-const LOCKOUT_PREFIX: &str = "a lockout was tolerated: ";
 
 /// The clients before a change. A new worker inherits them as JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -86,9 +83,9 @@ pub(crate) struct Sampler {
     /// The number of the last version that was watched.
     version: u64,
     /// Messages for the operator about how the traffic has changed under that version.
-    notes: Vec<String>,
+    notes: Vec<TrafficNote>,
     /// The notes about the listeners that this version has removed.
-    removed_listeners: Vec<String>,
+    removed_listeners: Vec<TrafficNote>,
     /// The traffic since `baseline_began`.
     tallies: outcomes::Tallies,
     baseline_began: Option<Instant>,
@@ -257,7 +254,7 @@ impl Files {
 
     /// Returns the notes about the used listeners that `plan` lacks. Their clients are denied, and those that were served
     /// are locked out, either of which may fail the trial.
-    fn judge_removed_listeners(&self, trial: &Trial, plan: &Plan) -> Vec<String> {
+    fn judge_removed_listeners(&self, trial: &Trial, plan: &Plan) -> Vec<TrafficNote> {
         let mut used = self.staging().results.listeners.clone();
         let mut notes = listeners::removed(&used, plan);
         used.retain(|listener| listener.has_served);
@@ -268,13 +265,14 @@ impl Files {
             RollbackOn::Lockout => lockout.as_ref(),
             RollbackOn::Denials => notes.first(),
         };
+        let mut tolerated = None;
         if let Some(reason) = reason {
             self.reject(trial.version.number, reason);
         } else if let Some(lockout) = lockout {
             notes.retain(|note| *note != lockout);
-            notes.push(format!("{LOCKOUT_PREFIX}{lockout}"));
+            tolerated = Some(TrafficNote::Lockout(lockout));
         }
-        notes
+        notes.into_iter().map(TrafficNote::Other).chain(tolerated).collect()
     }
 
     /// Keeps the messages about local edits from installing version `number`.
@@ -319,7 +317,7 @@ impl Files {
         let mut notes = Vec::new();
         if sampler.version == number {
             if installed == number {
-                notes.extend(file_notes);
+                notes.extend(file_notes.into_iter().map(TrafficNote::Other));
             }
             notes.extend_from_slice(&sampler.removed_listeners);
             notes.extend_from_slice(&sampler.notes);
@@ -375,11 +373,11 @@ impl Files {
         let mut notes = Vec::new();
         let mut request_count = None;
         if let Some(active) = &comparisons {
-            notes = active.watch.notes();
-            notes.extend(active.stickiness.notes());
-            notes.extend(active.lockouts.lockout().map(|lockout| format!("{LOCKOUT_PREFIX}{lockout}")));
+            notes.extend(active.watch.notes().into_iter().map(TrafficNote::Other));
+            notes.extend(active.stickiness.notes().into_iter().map(TrafficNote::Other));
+            notes.extend(active.lockouts.lockout().map(TrafficNote::Lockout));
             if let Some(sections) = &active.sections {
-                notes.extend(sections.notes());
+                notes.extend(sections.notes().into_iter().map(TrafficNote::Other));
                 request_count = Some(sections.request_count());
             }
         }
@@ -455,9 +453,11 @@ pub(crate) fn findings(
     for (node, report) in reports {
         let prefix = node.map(|name| format!("on {name}, ")).unwrap_or_default();
         for note in &report.notes {
-            match note.strip_prefix(LOCKOUT_PREFIX) {
-                Some(text) if lockout.is_none() => lockout = Some(format!("{prefix}{text}")),
-                text => notes.push(format!("{prefix}{}", text.unwrap_or(note.as_str()))),
+            match note {
+                TrafficNote::Lockout(text) if lockout.is_none() => lockout = Some(format!("{prefix}{text}")),
+                TrafficNote::Lockout(text) | TrafficNote::Other(text) => {
+                    notes.push(format!("{prefix}{text}"))
+                }
             }
         }
     }
