@@ -2,7 +2,7 @@
 //! `show cluster events` and `cluster step-down`.
 
 use super::{
-    CommandError, Observer, Report, alone, config, health, maintenance, membership, role_name, step_down,
+    CommandError, NodeRole, Observer, Report, alone, config, health, maintenance, membership, step_down,
 };
 use crate::events::Event;
 use haproxy_cfg_parser::model::Level;
@@ -133,7 +133,7 @@ fn text_or_json(
 
 /// Fails unless this node is the Raft leader.
 pub(super) fn require_leadership(report: &Report) -> Result<(), CommandError> {
-    if report.role == role_name::LEADER {
+    if report.role == NodeRole::Leader {
         return Ok(());
     }
     match &report.leader {

@@ -1,7 +1,7 @@
 //! A node's `lb_cluster_*` Prometheus metrics.
 
 use super::config::ConfigComparison;
-use super::{Observer, Report, role_name};
+use super::{NodeRole, Observer, Report};
 use crate::control::SessionCounts;
 use crate::counts::{BOUNDS, Counts, Histogram};
 use lb_proxy::model::module::{Metric, Reading};
@@ -9,13 +9,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 pub(super) type Labels = Vec<(&'static str, String)>;
 
-const ROLES: [&str; 6] = [
-    role_name::SILENT,
-    role_name::LEARNER,
-    role_name::FOLLOWER,
-    role_name::CANDIDATE,
-    role_name::LEADER,
-    role_name::STOPPED,
+const ROLES: [NodeRole; 6] = [
+    NodeRole::Silent,
+    NodeRole::Learner,
+    NodeRole::Follower,
+    NodeRole::Candidate,
+    NodeRole::Leader,
+    NodeRole::Stopped,
 ];
 
 /// Collects the node's cluster metrics, except those for shared health checks.
@@ -42,7 +42,7 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
 /// Returns the metrics for this node's name, its Raft role and the VIPs that it holds.
 fn node_metrics(report: &Report) -> Vec<Metric> {
     let info = vec![("cluster", report.cluster.clone()), ("node", report.node.clone())];
-    let roles = ROLES.map(|role| (role, bool_value(report.role == role)));
+    let roles = ROLES.map(|role| (role.name(), bool_value(report.role == role)));
     vec![
         gauge("lb_cluster_info", "Cluster and node names; always 1", vec![(info, Reading::Number(1.0))]),
         gauge("lb_cluster_term", "Current Raft term", unlabelled(number(report.term))),
@@ -85,12 +85,12 @@ fn route_metric(observer: &Observer) -> Option<Metric> {
 
 /// Returns the metrics about cluster members and two-node failover (`pair on`).
 fn member_metrics(report: &Report, leader: Option<&str>) -> Vec<Metric> {
-    let witnesses = report.nodes.iter().filter(|node| node.role == role_name::WITNESS).count();
+    let witnesses = report.nodes.iter().filter(|node| node.role == NodeRole::Witness).count();
     let proxies = report.nodes.len() - witnesses;
     let last_contact_ms = report
         .nodes
         .iter()
-        .filter(|node| report.role == role_name::LEADER || Some(node.name.as_str()) == leader)
+        .filter(|node| report.role == NodeRole::Leader || Some(node.name.as_str()) == leader)
         .filter_map(|node| {
             Some((vec![("node", node.name.clone())], Reading::Number(seconds(node.last_contact_ms?))))
         });

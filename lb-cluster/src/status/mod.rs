@@ -15,13 +15,14 @@ mod panel;
 mod reachability;
 mod report;
 mod restart;
-mod role_name;
+mod role;
 mod step_down;
 
 pub(crate) use error::CommandError;
 pub(crate) use report::About;
 pub use report::Report;
 pub(crate) use restart::restart_flag_name;
+use role::NodeRole;
 
 use crate::control::{DriverCommand, DriverFlags, View};
 use crate::counts::Counts;
@@ -88,8 +89,8 @@ impl Observer {
         let is_set = |flag: &AtomicBool| flag.load(Ordering::Relaxed);
         // Do not report `follower` until this node has caught up: in a rolling restart, operators take that
         // role as the signal to restart the next node.
-        if report.role == role_name::FOLLOWER && report.quorum && is_set(&self.flags.catching_up) {
-            report.role = role_name::SILENT;
+        if report.role == NodeRole::Follower && report.quorum && is_set(&self.flags.catching_up) {
+            report.role = NodeRole::Silent;
         }
         if report.nodes.len() <= 2 {
             report.pair = alone::pair_status(self);

@@ -4,7 +4,7 @@
 //! It combines them with its own view of the cluster into outages, which are critical, and warnings.
 
 use super::config::ConfigComparison;
-use super::{Observer, Report, role_name};
+use super::{NodeRole, Observer, Report};
 use crate::state::Difference;
 use lb_consensus::raft::Defects;
 use lb_consensus::runtime::wall_millis;
@@ -94,7 +94,7 @@ pub struct Overview {
 struct Node {
     name: String,
     address: String,
-    role: String,
+    role: NodeRole,
     is_up: bool,
     /// Whether the node's cluster messages still arrive, although it has not responded to the status query.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -180,9 +180,7 @@ impl Overview {
             cluster: report.cluster.clone(),
             node: report.node.clone(),
             state: State::Ok,
-            is_member: votes
-                && report.quorum
-                && matches!(report.role, role_name::LEADER | role_name::FOLLOWER),
+            is_member: votes && report.quorum && matches!(report.role, NodeRole::Leader | NodeRole::Follower),
             problems: Vec::new(),
             silenced: Vec::new(),
             checked: observer.files.status_coverage(),
@@ -193,7 +191,7 @@ impl Overview {
         };
 
         let outages = overview.outages(report);
-        let traffic = overview.nodes.iter().filter(|node| node.role != role_name::WITNESS);
+        let traffic = overview.nodes.iter().filter(|node| node.role != NodeRole::Witness);
         let mut traffic = status::merge(
             traffic.filter_map(|node| Some((node.name.clone(), node.findings.traffic.clone()?))),
         );
@@ -252,7 +250,7 @@ impl Overview {
     /// healthy node receives clients.
     fn demote_standby_outages(&self, problems: &mut [Problem], has_anycast: bool) {
         let is_serving = |node: &&Node| {
-            let announces = has_anycast && node.role != role_name::WITNESS && node.is_fit();
+            let announces = has_anycast && node.role != NodeRole::Witness && node.is_fit();
             announces || self.held_by(Some(&node.name)).is_some()
         };
         let serving: Vec<&Node> = self.nodes.iter().filter(is_serving).collect();
@@ -304,7 +302,7 @@ impl Overview {
             problems.extend(node.warnings(&self.node, member.and_then(|member| member.last_contact_ms)));
         }
 
-        let proxy_count = self.nodes.iter().filter(|node| node.role != role_name::WITNESS).count();
+        let proxy_count = self.nodes.iter().filter(|node| node.role != NodeRole::Witness).count();
         if self.nodes.iter().all(|node| node.is_up) && (report.tolerated_failures == 0 || proxy_count < 2) {
             let remedy = match report.pair {
                 _ if proxy_count < 2 => "Add a node",
@@ -363,14 +361,14 @@ impl Node {
 
         let is_recent = member.last_contact_ms.is_some_and(|millis| millis < 2 * report.heartbeat);
         let role = if member.name == report.node && observer.about.me.witness {
-            role_name::WITNESS
+            NodeRole::Witness
         } else {
             member.role
         };
         Self {
             name: member.name.clone(),
             address: member.address.clone(),
-            role: role.into(),
+            role,
             is_up,
             is_heard: !is_up && (is_recent || super::reachability::is_one_way(observer, &member.name)),
             is_slow,
@@ -416,7 +414,7 @@ impl Node {
     }
 
     fn is_unhealthy(&self) -> bool {
-        self.role != role_name::WITNESS
+        self.role != NodeRole::Witness
             && !self.maintenance
             && self.report.as_ref().is_some_and(|description| !description.is_healthy)
     }
@@ -469,7 +467,7 @@ impl Node {
                 "starting or stopping, or an interface, listener or script fails on it"
             };
             warn(codes::NODE_UNHEALTHY, format!("{name} is {cause}."));
-        } else if self.findings.traffic.is_none() && self.role != role_name::WITNESS {
+        } else if self.findings.traffic.is_none() && self.role != NodeRole::Witness {
             warn(codes::NODE_UNCHECKED, format!("{name} does not report the state of its traffic."));
         }
 
@@ -528,7 +526,7 @@ impl fmt::Display for Overview {
                 node.report.as_ref().map_or("-".into(), |description| description.config_version.to_string());
             let vips = self.held_by(Some(&node.name)).unwrap_or_else(|| "-".to_owned());
             let cells: [&str; 7] =
-                [&node.name, &node.address, &node.role, node.state(), node.version(), &config, &vips];
+                [&node.name, &node.address, node.role.name(), node.state(), node.version(), &config, &vips];
             rows.push(cells.map(String::from));
         }
 
@@ -587,7 +585,7 @@ mod tests {
             let node = Node {
                 name: "lb2".into(),
                 address: "10.0.0.2:7000".into(),
-                role: "follower".into(),
+                role: NodeRole::Follower,
                 is_up: false,
                 is_heard,
                 is_slow,

@@ -1,7 +1,7 @@
 //! Snapshot of a node's status, from which the text, JSON, metrics and statistics page outputs are
 //! rendered.
 
-use super::role_name;
+use super::NodeRole;
 use crate::control::View;
 use crate::state::{Member, NodeId};
 use crate::transport::{Counted, Identity};
@@ -39,7 +39,7 @@ pub struct Report {
     /// Name of this node.
     pub(crate) node: String,
     /// This node's Raft role, or `silent` until it has started and caught up with the others.
-    pub(super) role: &'static str,
+    pub(super) role: NodeRole,
     /// Current Raft term.
     pub(super) term: u64,
     /// Whether this node is in contact with a leader or, as the leader, with a majority.
@@ -117,7 +117,7 @@ pub struct Node {
     /// Address on which the node accepts peer connections.
     pub(super) address: String,
     /// The node's role, as far as the reporting node can determine it.
-    pub(super) role: &'static str,
+    pub(super) role: NodeRole,
     /// Whether the node is a Raft voter.
     pub(super) votes: bool,
     /// Time since the last contact with the node.
@@ -182,7 +182,7 @@ impl Report {
         Self {
             cluster: about.cluster.clone(),
             node: about.me.name.clone(),
-            role: view.map_or(role_name::SILENT, |view| role(view.status.role)),
+            role: view.map_or(NodeRole::Silent, |view| role(view.status.role)),
             term: view.map_or(0, |view| view.status.term),
             quorum: view.is_some_and(|view| view.quorum),
             leader: leader.and_then(name),
@@ -221,25 +221,25 @@ fn holder(view: &View) -> Option<String> {
     Some(seat.member.name.clone())
 }
 
-fn role(role: Role) -> &'static str {
+fn role(role: Role) -> NodeRole {
     match role {
-        Role::Learner => role_name::LEARNER,
-        Role::Follower => role_name::FOLLOWER,
-        Role::Candidate => role_name::CANDIDATE,
-        Role::Leader => role_name::LEADER,
-        Role::Stopped => role_name::STOPPED,
+        Role::Learner => NodeRole::Learner,
+        Role::Follower => NodeRole::Follower,
+        Role::Candidate => NodeRole::Candidate,
+        Role::Leader => NodeRole::Leader,
+        Role::Stopped => NodeRole::Stopped,
     }
 }
 
-fn peer_role(seat: &Seat, leader: Option<NodeId>) -> &'static str {
+fn peer_role(seat: &Seat, leader: Option<NodeId>) -> NodeRole {
     if leader == Some(seat.node) {
-        role_name::LEADER
+        NodeRole::Leader
     } else if seat.member.witness {
-        role_name::WITNESS
+        NodeRole::Witness
     } else if seat.voter {
-        role_name::FOLLOWER
+        NodeRole::Follower
     } else {
-        role_name::LEARNER
+        NodeRole::Learner
     }
 }
 
@@ -248,7 +248,7 @@ fn nodes(about: &About, view: Option<&View>, leader: Option<NodeId>) -> Vec<Node
         name: member.name.clone(),
         id: None,
         address: member.address.to_string(),
-        role: "expected",
+        role: NodeRole::Expected,
         votes: true,
         last_contact_ms: None,
         reachable: None,

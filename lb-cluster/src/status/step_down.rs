@@ -1,7 +1,7 @@
 //! `cluster step-down`, which hands over all VIPs that this node holds or, with `spread on`, one of them.
 
 use super::command::{ResponseFuture, require_leadership};
-use super::{CommandError, Observer, role_name, send_command};
+use super::{CommandError, NodeRole, Observer, send_command};
 use crate::control::{DriverCommand, DriverFlags, View};
 use crate::runtime::timeout;
 use futures_util::future::join_all;
@@ -84,7 +84,7 @@ fn select_groups<'a>(observer: &'a Observer, args: &[String]) -> Result<Vec<Grou
     match args {
         [] if !is_spread => {
             require_leadership(&report)?;
-            let mut followers = report.nodes.iter().filter(|node| node.role == role_name::FOLLOWER);
+            let mut followers = report.nodes.iter().filter(|node| node.role == NodeRole::Follower);
             if !followers.any(|node| node.reachable == Some(true)) {
                 return Err(CommandError::NoSuccessor);
             }
