@@ -10,7 +10,7 @@ use crate::load::HostWorld;
 use crate::sys::reason;
 use haproxy_cfg_parser::model::{Address, Config, Host, Level};
 use haproxy_cfg_parser::raw;
-use lb_engine::admin::REPORT_STATUS;
+use lb_engine::admin::{REPORT_STATUS, UNKNOWN_COMMAND};
 use socket2::{SockAddr, Socket, Type};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -116,7 +116,7 @@ impl Target {
     }
 
     /// Runs a command and returns its output.
-    pub(super) fn query(&self, line: &str, timeout: Duration) -> Result<String, String> {
+    pub(super) fn query(&self, line: &str, timeout: Duration) -> Result<String, QueryError> {
         self.query_with(line, None, timeout)
     }
 
@@ -125,15 +125,42 @@ impl Target {
         line: &str,
         payload: Option<&str>,
         timeout: Duration,
-    ) -> Result<String, String> {
-        let (socket, address) = self.connect()?;
-        let no_answer = |error| format!("{address}: no answer: {}.", reason(&error));
+    ) -> Result<String, QueryError> {
+        let (socket, address) = self.connect().map_err(QueryError::Failed)?;
+        let no_answer = |error| QueryError::Failed(format!("{address}: no answer: {}.", reason(&error)));
         socket.set_read_timeout(Some(timeout)).map_err(no_answer)?;
 
         let mut output = Vec::new();
         let status = execute(&socket, line, payload, &mut output).map_err(no_answer)?;
-        status?;
+        status.map_err(QueryError::from_refusal)?;
         Ok(String::from_utf8_lossy(&output).into_owned())
+    }
+}
+
+/// The reason why a command has no output.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum QueryError {
+    /// The running lb lacks the command, usually because the feature is not configured.
+    #[error("{0}")]
+    UnknownCommand(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl QueryError {
+    /// Decodes the runtime API's message for a failed command. HAProxy's protocol has no error codes.
+    pub(crate) fn from_refusal(message: String) -> Self {
+        if message.starts_with(UNKNOWN_COMMAND) {
+            Self::UnknownCommand(message)
+        } else {
+            Self::Failed(message)
+        }
+    }
+}
+
+impl From<QueryError> for String {
+    fn from(error: QueryError) -> Self {
+        error.to_string()
     }
 }
 

@@ -41,7 +41,7 @@ fn query(words: &[String]) -> Fallible<u8> {
         }
     }
 
-    let report = target.query("show problems json", TIMEOUT).and_then(|text| {
+    let report = target.query("show problems json", TIMEOUT).map_err(String::from).and_then(|text| {
         serde_json::from_str::<Report>(&text).map_err(|error| format!("Unexpected answer: {error}"))
     });
     // An unknown command is answered with the list of commands, so keep only the first line of an error.

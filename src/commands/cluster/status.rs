@@ -1,9 +1,8 @@
 //! `lb cluster status`: prints the state of all nodes and VIPs, once or continuously.
 
 use crate::cli::Fallible;
-use crate::commands::client::Target;
+use crate::commands::client::{QueryError, Target};
 use lb_cluster::status::overview::Overview;
-use lb_engine::admin::UNKNOWN_COMMAND;
 use lexopt::prelude::*;
 use std::io::{IsTerminal, Write, stdout};
 use std::time::Duration;
@@ -23,11 +22,10 @@ const EXIT_UNKNOWN: u8 = 3;
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// Rewords the error of a `cluster` command that a single lb does not have.
-pub(super) fn explain(error: String) -> String {
-    if error.starts_with(UNKNOWN_COMMAND) {
-        "This lb is not in a cluster; see 'lb cluster init'.".into()
-    } else {
-        error
+pub(super) fn explain(error: QueryError) -> String {
+    match error {
+        QueryError::UnknownCommand(_) => "This lb is not in a cluster; see 'lb cluster init'.".into(),
+        QueryError::Failed(message) => message,
     }
 }
 

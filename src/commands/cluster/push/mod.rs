@@ -13,14 +13,13 @@ mod submit;
 
 use crate::cli::Fallible;
 use crate::cli::message::{fail, note};
-use crate::commands::client::{Target, names_default_file};
+use crate::commands::client::{QueryError, Target, names_default_file};
 use crate::commands::ctl;
 use crate::commands::errors::wrong_usage;
 use crate::commands::input;
 use crate::load::HostWorld;
 use haproxy_cfg_parser::file::verbatim_text;
 use haproxy_cfg_parser::raw;
-use lb_engine::admin::UNKNOWN_COMMAND;
 use lb_proxy::change::deploy::{MAX_FILES, RollbackOn, Stored};
 use lb_push::MAX_TEXT;
 use lb_push::disk::tree::Tree;
@@ -190,14 +189,11 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
         }
     }
 
-    let inventory = args
-        .target
-        .query("show cluster files", QUERY_TIMEOUT)
-        .map_err(explain)
-        .and_then(|json| serde_json::from_str::<Inventory>(&json).map_err(|error| error.to_string()));
-    if inventory.as_ref().is_err_and(|error| error == PUSHES_DISABLED) {
-        return Err(PUSHES_DISABLED.into());
-    }
+    let inventory = match args.target.query("show cluster files", QUERY_TIMEOUT) {
+        Ok(json) => serde_json::from_str::<Inventory>(&json).map_err(|error| error.to_string()),
+        Err(QueryError::UnknownCommand(_)) => return Err(PUSHES_DISABLED.into()),
+        Err(QueryError::Failed(message)) => Err(message),
+    };
     args.options += &author_option();
     let text = with_files(text, &mut args, inventory)?;
 
@@ -222,8 +218,11 @@ fn author_option() -> String {
 }
 
 /// Replaces an "Unknown command" error, which means that the node accepts no pushes, with the remedy.
-fn explain(error: String) -> String {
-    if error.starts_with(UNKNOWN_COMMAND) { PUSHES_DISABLED.to_owned() } else { error }
+fn explain(error: QueryError) -> String {
+    match error {
+        QueryError::UnknownCommand(_) => PUSHES_DISABLED.to_owned(),
+        QueryError::Failed(message) => message,
+    }
 }
 
 fn read_config(file: &str) -> Result<String, String> {

@@ -4,7 +4,7 @@
 use super::progress::Progress;
 use super::{PushOutcome, explain, follow};
 use crate::cli::message::note;
-use crate::commands::client::{self, Target};
+use crate::commands::client::{self, QueryError, Target};
 use crate::sys::reason;
 use lb_proxy::change::deploy::DeployError;
 use lb_push::WATCH;
@@ -48,15 +48,16 @@ pub(super) fn submit(target: &Target, request: &Request<'_>, watch: Option<u64>)
 fn await_outcome(socket: &str, response: &str, watch: u64) -> PushOutcome {
     let line = |text: &str| format!("{}\n", text.trim());
     // A response that is not JSON is the socket's own refusal of the command.
-    let result: Result<String, DeployError> =
-        serde_json::from_str(response).unwrap_or_else(|_| Err(DeployError::Rejected(response.to_owned())));
+    let Ok(result) = serde_json::from_str::<Result<String, DeployError>>(response) else {
+        return PushOutcome::Refused(explain(QueryError::from_refusal(line(response))));
+    };
     match result {
         Ok(report) => PushOutcome::Done(line(&report)),
         Err(DeployError::Continuing { version, message }) => {
             follow::outcome(socket, version, watch).unwrap_or(PushOutcome::Unknown(line(&message)))
         }
         Err(DeployError::Interrupted(message)) => PushOutcome::Unknown(line(&message)),
-        Err(error) => PushOutcome::Refused(explain(line(&error.to_string()))),
+        Err(error) => PushOutcome::Refused(line(&error.to_string())),
     }
 }
 
