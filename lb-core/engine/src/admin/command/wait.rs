@@ -143,9 +143,24 @@ fn poll_until(
     })
 }
 
-/// Returns whether another node's `response` reports a missing server or backend. Nodes send only the text.
-fn is_not_found(response: &str) -> bool {
-    response.strip_prefix(FAILED_PREFIX).is_some_and(|reason| reason.starts_with(NOT_FOUND_PREFIX))
+/// Another node's response to `wait`. It arrives as the command's text, which is all that a node of 0.7 sends.
+#[derive(serde::Deserialize)]
+#[serde(from = "Result<String, String>")]
+enum RemoteWait {
+    Done,
+    /// The node lacks the server or backend, so it has nothing to wait for.
+    NotFound,
+    Failed(String),
+}
+
+impl From<Result<String, String>> for RemoteWait {
+    fn from(response: Result<String, String>) -> Self {
+        let Err(text) = response else { return Self::Done };
+        match text.strip_prefix(FAILED_PREFIX) {
+            Some(reason) if reason.starts_with(NOT_FOUND_PREFIX) => Self::NotFound,
+            _ => Self::Failed(text.trim_end().to_owned()),
+        }
+    }
 }
 
 /// Waits for `condition` on another node. A node that is down holds no VIP, so it only adds a note to the response.
@@ -160,12 +175,9 @@ async fn wait_on(
         let words =
             [&["@local".into(), "wait".into(), remaining.as_millis().max(1).to_string()], condition].concat();
         let query = Query::CommandWhenCurrent(Invocation::new(words, Level::Operator));
-        let error = match remote::query::<Result<String, String>>(peers, node, &query).await {
-            // A node that lacks the server or backend has nothing to wait for.
-            Ok(Err(text)) if !is_not_found(&text) => {
-                return Err(WaitError::Remote { node: node.into(), message: text.trim_end().into() });
-            }
-            Ok(_) => return Ok(String::new()),
+        let error = match remote::query::<RemoteWait>(peers, node, &query).await {
+            Ok(RemoteWait::Done | RemoteWait::NotFound) => return Ok(String::new()),
+            Ok(RemoteWait::Failed(message)) => return Err(WaitError::Remote { node: node.into(), message }),
             Err(error) => error,
         };
 
