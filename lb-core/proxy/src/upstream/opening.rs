@@ -10,7 +10,7 @@ use crate::model::exchange::Exchange;
 use crate::model::server::Server;
 use crate::upstream::proxy_header::proxy_header;
 use lb_tls::{Connector, HandshakeError, Protocols};
-use lb_wire::connect::{ConnectError, DialOptions, Route, classify, dial_with};
+use lb_wire::connect::{ConnectError, DialOptions, Route, classify, dial};
 use lb_wire::net::{Deadline, Fail, Io, ServerAddress};
 use lb_wire::proxy_protocol::{self, Style};
 use std::net::SocketAddr;
@@ -126,7 +126,7 @@ impl<'a> ConnectParams<'a> {
             None => DialOptions::sending(initial_bytes),
         };
         options.local_address = local_address;
-        let (mut io, sent) = dial_with(&route, options, deadline).await.map_err(OpenError::Connection)?;
+        let (mut io, sent) = dial(&route, options, deadline).await.map_err(OpenError::Connection)?;
 
         let unsent_header = match header {
             Header::None => Vec::new(),

@@ -98,25 +98,16 @@ impl<'a> DialOptions<'a> {
     }
 }
 
-/// Connects along `route` and sends as much of `initial_data` as possible without blocking. Returns the connection
+/// Connects along `route` and sends as much initial data as possible without blocking. Returns the connection
 /// and the number of bytes sent. Sending here saves an event loop iteration when the server is local, because
 /// the connection is then established immediately.
 ///
 /// Uses tokio's sockets rather than Pingora's connector, which adds metadata, a boxed stream and a system
 /// call to every connection. That is costly when each request opens its own cleartext connection.
-pub(super) async fn dial(
-    route: &Route<'_>,
-    initial_data: &[u8],
-    deadline: &mut Deadline,
-) -> Result<(Io, usize), ConnectError> {
-    dial_with(route, DialOptions::sending(initial_data), deadline).await
-}
-
-/// Like [`dial`], with any `options`.
 ///
 /// # Errors
-/// Fails like [`dial`].
-pub async fn dial_with(
+/// Fails if the connection is refused or exceeds the deadline, or if a local resource is exhausted.
+pub async fn dial(
     route: &Route<'_>,
     options: DialOptions<'_>,
     deadline: &mut Deadline,
