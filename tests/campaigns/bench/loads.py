@@ -8,13 +8,13 @@ import re
 import select
 import signal
 import socket
-import ssl
 import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from processes import cpu_time, family, scaled
+from lab import sockets
+from processes import cpu_time, family, is_idle, scaled
 
 # Applies load for some seconds, and returns the number of responses and the seconds that the load really lasted.
 Turn = Callable[[float], tuple[int, float]]
@@ -22,7 +22,7 @@ Response = tuple[int, list[tuple[str, str]], bytes]
 TIMEOUT = 30
 # Seconds by which other load on the machine may prolong a turn.
 MAX_DELAY = scaled(10)
-TLS = ssl._create_unverified_context()
+TLS = sockets.tls_context()
 TLS.set_ecdh_curve("prime256v1")
 SCRIPT_NUMBERS = itertools.count()
 
@@ -37,8 +37,7 @@ def encode(path: str, headers: Iterable[str] = (), upload: int = 0, host: str = 
 
 
 def connect(address: tuple[str, int], tls: bool, timeout: float = TIMEOUT) -> socket.socket:
-    stream = socket.create_connection(address, timeout)
-    stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    stream = sockets.connect(address, timeout)
     return TLS.wrap_socket(stream) if tls else stream
 
 
@@ -173,10 +172,8 @@ def settle(pid: int, count: Callable[[], int]) -> int:
     while time.monotonic() < deadline:
         time.sleep(0.01)
         before, after = after, count()
-        with contextlib.suppress(OSError):
-            threads = (stat for member in family(pid) for stat in Path(f"/proc/{member}/task").glob("*/stat"))
-            if before == after and not any(") R " in stat.read_text() for stat in threads):
-                break
+        if before == after and is_idle(family(pid)):
+            break
     return after
 
 

@@ -6,15 +6,14 @@ import os
 import re
 import resource
 import select
-import signal
 import statistics
-import tempfile
 import time
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
 from comparison import MEMORY, RATE, SIZE, Results, Settings, alternate, start_nginx, start_origin
+from lab.processes import scratch_directory
 from loads import (
     Failure, Turn, burst, closed_loop, connect, encode, exchange, fetch, first_http2_request, h2load, open_loop_latencies,
     paced_latencies, request_counter, response_size, timed, wrk,
@@ -33,13 +32,9 @@ COMPARED_REQUESTS, CONCURRENT_CLIENTS = 12, 48
 @contextlib.contextmanager
 def testbed() -> Iterator[None]:
     """Prepares this process and a temporary working directory for the measurements."""
-    resource.setrlimit(resource.RLIMIT_NOFILE, (FILE_LIMIT, FILE_LIMIT))
-    # The machine's openssl.cnf may prefer a curve that makes the load generator the bottleneck.
-    os.environ["OPENSSL_CONF"] = os.devnull
     os.sched_setaffinity(0, {LOAD_CPU})
-    # An exception stops the child processes, which the default action would leave running.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
+    with scratch_directory():
+        resource.setrlimit(resource.RLIMIT_NOFILE, (FILE_LIMIT, FILE_LIMIT))
         write_files()
         yield
 

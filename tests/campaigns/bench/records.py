@@ -3,11 +3,12 @@ import contextlib
 import csv
 import re
 import socket
-import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from lab import proxy
+from lab.waits import until
 from loads import TIMEOUT, Failure, Response, connect, exchange
 from scenarios import LOG_PORT, STATS_PORT
 
@@ -59,20 +60,15 @@ class Recorder:
         self.lines: list[str] = []
 
     def stats(self, selection: str = "") -> list[dict[str, str]]:
-        with connect((self.host, STATS_PORT), False) as stream, stream.makefile(encoding="latin-1") as reply:
-            stream.sendall(f"show stat {selection}\n".encode())
-            return list(csv.DictReader(reply))
+        return list(csv.DictReader(proxy.command((self.host, STATS_PORT), f"show stat {selection}", TIMEOUT).splitlines()))
 
     def frontend_total(self, column: str) -> int:
         return sum(int(row[column] or 0) for row in self.stats("-1 1 -1"))
 
     def settle(self) -> None:
         """Waits until all clients are gone, and receives their log lines."""
-        deadline = time.monotonic() + TIMEOUT
-        while self.frontend_total("scur"):
-            if time.monotonic() > deadline:
-                raise Failure("a closed connection is still counted")
-            time.sleep(0.005)
+        if not until(lambda: not self.frontend_total("scur"), TIMEOUT, 0.005):
+            raise Failure("a closed connection is still counted")
         with contextlib.suppress(BlockingIOError):
             while True:
                 self.lines.append(masked(self.log.recv(65536).decode("latin-1")))

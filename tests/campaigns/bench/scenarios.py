@@ -1,9 +1,10 @@
 """The configurations and loads of `cliffs`, `cpu` and `link`. They run in network namespaces and a temporary directory."""
 import random
 import resource
-import subprocess
 from dataclasses import dataclass, replace
 from pathlib import Path
+
+from lab.certificates import self_signed
 
 from processes import scaled
 
@@ -313,13 +314,8 @@ def write_map() -> None:
     Path("paths.map").write_text("".join(f"/item/{n} value{n}\n" for n in range(MAP_ENTRIES)))
 
 
-def write_certificate(file: str, key: str) -> None:
-    request = f"openssl req -x509 -newkey {key} -nodes -subj /CN=a.test -keyout -"
-    Path(file).write_bytes(subprocess.run(request.split(), capture_output=True, check=True).stdout)
-
-
 def write_files() -> None:
-    write_certificate("site.pem", "ec -pkeyopt ec_paramgen_curve:P-256")
+    Path("site.pem").write_text(self_signed("/CN=a.test"))
     Path("expressions.map").write_text("".join(f"{one} {n}\n" for n, one in enumerate(EXPRESSIONS)))
     Path("files").mkdir()
     text = " ".join(random.Random(0).choices(SITE.split(), k=30_000))

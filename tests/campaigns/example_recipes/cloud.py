@@ -9,7 +9,7 @@ import cluster
 import monitoring
 import page
 import web_servers
-from lab import wait_until
+from machines import wait_until
 
 API_PORT = 5000
 ENDPOINT = f"http://127.0.0.1:{API_PORT}"

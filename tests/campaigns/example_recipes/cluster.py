@@ -1,5 +1,5 @@
 """Operates an lb cluster on lab machines, with the commands of the manual."""
-from lab import wait_until
+from machines import wait_until
 
 
 def form(nodes, init_options):

@@ -6,7 +6,7 @@ etcd and the API server run as plain processes.
 import json
 import re
 
-from lab import COUNTERPARTS, require, wait_until
+from machines import COUNTERPARTS, require, wait_until
 
 PROGRAMS = COUNTERPARTS / "kubernetes/bin"
 PKI = "/etc/kubernetes/pki"

@@ -7,7 +7,7 @@ import threading
 
 import cluster
 import monitoring
-from lab import RECIPES, LabTest, require, wait_until
+from machines import RECIPES, LabTest, require, wait_until
 
 VIP = "10.0.0.100"
 RESPONSE_TIMEOUT = 300

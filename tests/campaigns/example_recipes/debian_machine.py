@@ -4,7 +4,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from lab import COUNTERPARTS, ROOT, Machine, require, wait_until
+from machines import COUNTERPARTS, ROOT, Machine, require, wait_until
 
 SYSTEM = COUNTERPARTS / "ansible/debian"
 HIERARCHIES = [Path("/sys/fs/cgroup", name) for name in ("", "systemd", "unified")]

@@ -3,7 +3,7 @@ import contextlib
 import json
 from pathlib import Path
 
-from lab import COUNTERPARTS, require, wait_until
+from machines import COUNTERPARTS, require, wait_until
 
 CTR = "ctr --namespace k8s.io"
 # The kubelet requires these settings, which no namespace isolates. It reads them from files, so that the host keeps its own.

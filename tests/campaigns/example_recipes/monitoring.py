@@ -3,7 +3,7 @@ import contextlib
 import json
 import tempfile
 
-from lab import ROOT, wait_until
+from machines import ROOT, wait_until
 
 ADDRESS = "127.0.0.1:19090"
 # Rules with rate() or increase() need several samples.

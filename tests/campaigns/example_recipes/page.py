@@ -2,7 +2,7 @@
 import re
 import shlex
 
-from lab import RECIPES
+from machines import RECIPES
 
 
 def commands(recipe, directory=None):

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import cluster
 import monitoring
 from debian_machine import DebianMachine, build_package
-from lab import COUNTERPARTS, RECIPES, LabTest, require, wait_until
+from machines import COUNTERPARTS, RECIPES, LabTest, require, wait_until
 
 VIP = "10.0.0.100"
 PASSWORD = "not-for-the-log"

@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 from xml.etree import ElementTree
 
 import cloud
-from lab import COUNTERPARTS, LabTest, require, wait_until
+from machines import COUNTERPARTS, LabTest, require, wait_until
 
 MOTO_PORT = 5001
 REGION = "eu-central-1"

@@ -3,7 +3,7 @@ import re
 
 import monitoring
 from database import VIP, DatabaseTest
-from lab import wait_until
+from machines import wait_until
 
 
 class Galera(DatabaseTest):

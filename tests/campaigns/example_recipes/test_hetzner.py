@@ -3,7 +3,8 @@ import json
 import re
 
 import cloud
-from lab import LabTest, ip, require
+from lab.namespaces import ip
+from machines import LabTest, require
 
 FLOATING_IP = "203.0.113.10"
 FLOATING_IP_ID = 4711

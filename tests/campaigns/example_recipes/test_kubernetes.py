@@ -5,7 +5,7 @@ import cluster
 import control_plane
 import kubelet
 import monitoring
-from lab import RECIPES, LabTest, wait_until
+from machines import RECIPES, LabTest, wait_until
 
 RECIPE = RECIPES / "kubernetes"
 VIP = "10.0.0.100"

@@ -5,7 +5,7 @@ import threading
 
 import monitoring
 from database import VIP, DatabaseTest
-from lab import wait_until
+from machines import wait_until
 
 PSQL = f"PGPASSWORD=change-me-postgres exec psql -XqAt -v ON_ERROR_STOP=1 -h {VIP} -U postgres"
 

@@ -4,7 +4,7 @@ import json
 import cluster
 import monitoring
 from database import VIP, DatabaseTest
-from lab import wait_until
+from machines import wait_until
 
 REDIS_CLI = "REDISCLI_AUTH=change-me-redis exec redis-cli"
 SENTINEL_CLI = "REDISCLI_AUTH=change-me-sentinel exec redis-cli -p 26379"

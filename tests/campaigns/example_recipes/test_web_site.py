@@ -8,7 +8,7 @@ import cluster
 import monitoring
 import page
 import web_servers
-from lab import RECIPES, LabTest, require, wait_until
+from machines import RECIPES, LabTest, require, wait_until
 
 VIP = "10.0.0.100"
 CA = "10.0.0.53"

@@ -1,5 +1,5 @@
 """The two nginx servers behind the recipes for HTTP."""
-from lab import wait_until
+from machines import wait_until
 
 # The servers pass /slow to this port of the test, which decides when to respond.
 SLOW_PORT = 8081

@@ -8,6 +8,7 @@ import tempfile
 
 import pki
 from formats import BANNED, CAS, CERTIFICATE, CRLS, ROLES, ZOE, ZOE_IN_LATIN_1
+from lab.sockets import tls_context
 from model import Content
 from nodes import CAS_PORT, CERTIFICATE_PORT, CRLS_PORT, TIMEOUT, Failure, Node
 from tls_model import crl_numbers
@@ -16,21 +17,12 @@ from tls_model import crl_numbers
 USERS = {BANNED: ["a", "b", "c", ZOE], ROLES: ["ann", "bob", ZOE]}
 
 
-def new_context() -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context
-
-
 @functools.cache
 def client_context(issuer: str, number: int) -> ssl.SSLContext:
-    context = new_context()
     with tempfile.NamedTemporaryFile("w") as file:
         file.write(pki.client(issuer, number))
         file.flush()
-        context.load_cert_chain(file.name)
-    return context
+        return tls_context(certificate=file.name)
 
 
 def is_admitted(node: Node, port: int, issuer: str, number: int) -> bool:
@@ -65,7 +57,7 @@ def check_roles(node: Node, content: Content) -> None:
 
 
 def check_certificate(node: Node, content: Content) -> None:
-    with new_context().wrap_socket(socket.create_connection((node.address, CERTIFICATE_PORT), TIMEOUT)) as stream:
+    with tls_context().wrap_socket(socket.create_connection((node.address, CERTIFICATE_PORT), TIMEOUT)) as stream:
         [serial] = pki.labels(ssl.DER_cert_to_PEM_cert(stream.getpeercert(binary_form=True) or b""))
     if serial != content["serial"]:
         raise Failure(f"clients receive certificate {serial}")

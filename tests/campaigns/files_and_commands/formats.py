@@ -3,6 +3,7 @@
 import codecs
 
 import pki
+from lab.certificates import public_blocks
 from model import Content
 
 BANNED = "lists/banned"
@@ -50,7 +51,7 @@ def render(name: str, content: Content, encoding: str = "utf-8") -> bytes:
     if name == CERTIFICATE:
         return raw(pki.site(int(content["serial"])))
     if name == CAS:
-        return raw("".join(pki.blocks(pki.authority(label))[0] for label in content["cas"].split(",")))
+        return raw("".join(public_blocks(pki.authority(label))[0] for label in content["cas"].split(",")))
     if name == CRLS:
         labels = [label.partition("=") for label in content["crls"].split(",")]
         return raw("".join(pki.crl(issuer, int(number)) for issuer, _, number in labels))

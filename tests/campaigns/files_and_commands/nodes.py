@@ -5,9 +5,9 @@ import os
 import signal
 import socket
 import subprocess
-import time
 
-from formats import raw
+from lab import processes, proxy
+from lab.waits import retry
 
 # Only a failing run waits this long, in seconds.
 TIMEOUT = 90
@@ -54,24 +54,10 @@ class Failure(Exception):
 
 def wait(check, timeout=TIMEOUT):
     """Repeats `check` until it raises no error, and returns its result."""
-    start = time.monotonic()
-    while True:
-        waited = time.monotonic() - start
-        try:
-            return check()
-        except (Failure, OSError) as error:
-            if waited > timeout:
-                raise Failure(str(error)) from error
-        time.sleep(min(0.05 + waited / 2, 1))
-
-
-def exchange(family, address, request):
-    with socket.socket(family) as stream:
-        stream.settimeout(TIMEOUT)
-        stream.connect(address)
-        stream.sendall(raw(request))
-        with stream.makefile(encoding="utf-8", errors="surrogateescape") as response:
-            return response.read()
+    try:
+        return retry(check, (Failure, OSError), timeout)
+    except OSError as error:
+        raise Failure(str(error)) from error
 
 
 class Node:
@@ -86,10 +72,7 @@ class Node:
     def start(self):
         master = self.directory / "master.sock"
         words = [self.program, "-W", "-db", "-L", self.directory.name, "-f", "haproxy.cfg", "-S", master]
-        with open(self.log, "a") as log:
-            self.process = subprocess.Popen(
-                words, cwd=self.directory, env=self.environment, stdout=log, stderr=log, process_group=0
-            )
+        self.process = processes.spawn(words, self.log, cwd=self.directory, env=self.environment, process_group=0)
 
     def crash(self):
         if self.process is None:
@@ -106,10 +89,11 @@ class Node:
             socket.create_server((self.address, port)).close()
 
     def command(self, line, name="admin.sock"):
-        return exchange(socket.AF_UNIX, str(self.directory / name), line + "\n")
+        return proxy.command(self.directory / name, line, TIMEOUT, "utf-8")
 
     def get(self, user: str = "anybody") -> str:
-        return exchange(socket.AF_INET, (self.address, 8080), f"GET / HTTP/1.0\r\nx-user: {user}\r\n\r\n")
+        response = proxy.command((self.address, 8080), f"GET / HTTP/1.0\r\nx-user: {user}\r\n\r", TIMEOUT, "utf-8")
+        return response.replace("\r\n", "\n")
 
     def spawn(self, *words):
         """Starts `lb cluster` with these arguments."""

@@ -1,10 +1,9 @@
-"""Creates certificates and CRLs with `openssl`. All dates are fixed, so no result depends on the time of the run."""
+"""Certificates and CRLs with labels. All dates are fixed, so no result depends on the time of the run."""
 
 import functools
-import re
-import subprocess
-import tempfile
-from pathlib import Path
+from datetime import datetime
+
+from lab.certificates import issue, public_blocks, revocation_list
 
 # The common name of each CA. `staff2` succeeds `staff`, with the same name, a new key and a later date.
 AUTHORITIES = {"partners": "Partners", "staff": "Staff", "staff2": "Staff"}
@@ -13,90 +12,46 @@ AUTHORITIES = {"partners": "Partners", "staff": "Staff", "staff2": "Staff"}
 CRL_NUMBERS = range(1, 10)
 EXPIRED_CRL_NUMBERS = {1, 6}
 
-# Only `openssl ca` can set the start of the validity before OpenSSL 3.4.
-SETTINGS = """\
-[ca]
-default_ca = own
-[own]
-database = index
-serial = serial
-new_certs_dir = .
-default_md = sha256
-policy = policy
-crl_extensions = crl
-[policy]
-commonName = supplied
-[req]
-distinguished_name = policy
-[site]
-subjectAltName = DNS:site.test
-[authority]
-basicConstraints = critical, CA:TRUE
-subjectKeyIdentifier = hash
-[client]
-authorityKeyIdentifier = keyid
-[crl]
-authorityKeyIdentifier = keyid
-"""
+ISSUER_KEY_ID = "authorityKeyIdentifier = keyid"
 
 # The label of each certificate and CRL that this process has created, by its PEM block.
 LABELS: dict[str, str] = {}
 
 
-def blocks(text: str) -> list[str]:
-    """Returns the certificates and CRLs in a PEM file."""
-    return re.findall(r"-----BEGIN (?:CERTIFICATE|X509 CRL)-----[^-]+-----END [^-]+-----\n", text)
-
-
 def labels(text: str) -> list[str]:
-    return [LABELS.get(block, "unknown") for block in blocks(text)]
+    return [LABELS.get(block, "unknown") for block in public_blocks(text)]
 
 
-def create(label: str, script: str, **files: str) -> str:
-    """Runs a script in a directory with these files, and returns its output, which has one certificate or CRL."""
-    with tempfile.TemporaryDirectory() as directory:
-        for name, text in {"settings": SETTINGS, "index": "", **files}.items():
-            Path(directory, name).write_text(text)
-        result = subprocess.run(["sh", "-ec", script], cwd=directory, capture_output=True, text=True, check=True)
-    [block] = blocks(result.stdout)
+def labelled(label: str, text: str) -> str:
+    [block] = public_blocks(text)
     LABELS[block] = label
-    return result.stdout
+    return text
 
 
-def certify(label: str, name: str, kind: str, serial: int, issuer: str = "") -> str:
+def certify(label: str, name: str, extensions: str, serial: int, issuer: str = "") -> str:
     """Returns a certificate with its key. A higher serial number, up to 59, is valid from a later time."""
-    signer = "-cert issuer -keyfile issuer" if issuer else "-selfsign -keyfile key"
-    script = f"""
-        openssl req -config settings -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} \\
-            -keyout key -out request
-        openssl ca -config settings -batch -notext {signer} -extensions {kind} -in request \\
-            -startdate 20010100{serial:02}00Z -enddate 49010100{serial:02}00Z
-        cat key
-    """
-    return create(label, script, serial=f"{serial:02}\n", issuer=issuer)
+    start, end = (datetime(year, 1, 1, minute=serial) for year in (2020, 2049))
+    return labelled(label, issue(f"/CN={name}", start, end, extensions, issuer, serial=f"{serial:02}"))
 
 
 @functools.cache
 def site(serial: int) -> str:
-    return certify(str(serial), "site.test", "site", serial)
+    return certify(str(serial), "site.test", "subjectAltName = DNS:site.test", serial)
 
 
 @functools.cache
 def authority(name: str) -> str:
-    return certify(name, AUTHORITIES[name], "authority", 50 + list(AUTHORITIES).index(name))
+    extensions = "basicConstraints = critical, CA:TRUE\nsubjectKeyIdentifier = hash"
+    return certify(name, AUTHORITIES[name], extensions, 50 + list(AUTHORITIES).index(name))
 
 
 @functools.cache
 def client(issuer: str, number: int) -> str:
-    return certify("client", f"client{number}", "client", number, authority(issuer))
+    return certify("client", f"client{number}", ISSUER_KEY_ID, number, authority(issuer))
 
 
 @functools.cache
 def crl(issuer: str, number: int) -> str:
-    revoked = [f"R\t490101000000Z\t200101000000Z\t{serial:02}\tunknown\t/CN={serial}\n" for serial in range(1, number + 1)]
-    last_year = 21 if number in EXPIRED_CRL_NUMBERS else 49
-    script = f"""
-        openssl ca -config settings -gencrl -cert issuer -keyfile issuer \\
-            -crl_lastupdate 2002{number:02}000000Z -crl_nextupdate {last_year}0101000000Z
-    """
-    return create(f"{issuer}={number}", script, index="".join(revoked), issuer=authority(issuer))
+    revoked = [f"{serial:02}" for serial in range(1, number + 1)]
+    end = datetime(2021 if number in EXPIRED_CRL_NUMBERS else 2049, 1, 1)
+    return labelled(f"{issuer}={number}", revocation_list(authority(issuer), revoked, datetime(2020, 2, number), end, ISSUER_KEY_ID))

@@ -1,8 +1,6 @@
 """Plays the same histories on one undisturbed HAProxy and on a cluster in which things happen. See README.md."""
 import argparse
 import os
-import shutil
-import subprocess
 from collections import defaultdict
 from concurrent.futures import Future, ThreadPoolExecutor, as_completed
 from dataclasses import replace
@@ -13,15 +11,11 @@ import parts
 import scenario
 from config import Kind
 from job import Job, Result
+from lab.certificates import self_signed
+from lab.processes import executable
 from scenario import GROUP_SIZE, Scenario
 
 STALL_SECONDS = 0.1  # a longer stall of the clients is reported, because it can cause differences
-
-
-def executable(name: str) -> str:
-    if not (path := shutil.which(name)):
-        raise argparse.ArgumentTypeError(f"{name} is not an executable")
-    return os.path.abspath(path)
 
 
 def parse_options() -> argparse.Namespace:
@@ -51,12 +45,6 @@ def parse_options() -> argparse.Namespace:
     if options.old and (options.calm or options.single or options.keepalived):
         parser.error("--from needs a cluster with events")
     return options
-
-
-def certificate(number: int) -> str:
-    """Returns a key with its self-signed certificate."""
-    command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - -subj /O={number}/CN=site.test"
-    return subprocess.run(command.split(), capture_output=True, text=True, check=True).stdout
 
 
 def show(drawn: Scenario, seeds: list[int]) -> None:
@@ -117,7 +105,7 @@ def summarise(seeds_by_scenario: dict[Scenario, list[int]], results: list[Result
 
 
 def play_all(options: argparse.Namespace, seeds_by_scenario: dict[Scenario, list[int]]) -> list[Result]:
-    certificates = [certificate(number) for number in range(3)]
+    certificates = [self_signed(f"/O={number}/CN=site.test") for number in range(3)]
     kind = Kind.KEEPALIVED if options.keepalived else Kind.SINGLE if options.single else Kind.CLUSTER
     program = options.haproxy if options.keepalived else options.lb
     # The references are played ahead. Each takes about half as long as a cluster.

@@ -7,11 +7,11 @@ import time
 from collections.abc import Iterator
 
 import config
-import network
 from config import Kind
-from nodes import WORK, Nodes, Outage
+from lab.namespaces import command_on, signal_members
+from lab.waits import sleep_until, until
+from nodes import WORK, Nodes, Outage, PlayError
 from scenario import FAULTS, Event
-from waiting import PlayError, sleep_until, until
 
 FAILOVER_SECONDS = 1  # the time after a holder's failure in which a new request may fail or stall
 OLD_DRAIN_SECONDS = 30  # the time after which a worker of 0.6 that is being replaced ends its connections
@@ -130,7 +130,7 @@ class Events:
         if event.kind in ("pause", "link-cut", "power-cut"):
             nodes.network.cut(node)
         if event.kind in ("pause", "power-cut"):
-            network.signal_all(node, signal.SIGSTOP if event.kind == "pause" else signal.SIGKILL)
+            signal_members(f"/run/netns/{node}", signal.SIGSTOP if event.kind == "pause" else signal.SIGKILL)
         elif event.kind == "crash":
             nodes.proxies[node].kill()
         if event.kind in ("crash", "worker-crash") and worker:
@@ -144,7 +144,7 @@ class Events:
         if event.seconds:
             sleep_until(began + event.seconds)
             nodes.network.reconnect(node)
-            network.signal_all(node, signal.SIGCONT)
+            signal_members(f"/run/netns/{node}", signal.SIGCONT)
             nodes.away.discard(node)
         elif event.kind == "worker-crash":  # the service manager restarts the node
             nodes.proxies[node].wait(20)
@@ -161,4 +161,4 @@ class Events:
         """Removes what a reboot would remove. Some of it may not exist."""
         lines = ["nft flush ruleset", "ss -K -t state connected", "ip neigh flush all"]
         lines += [f"ip addr del {vip}/32 dev eth0" for vip in self.nodes.scenario.vips]
-        subprocess.run(network.command_on(node, "sh", "-c", "\n".join(lines)), capture_output=True, check=False)
+        subprocess.run(command_on(node, "sh", "-c", "\n".join(lines)), capture_output=True, check=False)

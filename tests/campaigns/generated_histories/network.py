@@ -2,60 +2,19 @@
 
 The caller runs in PID and mount namespaces of its own, so everything here disappears when it exits.
 """
-import contextlib
-import ctypes
 import fcntl
-import os
 import socket
 import struct
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 from config import CLUSTER_PORT, PEERS_PORT, node_address
+from lab.namespaces import command_on, shell, visiting
 from scenario import ANYCAST, CLIENTS, SERVERS, Scenario
 
-LIBC = ctypes.CDLL(None, use_errno=True)
 SIOCGIFADDR = 0x8915
 BGP_PORT = 179
-
-
-def command_on(machine: str, *command: str) -> list[str]:
-    return ["ip", "netns", "exec", machine, *command]
-
-
-def shell(machine: str, *lines: str) -> None:
-    subprocess.run(command_on(machine, "sh", "-ec", "\n".join(lines)), check=True, stdout=subprocess.DEVNULL)
-
-
-def set_namespace(path: str) -> None:
-    with open(path) as namespace:
-        if LIBC.setns(namespace.fileno(), 0):
-            raise OSError(ctypes.get_errno(), "setns")
-
-
-def enter(machine: str) -> None:
-    """Moves this thread, and the threads that it starts later, to a machine."""
-    set_namespace(f"/run/netns/{machine}")
-
-
-@contextlib.contextmanager
-def visiting(machine: str) -> Iterator[None]:
-    """Moves this thread from `clients` to a machine, and back."""
-    enter(machine)
-    try:
-        yield
-    finally:
-        enter("clients")
-
-
-def signal_all(node: str, number: int) -> None:
-    namespace = os.stat(f"/run/netns/{node}").st_ino
-    for process in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):
-            if int(process.name) != os.getpid() and (process / "ns/net").stat().st_ino == namespace:
-                os.kill(int(process.name), number)
 
 
 def has_address(node: str, device: str) -> bool:

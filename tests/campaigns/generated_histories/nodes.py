@@ -12,12 +12,18 @@ from pathlib import Path
 import config
 import network
 from config import Kind
+from lab import namespaces, processes
+from lab.proxy import command
+from lab.waits import until
 from parts import Part
 from scenario import ANYCAST, Scenario
-from waiting import PlayError, until
 
 WORK = Path("/run/immortal")
 DRAIN_SECONDS = 3.5  # the time that the operator grants a node that stops
+
+
+class PlayError(Exception):
+    """A failure after which a play cannot continue, such as a cluster without a holder."""
 
 
 @dataclass(frozen=True)
@@ -54,9 +60,9 @@ class Nodes:
                 (WORK / node / name).chmod(0o600)
 
             if self.kind is Kind.SINGLE:
-                network.shell(node, *(f"ip addr add {address}/32 dev eth0" for address in addresses))
+                namespaces.shell(node, *(f"ip addr add {address}/32 dev eth0" for address in addresses))
             elif self.kind is Kind.KEEPALIVED:
-                network.shell(node, "echo 1 > /proc/sys/net/ipv4/ip_nonlocal_bind", f"ip addr add {ANYCAST}/32 dev lo")
+                namespaces.shell(node, "echo 1 > /proc/sys/net/ipv4/ip_nonlocal_bind", f"ip addr add {ANYCAST}/32 dev lo")
             self.install(node, program)
             self.start(node)
 
@@ -69,11 +75,10 @@ class Nodes:
         link.unlink(missing_ok=True)
         link.symlink_to(program)
 
-    def spawn(self, node: str, *command: str) -> subprocess.Popen[bytes]:
-        with open(WORK / node / "log", "ab") as log:
-            environment = {"PATH": os.environ["PATH"], "NODE": node}
-            return subprocess.Popen(network.command_on(node, *command), cwd=WORK / node, env=environment,
-                                    stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+    def spawn(self, node: str, *words: str) -> subprocess.Popen[bytes]:
+        environment = {"PATH": os.environ["PATH"], "NODE": node}
+        line = namespaces.command_on(node, *words)
+        return processes.spawn(line, WORK / node / "log", cwd=WORK / node, env=environment, start_new_session=True)
 
     def log_tail(self, node: str) -> str:
         return (WORK / node / "log").read_text(errors="replace")[-600:]
@@ -110,11 +115,8 @@ class Nodes:
 
     def command(self, node: str, line: str) -> str | None:
         """Returns the runtime API's response, or None if the node gives none."""
-        with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(5)
-            connection.connect(str(WORK / node / "admin.sock"))
-            connection.sendall(line.encode() + b"\n")
-            return connection.makefile(errors="replace").read() or None
+        with contextlib.suppress(OSError):
+            return command(WORK / node / "admin.sock", line, timeout=5) or None
         return None
 
     def worker(self, node: str) -> int | None:

@@ -5,26 +5,27 @@ import os
 import pickle
 import re
 import shutil
-import socket
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
 
-import network
 import parts
 from config import LOAD_PORT, Kind
-from connection import FAILURES, Http1, symptom
+from connection import Connection, symptom
 from differences import Difference
 from events import Events
 from job import Finding, Job, Observation, Result
-from nodes import WORK, Nodes
+from lab import namespaces
+from lab.http1 import Http1
+from lab.sockets import connect
+from lab.waits import background, sleep_until, until
+from nodes import WORK, Nodes, PlayError
 from parts import OPERATOR, Part, Step
 from scenario import EVENT, LAST_PHASE, OPENING
 from servers import Servers
 from steps import Outcome, Steps
 from user import EXCUSED, User
-from waiting import PlayError, background, sleep_until, until
 
 LOSABLE_SECONDS = 0.2  # the age up to which a write may be lost with its node
 
@@ -40,7 +41,7 @@ class Play:
         self.diverged: set[tuple[str, int]] = set()  # the users whose further differences would only be consequences
         self.step_ended: dict[tuple[str, int], float] = {}
 
-        network.enter("clients")
+        namespaces.enter("clients")
         servers = Servers()
         users = {(part, step.user) for part in self.parts for step in part.steps}
         self.users = {(part.name, number): Steps(User(self.nodes, part, number), servers) for part, number in users}
@@ -109,7 +110,7 @@ class Play:
             has_old_nodes = bool(self.nodes.old)
             try:
                 got: Outcome = getattr(steps, step.verb)(*step.arguments)
-            except FAILURES as error:
+            except OSError as error:
                 got = symptom(error)
             self.step_ended[key] = time.monotonic()
 
@@ -153,7 +154,7 @@ class Play:
         numbers = itertools.count()
         for turn in itertools.count():
             address = self.scenario.addresses[turn % len(self.scenario.addresses)]
-            with contextlib.suppress(*FAILURES), Http1(socket.create_connection((address, LOAD_PORT), 1), []) as connection:
+            with contextlib.suppress(OSError), Connection(Http1(connect((address, LOAD_PORT), 1)), []) as connection:
                 for number in itertools.islice(numbers, 25):
                     connection.request(f"/{number if number % 2 else number % 20}")
                     time.sleep(0.02)

@@ -1,14 +1,14 @@
 """The four HTTP servers behind the proxies."""
-import http.client
+import functools
 import random
 import socket
 import threading
 import time
 from collections import Counter
 
-import network
+from lab import http1, namespaces, sockets
+from lab.messages import Message
 from scenario import SERVERS, VIPS
-from waiting import background
 
 PIECE_BYTES = 16384
 FILE = random.Random(0).randbytes(50 * PIECE_BYTES)  # takes two seconds to send
@@ -21,20 +21,17 @@ class Servers:
         self.arrivals: Counter[str] = Counter()  # by path, like the next two
         self.busy: Counter[str] = Counter()
         self.peak: Counter[str] = Counter()
-        with network.visiting("servers"):
+        with namespaces.visiting("servers"):
             for number in 1, 2, 3, 4:
-                background(self._accept, socket.create_server((SERVERS, 8000 + number), backlog=512), f"s{number}")
+                sockets.serve((SERVERS, 8000 + number), functools.partial(self._serve, f"s{number}"))
 
-    def _accept(self, listener: socket.socket, name: str) -> None:
-        while True:
-            connection, (source, _) = listener.accept()
-            background(self._serve, connection, name, "vip" if source in VIPS else f"n{source[-1]}")
-
-    def _serve(self, connection: socket.socket, name: str, via: str) -> None:
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        with connection, connection.makefile("rb") as reader:
-            while line := reader.readline():
-                path, headers = line.split()[1].decode(), http.client.parse_headers(reader)
+    def _serve(self, name: str, connection: socket.socket) -> None:
+        source, _ = connection.getpeername()
+        via = "vip" if source in VIPS else f"n{source[-1]}"
+        with connection.makefile("rb") as reader:
+            while True:
+                request = http1.read_head(reader)
+                path = request.line.split()[1]
                 if path == "/echo":
                     connection.sendall(f"HTTP/1.1 101 -\r\nConnection: upgrade\r\nUpgrade: echo\r\nx-via: {via}\r\n\r\n".encode())
                     while data := reader.read1(4096):
@@ -42,7 +39,7 @@ class Servers:
                     return
 
                 self._count(path)
-                status, fields, body = self._respond(name, path, headers)
+                status, fields, body = self._respond(name, path, request)
                 head = f"HTTP/1.1 {status} -\r\nContent-Length: {len(body)}\r\nx-via: {via}\r\n{fields}\r\n"
                 connection.sendall(head.encode() + body[:PIECE_BYTES])
                 for start in range(PIECE_BYTES, len(body), PIECE_BYTES):
@@ -59,11 +56,11 @@ class Servers:
         with self.lock:
             self.busy[path] -= 1
 
-    def _respond(self, name: str, path: str, headers: http.client.HTTPMessage) -> tuple[int, str, bytes]:
+    def _respond(self, name: str, path: str, request: Message) -> tuple[int, str, bytes]:
         if path.startswith("/health"):
             return 503 if (path, name) in self.unhealthy else 200, "", b""
         if path.startswith("/cached"):
             return 200, "Cache-Control: max-age=3600\r\n", f"edition {self.arrivals[path]}".encode()
-        if path.startswith("/page") and "sid=" not in headers.get("cookie", ""):
-            return 200, f"Set-Cookie: sid={headers['x-user']}\r\n", name.encode()
+        if path.startswith("/page") and "sid=" not in (request.header("cookie") or ""):
+            return 200, f"Set-Cookie: sid={request.header('x-user')}\r\n", name.encode()
         return 404 if path == "/missing" else 200, "", FILE if path == "/file" else name.encode()

@@ -8,11 +8,13 @@ from collections import Counter
 from concurrent.futures import Future, wait
 
 from config import Kind
-from connection import FAILURES, Http1
+from connection import Connection
 from events import FAILOVER_SECONDS
+from lab.http1 import Http1
+from lab.sockets import tls_context
+from lab.waits import background, sleep_until
 from servers import FILE, Servers
 from user import EXCUSED, User
-from waiting import background, sleep_until
 
 Outcome = str | dict[str, int] | None
 
@@ -32,7 +34,7 @@ class Steps:
         self.servers = servers
         self.slow_path = f"/slow/{self.part.name}/{user.number}"
         self.cookies: dict[str, str] = {}
-        self.sessions: list[Http1] = []
+        self.sessions: list[Connection] = []
         self.jobs: list[Future[str]] = []
         self.stop = threading.Event()
         self.timer = 0.0, 0.0  # the start and the end of the step from which later ones measure their time
@@ -83,25 +85,24 @@ class Steps:
         return {outcome: 1}
 
     def visit(self, path: str) -> Outcome:
-        fields = f"x-pick: {path}\r\nx-user: {self.user.address}\r\n"
+        headers = [("x-pick", path), ("x-user", self.user.address)]
         if self.cookies:
-            fields += f"Cookie: {'; '.join(self.cookies.values())}\r\n"
+            headers.append(("Cookie", "; ".join(self.cookies.values())))
         with self.user.http1() as connection:
-            response = connection.request(path, fields=fields)
-        for cookie in response.cookies:
+            response = connection.request(path, headers=headers)
+        for cookie in response.values("set-cookie"):
             self.cookies[cookie.split("=")[0]] = cookie.split(";")[0]
-        return response.body.decode() if response.status == 200 else str(response.status)
+        return response.body.decode() if response.status == "200" else response.status
 
     def handshake(self, version: str, habit: str) -> Outcome:
         if not self.tls_context:
-            self.tls_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            self.tls_context.check_hostname = False
-            self.tls_context.verify_mode = ssl.CERT_NONE
+            self.tls_context = tls_context()
             self.tls_context.maximum_version = ssl.TLSVersion[version]
         session = self.tls_session if habit == "returning" else None
 
-        with self.tls_context.wrap_socket(self.user.open_socket(), server_hostname="site.test", session=session) as stream:
-            Http1(stream, self.user.sightings).request("/")
+        stream = self.tls_context.wrap_socket(self.user.open_socket(), server_hostname="site.test", session=session)
+        with Connection(Http1(stream), self.user.sightings) as connection:
+            connection.request("/")
             if habit == "new":
                 return "certificate " + hashlib.sha256(stream.getpeercert(True) or b"").hexdigest()[:6]
             self.tls_session = stream.session
@@ -136,7 +137,7 @@ class Steps:
     def keep_open(self, manner: str, count: int) -> Outcome:
         """Keeps `count` sessions open, as a pool does, and returns how many it has."""
         for session in self.sessions[count:]:
-            session.close()
+            session.client.close()
         states = [self.user.probe(session) for session in self.sessions[:count]]
         self.sessions = [session for session, state in zip(self.sessions, states) if state == "ok"]
 
@@ -204,19 +205,18 @@ class Steps:
             try:
                 if kind.endswith("download"):
                     return "ok" if connection.request("/file").body == FILE else "wrong bytes"
-                assert isinstance(connection, Http1)
                 return self._order(connection) if kind == "order" else self._converse(connection, kind == "chatty")
-            except FAILURES as error:
+            except OSError as error:
                 return user.judge(connection, error)
 
-    def _order(self, connection: Http1) -> str:
+    def _order(self, connection: Connection) -> str:
         """Sends a slow POST, which the server must run exactly once."""
         status = connection.request(self.slow_path, "POST").status
         runs = self.servers.arrivals[self.slow_path]
-        return "ok" if (status, runs) == (200, 1) else f"{status}, run {runs} times"
+        return "ok" if (status, runs) == ("200", 1) else f"{status}, run {runs} times"
 
-    def _converse(self, session: Http1, is_chatty: bool) -> str:
+    def _converse(self, session: Connection, is_chatty: bool) -> str:
         while not self.stop.is_set():
-            if (session.is_readable(PACE_SECONDS) or is_chatty) and session.echo() != "ok":
+            if (session.client.is_readable(PACE_SECONDS) or is_chatty) and session.echo() != "ok":
                 return "wrong bytes"
         return self.user.probe(session)

@@ -4,12 +4,15 @@ import socket
 import time
 
 import network
-from connection import FAILURES, TIMEOUT_SECONDS, Connection, Http1, Http2, Sighting, symptom
-from http3 import Http3
+from connection import TIMEOUT_SECONDS, Connection, Sighting, symptom
+from lab.http1 import Http1
+from lab.http2 import Http2
+from lab.http3 import Http3
+from lab.messages import HOST
+from lab.waits import until
 from nodes import Nodes
 from parts import Part
 from scenario import ANYCAST
-from waiting import until
 
 EXCUSED = "excused"
 PROMPT_SECONDS = 5  # the time within which a connection to a dead node must end
@@ -47,16 +50,16 @@ class User:
             raise
         return opened
 
-    def http1(self) -> Http1:
-        return Http1(self.open_socket(), self.sightings)
+    def http1(self) -> Connection:
+        return Connection(Http1(self.open_socket()), self.sightings)
 
-    def http2(self) -> Http2:
-        return Http2(self.open_socket(), self.sightings)
+    def http2(self) -> Connection:
+        return Connection(Http2(self.open_socket(), "http"), self.sightings)
 
-    def http3(self) -> Http3:
-        return Http3(self.open_socket(socket.SOCK_DGRAM), self.sightings)
+    def http3(self) -> Connection:
+        return Connection(Http3(self.open_socket(socket.SOCK_DGRAM), HOST), self.sightings)
 
-    def session(self) -> Http1:
+    def session(self) -> Connection:
         connection = self.http1()
         connection.upgrade()
         return connection
@@ -65,8 +68,8 @@ class User:
         """Sends a request on a new connection, and returns its status or symptom."""
         try:
             with self.http1() as connection:
-                return str(connection.request(path, method).status)
-        except FAILURES as error:
+                return connection.request(path, method).status
+        except OSError as error:
             return symptom(error)
 
     def reuse(self, path: str, is_http3: bool) -> str:
@@ -78,15 +81,15 @@ class User:
                 connection = None
                 connection = self.http3() if is_http3 else self.http1()
             status = connection.request(path).status
-        except FAILURES as error:
+        except OSError as error:
             if not connection:
                 return symptom(error)
             # A browser repeats a request that was declined, or that met the orderly close of its idle QUIC connection.
-            may_repeat = isinstance(error, ConnectionAbortedError) or (is_http3 and connection.is_closing and connection.opened < began)
+            may_repeat = isinstance(error, ConnectionAbortedError) or (is_http3 and connection.client.is_closing and connection.opened < began)
             outcome = EXCUSED if may_repeat else self.judge(connection, error, began)
             return self.once(path) if outcome == EXCUSED else outcome
         self.idle = connection
-        return str(status)
+        return status
 
     def burst(self, path: str, count: int, is_http3: bool) -> list[str]:
         """Sends requests at once. Like a browser, it repeats on a new connection those that the proxy declines."""
@@ -95,7 +98,7 @@ class User:
             if len(statuses) < count:
                 with self.http3() if is_http3 else self.http2() as connection:
                     responses = connection.burst(path, min(MAX_STREAMS, count - len(statuses)))
-                statuses += [str(response.status) for response in responses]
+                statuses += [response.status for response in responses]
         return statuses + ["declined"] * (count - len(statuses))
 
     def time_of_death(self, connection: Connection) -> float | None:
@@ -116,10 +119,10 @@ class User:
         self.excused_after.append(seconds)
         return EXCUSED
 
-    def probe(self, session: Http1) -> str:
+    def probe(self, session: Connection) -> str:
         """Checks a session. One whose node has died must end although its client only waits."""
         died = self.time_of_death(session)
-        is_overdue = died and session.node != "vip" and not session.is_readable(died + PROMPT_SECONDS - time.monotonic())
+        is_overdue = died and session.node != "vip" and not session.client.is_readable(died + PROMPT_SECONDS - time.monotonic())
         try:
             return session.echo()
         except OSError as error:

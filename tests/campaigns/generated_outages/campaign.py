@@ -2,7 +2,6 @@
 import argparse
 import logging
 import os
-import shutil
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable
@@ -13,6 +12,7 @@ import config
 import isolation
 import scenario
 import verdicts
+from lab.processes import executable
 from play import Setup
 from records import Record
 from scenario import Scenario
@@ -31,12 +31,6 @@ class Result:
     @property
     def agrees(self) -> bool:
         return not self.obstacle and all(verdict.agrees for verdict in self.verdicts)
-
-
-def executable(name: str) -> str:
-    if not (path := shutil.which(name)):
-        raise argparse.ArgumentTypeError(f"{name} is not an executable")
-    return os.path.abspath(path)
 
 
 def parse_options() -> argparse.Namespace:

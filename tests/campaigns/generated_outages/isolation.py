@@ -1,13 +1,9 @@
 """Runs each play in a process, a directory and a network namespace of its own."""
 import contextlib
-import ctypes
-import fcntl
 import gc
 import multiprocessing
 import os
 import shutil
-import socket
-import struct
 import tempfile
 import time
 from collections.abc import Iterator
@@ -17,32 +13,17 @@ from multiprocessing.process import BaseProcess
 from pathlib import Path
 
 import certificates
+from lab import namespaces
 from play import Setup, play
 from records import Record
 from scenario import Scenario
 
-CLONE_NEWUSER = 0x10000000
-CLONE_NEWNET = 0x40000000
-SIOCSIFFLAGS = 0x8914
-IFF_UP = 1
 START_INTERVAL_SECONDS = 0.5  # keeps the starts and pushes of different seeds apart
-
-
-def enter_network_namespace() -> None:
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.unshare(CLONE_NEWNET):
-        maps = {"setgroups": "deny", "uid_map": f"0 {os.geteuid()} 1", "gid_map": f"0 {os.getegid()} 1"}
-        if libc.unshare(CLONE_NEWUSER | CLONE_NEWNET):
-            raise OSError(ctypes.get_errno(), "cannot create a network namespace; run as root or allow user namespaces")
-        for name, text in maps.items():
-            Path("/proc/self", name).write_text(text)
-    with socket.socket() as handle:
-        fcntl.ioctl(handle, SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", IFF_UP))
 
 
 def play_isolated(scenario: Scenario, setup: Setup, directory: Path, result: Connection) -> None:
     gc.freeze()  # a collection would copy the pages that the process shares with its parent
-    enter_network_namespace()
+    namespaces.isolate()
     os.chdir(directory)
     with contextlib.suppress(KeyboardInterrupt):
         result.send(play(scenario, setup))

@@ -14,11 +14,12 @@ from pathlib import Path
 from random import Random
 
 import config
-import messages
 import verdicts
 import visitors
 from edits import Edit
 from faults import CertificateFault, NetworkFault, ScriptFault, ServerFault
+from lab import async_framing as framing
+from lab.processes import spawn
 from records import Problem, Reading, Record, Trial
 from scenario import Scenario
 from servers import Server
@@ -80,9 +81,9 @@ async def scrape() -> frozenset[Problem] | None:
         async with asyncio.timeout(1):
             reader, writer = await asyncio.open_connection(ADDRESS, config.METRICS_PORT)
             with contextlib.closing(writer):
-                writer.write(messages.encode_head("GET /metrics?scope=global HTTP/1.1", {"host": ADDRESS}))
-                head = await messages.read_head(reader)
-                text = (await messages.read_body(reader, head.fields)).decode()
+                writer.write(framing.encode_head("GET /metrics?scope=global HTTP/1.1", {"host": ADDRESS}))
+                head = await framing.read_head(reader)
+                text = (await framing.read_body(reader, head.fields)).decode()
         if head.first_line[1] == "200":
             samples = re.findall(r'^lb_problem\{code="(.*?)",object="(.*?)",severity="(.*?)"\} 1$', text, re.MULTILINE)
             return frozenset(Problem(*labels) for labels in samples)
@@ -114,9 +115,7 @@ class Play:
 
     @contextlib.contextmanager
     def running_lb(self) -> Iterator[subprocess.Popen[bytes]]:
-        with open("lb.log", "w") as log:
-            command = [self.setup.program, "-W", "-db", "-f", "haproxy.cfg"]
-            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+        process = spawn([self.setup.program, "-W", "-db", "-f", "haproxy.cfg"], "lb.log", start_new_session=True)
         try:
             yield process
         finally:
@@ -152,7 +151,7 @@ class Play:
                 server.load_certificate(fault.defect)
         for visitor in self.visitors:
             if visitor.number in fault.clients:
-                visitor.endpoint = replace(visitor.endpoint, certificate=fault.defect)
+                visitor.endpoint = replace(visitor.endpoint, certificate=f"{fault.defect}.pem")
         if fault.owner == "lb" and is_lb_running:
             await runtime_command(f"set ssl cert site.pem <<\n{Path(f'{fault.defect}.pem').read_text()}")
             if "Success" not in (reply := await runtime_command("commit ssl cert site.pem")):

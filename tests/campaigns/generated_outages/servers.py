@@ -14,10 +14,12 @@ from h2.connection import H2Connection
 from h2.errors import ErrorCodes
 from h2.exceptions import H2Error
 
-import messages
 from faults import ServerFault
-from messages import Fields, Wish
+from lab import async_framing as framing
+from lab.async_framing import Fields
+from lab.sockets import tls_context
 from sites import HOST, SERVER_PORT, Route, Site
+from wishes import Wish
 
 GARBAGE = b"\x00\x07panic: index out of range\r\n\r\n" * 3
 GRPC_STATUSES = {200: 0, 302: 2, 400: 3, 401: 16, 403: 7, 404: 12, 429: 8, 431: 8, 500: 13, 502: 14, 503: 14, 504: 4}
@@ -99,9 +101,7 @@ class Server(asyncio.DatagramProtocol):
 
     def load_certificate(self, name: str) -> None:
         """Restarts the server with another certificate."""
-        self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self.tls.load_cert_chain(f"{name}.pem")
-        self.tls.set_alpn_protocols(["h2"] if self.site.protocol == "grpc" else ["http/1.1"])
+        self.tls = tls_context("h2" if self.site.protocol == "grpc" else "http/1.1", certificate=f"{name}.pem", is_server=True)
         self.close_connections()
 
     def inject(self, fault: ServerFault) -> None:
@@ -173,29 +173,29 @@ class Server(asyncio.DatagramProtocol):
 
     async def serve_http1(self, peer: Peer) -> None:
         while True:
-            head = await messages.read_head(peer.reader)
+            head = await framing.read_head(peer.reader)
             _, path, version = head.first_line
             if version != "HTTP/1.1":
-                return await peer.send(Answer(400), messages.encode_head("HTTP/1.1 400 Bad Request", {"connection": "close"}), b"")
-            await messages.read_body(peer.reader, head.fields)
+                return await peer.send(Answer(400), framing.encode_head("HTTP/1.1 400 Bad Request", {"connection": "close"}), b"")
+            await framing.read_body(peer.reader, head.fields)
             answer = await self.answer(path, head.fields.get("host", ""), "authorization" in head.fields)
 
             if answer.status == 200 and (key := head.fields.get("sec-websocket-key")):
-                fields = {"connection": "upgrade", "upgrade": "websocket", "sec-websocket-accept": messages.websocket_accept(key)}
-                await peer.send(answer, messages.encode_head("HTTP/1.1 101 Switching Protocols", fields), b"")
+                fields = {"connection": "upgrade", "upgrade": "websocket", "sec-websocket-accept": framing.websocket_accept(key)}
+                await peer.send(answer, framing.encode_head("HTTP/1.1 101 Switching Protocols", fields), b"")
                 return await self.serve_websocket(peer)
             fields = {**answer.fields, "content-type": "text/plain", "content-length": str(len(answer.body))}
-            await peer.send(answer, messages.encode_head(f"HTTP/1.1 {answer.status} {HTTPStatus(answer.status).phrase}", fields), answer.body)
+            await peer.send(answer, framing.encode_head(f"HTTP/1.1 {answer.status} {HTTPStatus(answer.status).phrase}", fields), answer.body)
 
     async def serve_websocket(self, peer: Peer) -> None:
         while True:
-            message = await messages.read_websocket_frame(peer.reader)
+            message = await framing.read_websocket_frame(peer.reader)
             answer = await self.answer(message.decode().partition(" ")[0])
             if answer.status != 200:
                 return
             if answer.stage != "complete":
                 answer = replace(answer, stage="request")  # a tunnel is opaque, so the fault must not be one of content
-            await peer.send(answer, b"", messages.websocket_frame(answer.body))
+            await peer.send(answer, b"", framing.websocket_frame(answer.body))
 
     async def serve_fastcgi(self, peer: Peer) -> None:
         encoded = b""
@@ -210,7 +210,7 @@ class Server(asyncio.DatagramProtocol):
                 parameters = fastcgi_parameters(encoded)
                 encoded = b""
                 answer = await self.answer(parameters["REQUEST_URI"], parameters.get("HTTP_HOST", ""), "HTTP_AUTHORIZATION" in parameters)
-                head = messages.encode_head(f"Status: {answer.status}", {**answer.fields, "content-type": "text/plain"})
+                head = framing.encode_head(f"Status: {answer.status}", {**answer.fields, "content-type": "text/plain"})
                 body = fastcgi_record(FCGI_STDOUT, request, answer.body) if answer.body else b""
                 end = fastcgi_record(FCGI_STDOUT, request, b"") + fastcgi_record(FCGI_END_REQUEST, request, bytes(8))
                 await peer.send(answer, fastcgi_record(FCGI_STDOUT, request, head), body + end)
@@ -238,7 +238,7 @@ class Server(asyncio.DatagramProtocol):
                 codec.send_headers(stream, head + trailers, end_stream=True)
             elif answer.stage in ("head", "body", "complete"):
                 codec.send_headers(stream, head)
-                codec.send_data(stream, answer.cut(b"", messages.grpc_message(answer.body)))
+                codec.send_data(stream, answer.cut(b"", framing.grpc_message(answer.body)))
                 if answer.stage == "complete":
                     codec.send_headers(stream, trailers, end_stream=True)
             if answer.stage != "complete" and answer.ending == "reset":

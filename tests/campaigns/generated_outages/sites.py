@@ -9,7 +9,6 @@ OPAQUE_PROTOCOLS = ("tcp", "passthrough", "udp")  # lb forwards these without pa
 HOST = "site.test"
 ADDRESS = "127.0.0.1"
 SERVER_PORT = 9000
-SERVER_NETWORK = "127.2.0.0/16"
 SCANNER_NETWORK = "127.66.0.0/16"
 LONGEST_WAIT_SECONDS = 7  # of a long poll or a slow upload
 

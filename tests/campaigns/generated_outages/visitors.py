@@ -7,16 +7,25 @@ from collections.abc import Callable
 from dataclasses import replace
 from random import Random
 
-import connections
-from connections import Connection, Endpoint, Request, Response, StreamResetError
-from messages import Wish
+from lab.async_clients import (
+    Connection, Datagrams, Endpoint, Grpc, Http1, Http2, Http3, Lines, Request, Response, StreamResetError, WebSocket,
+)
 from records import SERVED, Attempt
 from sites import ADDRESS, LONGEST_WAIT_SECONDS, Route, Site, client_address
+from wishes import Wish
 
 MAX_REDIRECTS = 8
 RETRY_SECONDS = 1.5  # the least mean pause after a failure
 FAILURES = (OSError, EOFError, ValueError, StreamResetError, asyncio.LimitOverrunError)
 PAUSE_SECONDS = {"steady": 1.2, "scanners": 1.5, "sparse": 6, "logins": 2.4, "cancels": 3.5, "uploads": 1, "polls": 0.5}  # means
+BY_PROTOCOL: dict[str, type[Connection]] = {
+    "http1": Http1, "http2": Http2, "http3": Http3, "grpc": Grpc, "websocket": WebSocket, "tcp": Lines, "passthrough": Lines,
+    "udp": Datagrams, "fastcgi": Http1,
+}
+
+
+def endpoint_of(site: Site, route: Route, source: str, certificate: str | None = None) -> Endpoint:
+    return Endpoint((ADDRESS, route.port), source, site.has_tls or site.protocol == "passthrough", "ca.pem", certificate)
 
 
 class Visitor:
@@ -25,7 +34,7 @@ class Visitor:
         self.route = route
         self.number = number
         self.random = random
-        self.endpoint = Endpoint(site, client_address(number), route.port, "valid" if site.has_client_certificates else None)
+        self.endpoint = endpoint_of(site, route, client_address(number), "valid.pem" if site.has_client_certificates else None)
         self.habit = "steady"
         self.connection: Connection | None = None
         self.uses = 0
@@ -108,7 +117,7 @@ class Visitor:
         if self.connection and self.connection.is_open() and self.connection.endpoint == self.endpoint:
             return self.connection
         self.disconnect()
-        connection = connections.BY_PROTOCOL[self.site.protocol](self.endpoint)
+        connection = BY_PROTOCOL[self.site.protocol](self.endpoint)
         await connection.open()
         self.connection = connection
         return connection
@@ -120,20 +129,20 @@ class Visitor:
         self.uses = 0
 
 
-async def probe(endpoint: Endpoint, method: str, random: Random) -> None:
+async def probe(protocol: str, endpoint: Endpoint, method: str, random: Random) -> None:
     if method == "paths":
-        connection = connections.BY_PROTOCOL[endpoint.site.protocol](endpoint)
+        connection = BY_PROTOCOL[protocol](endpoint)
         await connection.open()
         with contextlib.closing(connection):
             for _ in range(5):
                 await connection.exchange(Request(random.choice(("/.env", "/wp-login.php", "/shop/admin", "/api/v1"))))
-    elif endpoint.site.protocol in ("udp", "http3"):
+    elif protocol in ("udp", "http3"):
         loop = asyncio.get_running_loop()
-        transport, _ = await loop.create_datagram_endpoint(asyncio.DatagramProtocol, (endpoint.source, 0), (ADDRESS, endpoint.port))
+        transport, _ = await loop.create_datagram_endpoint(asyncio.DatagramProtocol, (endpoint.source, 0), endpoint.address)
         transport.sendto(random.randbytes(40))
         transport.close()
     else:
-        reader, writer = await asyncio.open_connection(ADDRESS, endpoint.port, local_addr=(endpoint.source, 0))
+        reader, writer = await asyncio.open_connection(*endpoint.address, local_addr=(endpoint.source, 0))
         with contextlib.closing(writer):
             if method == "noise":
                 writer.write(random.randbytes(40) + b"\r\n\r\n")
@@ -146,9 +155,10 @@ async def scan(site: Site, random: Random) -> None:
     sources = random.choice((1, 3, 50))
     while True:
         method = random.choice(methods)
-        endpoint = Endpoint(site, f"127.66.0.{random.randint(1, sources)}", random.choice(site.routes).port)
+        source = f"127.66.0.{random.randint(1, sources)}"
+        endpoint = endpoint_of(site, random.choice(site.routes), source)
         pause = asyncio.create_task(asyncio.sleep(1 if method == "paths" else 0.25))
         with contextlib.suppress(*FAILURES):
             async with asyncio.timeout(0.5):
-                await probe(endpoint, method, random)
+                await probe(site.protocol, endpoint, method, random)
         await pause

@@ -3,11 +3,11 @@ import contextlib
 import re
 import runpy
 import shutil
-import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
 from comparison import start_nginx
+from lab import namespaces
 from processes import LOAD_CPU, PROXY_CPU, isolate_network, start
 from records import Recorder
 from scenarios import LOG_PORT, STATS_PORT, nginx_config
@@ -86,9 +86,9 @@ def targets(text: str, env: dict[str, str]) -> tuple[list[tuple[str, str, str]],
 def launch(stack: contextlib.ExitStack, program: Path, edit: Callable[[str], str], origin: contextlib.ExitStack) -> Recorder:
     """Starts the current directory's case in a new network namespace. Closing `origin` stops only the server."""
     isolate_network()
-    subprocess.run("ip route add local default dev lo".split(), check=True)
+    namespaces.ip("route add local default dev lo")
     # Some files listen on most of the default range.
-    Path("/proc/sys/net/ipv4/ip_local_port_range").write_text("61000 65000")
+    namespaces.sysctl("net.ipv4.ip_local_port_range", "61000 65000")
     recorder = Recorder(stack, "127.0.0.1")
     faults = " ".join(f"if ($http_x_status = {status}) {{ return {status}; }}" for status in FAULTS)
     server = f"server {{ listen 127.0.0.1:{ORIGIN_PORT}; default_type text/html; {faults} return 200 {BODY}; }}"

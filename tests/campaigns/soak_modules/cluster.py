@@ -4,13 +4,13 @@ import contextlib
 import os
 import shutil
 import signal
-import socket
 import subprocess
-import time
 from collections.abc import Callable
 from pathlib import Path
 
-from processes import family, isolate_network
+from lab import namespaces, proxy
+from lab.processes import family, spawn
+from lab.waits import wait_until
 
 SOURCES = Path(__file__).resolve().parent
 VIP = "10.79.0.100"
@@ -36,20 +36,14 @@ def run(*command: object) -> bytes:
 
 
 def wait_for(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + STEP_TIMEOUT
-    while time.monotonic() < deadline:
-        with contextlib.suppress(OSError):
-            if condition():
-                return
-        time.sleep(0.25)
-    raise Failure(f"timed out waiting for {what}")
+    wait_until(condition, what, STEP_TIMEOUT, interval=0.25, backoff=0, ignoring=(OSError,))
 
 
 def create_lan() -> None:
-    isolate_network()
+    namespaces.isolate()
     # Without an address of its own, a bridge changes it whenever a port with a lower one is added.
-    run("ip", "link", "add", "lan", "address", "02:00:00:00:00:09", "up", "type", "bridge")
-    run("ip", "address", "add", f"{HOST}/24", "dev", "lan")
+    namespaces.ip("link add lan address 02:00:00:00:00:09 up type bridge")
+    namespaces.ip(f"address add {HOST}/24 dev lan")
 
 
 class Node:
@@ -76,16 +70,11 @@ class Node:
         run("ip", "link", "set", self.name, "up")
         options = ["-W", "-S", "unix@master.sock", "-L", self.name, "-f", "haproxy.cfg"]
         environment = {**os.environ, "NODE": self.name, "DOCROOT": str(SOURCES / "servers")}
-        with open(f"{self.name}.log", "ab") as log:
-            command = [*self.enter, str(self.directory / "lb"), *options]
-            self.master = subprocess.Popen(command, cwd=self.directory, env=environment, stdout=log, stderr=log)
+        command = [*self.enter, str(self.directory / "lb"), *options]
+        self.master = spawn(command, f"{self.name}.log", cwd=self.directory, env=environment)
 
     def command(self, line: str, path: str = "admin.sock") -> str:
-        with socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(STEP_TIMEOUT)
-            connection.connect(f"{self.name}/{path}")
-            connection.sendall(f"{line}\n".encode())
-            return connection.makefile().read().strip()
+        return proxy.command(f"{self.name}/{path}", line, STEP_TIMEOUT).strip()
 
     def field(self, command: str, name: str) -> str:
         """Returns the value of the line `name: value` in a command's response."""

@@ -34,11 +34,11 @@ class Inputs:
 
 
 Probe = Callable[[Any], bool]
-PROBES: dict[str, tuple[type[Connection], Probe]] = {}
+PROBES: dict[str, tuple[type[Connection | Udp], Probe]] = {}
 current = Inputs()
 
 
-def probe(protocol: type[Connection]) -> Callable[[Probe], Probe]:
+def probe(protocol: type[Connection | Udp]) -> Callable[[Probe], Probe]:
     def register(function: Probe) -> Probe:
         PROBES[function.__name__.replace("_", "-")] = (protocol, function)
         return function
@@ -50,7 +50,7 @@ def unique(backend: str) -> str:
     return f"/{backend}/{uuid.uuid4().hex}"
 
 
-def fetch_page(client: Http1, path: str, body: bytes = b"") -> dict[str, str]:
+def fetch_page(client: Connection, path: str, body: bytes = b"") -> dict[str, str]:
     response = client.request(path, body=body)
     expect(response.body, page(path))
     return response.headers
@@ -188,8 +188,8 @@ def pingora(client: Http1) -> bool:
 
 @probe(Http3)
 def quic(client: Http3) -> bool:
-    path = unique("plain")
-    expect(client.get(path), page(path))
+    fetch_page(client, unique("plain"))
+    client.acknowledge()
     return True
 
 
@@ -236,8 +236,7 @@ def tcp(client: Tcp) -> bool:
 
 @probe(Http2)
 def http2(client: Http2) -> bool:
-    path = unique("plain")
-    expect(client.get(path), page(path))
+    fetch_page(client, unique("plain"))
     return True
 
 

@@ -8,7 +8,7 @@ from collections import defaultdict
 from pathlib import Path
 
 from cluster import Node
-from processes import family, resident_memory
+from lab.processes import family, resident_memory
 
 # The permitted rise of the median from the second third of the samples to the last. In the first third, the
 # cache and the allocator reach their working size. Threads for blocking calls come and go.

@@ -14,7 +14,8 @@ import traceback
 from pathlib import Path
 
 import counterparts
-from cluster import SOURCES, create_lan, wait_for
+from cluster import create_lan, wait_for
+from lab import ROOT
 from probes import PROBES
 from resources import MIN_ROUNDS, Resources
 from rounds import Rounds
@@ -58,7 +59,7 @@ def main() -> None:
     options = parser.parse_args()
     if not options.lb.is_file() or options.rate <= 0:
         parser.error("lb must be a file, and the rate must be positive")
-    modules = {path.name for path in (SOURCES.parents[2] / "lb-core/modules").iterdir() if path.is_dir()}
+    modules = {path.name for path in (ROOT / "lb-core/modules").iterdir() if path.is_dir()}
     if missing := modules - PROBES.keys():
         sys.exit(f"no traffic for {', '.join(sorted(missing))}: add a probe to tests/campaigns/soak_modules/probes.py")
 

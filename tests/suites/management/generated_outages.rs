@@ -1,12 +1,13 @@
 //! Checks on a few generated sites and faults that the status and trials agree with the clients. See
 //! `tests/campaigns/generated_outages/README.md`.
 
-use lb_harness::debian;
+use lb_harness::debian::{self, Tool};
 use lb_harness::host::Need;
 use lb_harness::skip;
 use std::process::Command;
 
 const RUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/campaigns/generated_outages/run");
+const OPENSSL: Tool = Tool { program: "openssl", package: "openssl" };
 /// A busy machine can spoil one play of a seed, but hardly each.
 const PLAYS: &str = "3";
 
@@ -22,7 +23,7 @@ fn status_and_trials_agree_with_the_clients() {
     if !skip::unless(&[Need::Root, Need::Namespaces]) || !crate::support::require_http3() {
         return;
     }
-    let Some([python, _]) = debian::require_all([debian::AIOQUIC_PYTHON, debian::NFT]) else { return };
+    let Some([python, ..]) = debian::require_all([debian::AIOQUIC_PYTHON, debian::NFT, OPENSSL]) else { return };
 
     let mut command = Command::new(python);
     command.arg(RUN).args(["--lb", crate::lb(), "--plays", PLAYS, "--seed"]);

@@ -1,24 +1,17 @@
 """Network namespaces that stand for machines, and the links between them."""
 import contextlib
-import ctypes
 import itertools
 import multiprocessing
 import os
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
-from processes import CLONE_NEWNET
+from lab import namespaces
 
 from . import delay
 
 NUMBERS = itertools.count()
 STATEFUL_FIREWALL = "table inet firewall { chain input { type filter hook input priority 0; ct state invalid drop; }; }"
-
-
-def set_namespace(descriptor: int) -> None:
-    if ctypes.CDLL(None, use_errno=True).setns(descriptor, CLONE_NEWNET) != 0:
-        raise OSError(ctypes.get_errno(), "cannot enter a network namespace")
 
 
 class Host:
@@ -38,15 +31,8 @@ class Host:
     def run(self, command: str) -> str:
         return subprocess.check_output([*self.prefix, *command.split()], text=True)
 
-    @contextlib.contextmanager
-    def entered(self) -> Iterator[None]:
-        """Moves this thread to the host. Sockets and processes that it creates there stay on the host."""
-        with open("/proc/thread-self/ns/net") as previous, open(f"/run/netns/{self.name}") as namespace:
-            set_namespace(namespace.fileno())
-            try:
-                yield
-            finally:
-                set_namespace(previous.fileno())
+    def entered(self) -> contextlib.AbstractContextManager[None]:
+        return namespaces.visiting(self.name)
 
     def configure(self, device: str, address: str) -> None:
         self.run(f"ip address add {address}/24 dev {device}")

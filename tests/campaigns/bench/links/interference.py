@@ -9,11 +9,13 @@ import subprocess
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from comparison import RATE, Results, Settings
+from lab.certificates import self_signed
 from loads import TIMEOUT, Failure, encode, fetch
 from processes import family, scaled, wait_for_old_worker, wait_until_idle
-from scenarios import CLOSE, Scenario, write_certificate
+from scenarios import CLOSE, Scenario
 
 from . import clients
 from .rounds import FAILED, HANDSHAKES, P99, SERVED, Case, Figures, alternate, percentile
@@ -84,7 +86,7 @@ def turn(disturb: Disturbance, seconds: float, site: Site) -> Figures:
 
 
 def measure(scenario: Scenario, disturb: Disturbance, stack: contextlib.ExitStack, settings: Settings) -> Results:
-    write_certificate("rsa.pem", "rsa:2048")
+    Path("rsa.pem").write_text(self_signed("/CN=a.test", "rsa:2048"))
     sites = {name: start_site(stack, program, scenario, "-W") for name, program in settings.programs().items()}
     return alternate(sites, functools.partial(turn, disturb, settings.seconds), settings.rounds)
 

@@ -4,11 +4,11 @@ import os
 import secrets
 import signal
 import socket
-import time
 from dataclasses import dataclass
 from pathlib import Path
 
 from comparison import HAPROXY
+from lab.waits import until
 from loads import TIMEOUT, Failure
 from processes import PROXY_CPU, family, start
 from scenarios import Scenario
@@ -101,13 +101,10 @@ def start_nodes(stack: contextlib.ExitStack, deployment: Deployment) -> list[Sit
 
 def connect_to_vip(client: Host, tls: bool = False, attempt_seconds: float = 1) -> socket.socket:
     """Waits until a request to the VIP succeeds, and returns its connection."""
-    deadline = time.monotonic() + TIMEOUT
     kept: list[socket.socket] = []
     with client.entered():
-        while not clients.run([clients.new_client(tls, kept)], 0, attempt_seconds):
-            if time.monotonic() > deadline:
-                raise Failure("no node serves the VIP")
-            time.sleep(PROBE_INTERVAL)
+        if not until(lambda: clients.run([clients.new_client(tls, kept)], 0, attempt_seconds), TIMEOUT, PROBE_INTERVAL):
+            raise Failure("no node serves the VIP")
     return kept[0]
 
 

@@ -5,10 +5,10 @@ Each operation on a single object names the last one, which a linear search find
 import contextlib
 import re
 import secrets
-import subprocess
-import time
 from pathlib import Path
 
+from lab.certificates import revocation_list
+from lab.waits import until
 from loads import TIMEOUT, Failure, connect
 from scenarios import MAXCONN
 
@@ -232,9 +232,7 @@ def transactions(kind: str, content: str, *while_unused: Step) -> list[Cycle]:
 def certificates(stack: contextlib.ExitStack, lb: Path, size: int) -> Started:
     pem = Path("site.pem").read_text()
     certificate = pem[pem.index("-----BEGIN CERTIFICATE"):]
-    Path("ca.cnf").write_text("[ca]\ndefault_ca = ca\ndatabase = /dev/null\ndefault_md = sha256\ndefault_crl_days = 1\n")
-    revoke = "openssl ca -gencrl -config ca.cnf -cert site.pem -keyfile site.pem"
-    crl = subprocess.run(revoke.split(), capture_output=True, text=True, check=True).stdout
+    crl = revocation_list(pem)
     names = [*(f"c{n}.pem" for n in range(size - 1)), "last.pem"]
     for name in names:
         # The comment makes each file distinct, so that none can share another's result.
@@ -306,11 +304,8 @@ def cluster(stack: contextlib.ExitStack, lb: Path, size: int) -> Started:
     proxy, *others = (Proxy(stack, lb, text, settings=f"localpeer n{number}", host=f"127.0.1.{number}") for number in numbers)
     proxy.companions = [pid for other in others for pid in other.members]
 
-    deadline = time.monotonic() + TIMEOUT
-    while "stale" in proxy.command("show map ip.map"):
-        if time.monotonic() > deadline:
-            raise Failure("the cluster has no leader")
-        time.sleep(0.05)
+    if not until(lambda: "stale" not in proxy.command("show map ip.map"), TIMEOUT):
+        raise Failure("the cluster has no leader")
     for first in range(0, size, 100):
         proxy.command("add map str.map <<\n" + "".join(f"key{n} value\n" for n in range(first, first + 100)))
     proxy.open_clients()

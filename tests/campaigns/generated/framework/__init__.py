@@ -1,8 +1,5 @@
 """What the generators share. See ../README.md."""
 from .generator import Admission, Case, Difference, Facts, Generator, Key, Program
-from .process import NotStarted, Process
 from .shrink import shorter
 
-__all__ = [
-    "Admission", "Case", "Difference", "Facts", "Generator", "Key", "NotStarted", "Process", "Program", "shorter",
-]
+__all__ = ["Admission", "Case", "Difference", "Facts", "Generator", "Key", "Program", "shorter"]

@@ -1,43 +1,35 @@
 """The command line of `run`."""
 import argparse
-import contextlib
 import importlib
 import json
 import os
 import re
-import resource
-import shutil
-import signal
 import sys
-import tempfile
 from pathlib import Path
 
-from . import accepted, network, report
+from lab import TARGET, namespaces
+from lab.processes import executable, scratch_directory
+
+from . import accepted, report
 from .compare import Comparison, Result, Verdict
 from .generator import Case, Generator, Program
 from .plays import Plays, as_stored, chunks
 from .shrink import shrink
 
 SUITE = Path(__file__).resolve().parents[1]
-TARGET = SUITE.parents[2] / "target"
 EXIT_DIFFERS = 1
 EXIT_INCONCLUSIVE = 3
 
 
 def main() -> int:
-    names = sorted({path.parent.name for path in SUITE.glob("*/__init__.py")} - {"framework"})
+    names = sorted({path.parent.name for path in SUITE.glob("*/__init__.py")} - {"framework", "lab"})
     if len(sys.argv) < 2 or sys.argv[1] not in names:
         sys.exit(f"usage: run {'|'.join(names)} [--help] [OPTION...]")
     generator_class = importlib.import_module(sys.argv[1]).GENERATOR
     options = parse_arguments(generator_class)
 
-    # Unwinding stops the programs and removes the directory.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
-    os.environ["OPENSSL_CONF"] = os.devnull
-    network.isolate()
-    with tempfile.TemporaryDirectory(prefix="lb-generated.") as scratch, contextlib.chdir(scratch):
+    namespaces.isolate()
+    with scratch_directory():
         return run(generator_class(options), options)
 
 
@@ -68,10 +60,10 @@ def parse_arguments(generator_class: type[Generator]) -> argparse.Namespace:
     options = parser.parse_args()
 
     for name in ["lb"] if options.variant else ["lb", "haproxy"]:
-        path = shutil.which(getattr(options, name))
-        if not path:
-            parser.error(f"there is no program {getattr(options, name)}: use --{name}")
-        setattr(options, name, os.path.abspath(path))
+        try:
+            setattr(options, name, executable(getattr(options, name)))
+        except argparse.ArgumentTypeError as error:
+            parser.error(f"{error}: use --{name}")
     return options
 
 

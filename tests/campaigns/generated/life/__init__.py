@@ -1,14 +1,13 @@
 """The life of a connection: peers that stall, close or reset in each phase of an exchange. See ../README.md."""
 import argparse
 import gc
-import socket
-import threading
 from collections import Counter, defaultdict
 from collections.abc import Iterator
+from pathlib import Path
 
-from framework import Difference, Facts, Generator, Key, Program, network
+from framework import Difference, Facts, Generator, Key, Program
 from framework.plays import chunks
-from framework.process import write_certificate
+from lab import certificates, namespaces, sockets
 
 from . import config, scenario, waiting
 from .batches import Batch, play_all
@@ -35,16 +34,14 @@ class Life(Generator):
         super().__init__(options)
         if options.variant:
             self.fixed_seeds = range(60)
-        write_certificate(config.CERTIFICATE)
+        Path(config.CERTIFICATE).write_text(certificates.self_signed())
         # Small socket buffers let a large body fill them all.
-        network.ip("link set lo mtu 1500")
-        network.sysctl("net.ipv4.tcp_rmem", "4096 65536 65536")
-        network.sysctl("net.ipv4.tcp_wmem", "4096 65536 65536")
+        namespaces.ip("link set lo mtu 1500")
+        namespaces.sysctl("net.ipv4.tcp_rmem", "4096 65536 65536")
+        namespaces.sysctl("net.ipv4.tcp_wmem", "4096 65536 65536")
         # Frequent full collections would delay the timed plays.
         gc.set_threshold(20_000, 5, 20)
-
-        listener = socket.create_server(("", config.CHECK_PORT), backlog=4096)
-        threading.Thread(target=accept_checks, args=[listener], daemon=True).start()
+        sockets.serve(("", config.CHECK_PORT), lambda _: None)
 
     def generate(self, seed: int) -> Scenario:
         return waiting.generate(seed) if self.options.variant else scenario.generate(seed)
@@ -109,12 +106,6 @@ def without_common_lines(difference: Difference) -> Difference:
     missing = ", ".join((expected - got).elements())
     surplus = ", ".join((got - expected).elements())
     return Difference(difference.key, missing or None, surplus or None)
-
-
-def accept_checks(listener: socket.socket) -> None:
-    while True:
-        connection, _ = listener.accept()
-        connection.close()
 
 
 GENERATOR = Life

@@ -6,7 +6,8 @@ from collections import defaultdict
 from collections.abc import Callable
 from pathlib import Path
 
-from framework import Facts, Process, Program
+from framework import Facts, Program
+from lab.proxy import Process
 
 from . import config
 from .clock import TICK, Clock, Loop
@@ -53,7 +54,7 @@ class Scheduler:
         text += "".join(self.play_class.section(scenario, address) for address, scenario in by_address.items())
 
         async with self.processes:
-            with await asyncio.to_thread(Process, program, text, network) as process:
+            with await asyncio.to_thread(Process, program.path, text, network) as process:
                 plays = [self.play_class(scenario, address, process) for address, scenario in by_address.items()]
                 return await self._play(process, plays)
 

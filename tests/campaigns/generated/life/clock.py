@@ -4,10 +4,10 @@ Every pause of a script therefore lasts until the previous step has had all its 
 Only the proxies' own timers can overtake a script.
 """
 import asyncio
-import os
 import selectors
 import time
-from contextlib import suppress
+
+from lab.processes import is_idle
 
 TICK = 1 / 16
 POLL_INTERVAL = 0.003
@@ -29,7 +29,7 @@ class Clock(selectors.DefaultSelector):
 
         started = time.monotonic()
         events = super().select(self.next_tick - started)
-        while not events and any(map(is_busy, self.pids)):
+        while not events and not is_idle(self.pids):
             if time.monotonic() - started > MAX_BUSY_SECONDS:
                 raise TimeoutError("a proxy is spinning")
             events = super().select(POLL_INTERVAL)
@@ -56,12 +56,3 @@ class Loop(asyncio.SelectorEventLoop):
 
 def now() -> float:
     return asyncio.get_running_loop().time()
-
-
-def is_busy(pid: int) -> bool:
-    """Returns whether a thread of the process is running, or waiting for a CPU or a disk."""
-    for thread in os.listdir(f"/proc/{pid}/task"):
-        with suppress(OSError), open(f"/proc/{pid}/task/{thread}/stat", "rb", buffering=0) as file:
-            if file.read(64).rpartition(b") ")[2].startswith((b"R", b"D")):
-                return True
-    return False

@@ -1,7 +1,7 @@
 """The course of one scenario: earlier requests, the main exchange, the next request and a final probe."""
 import asyncio
 
-from framework import Process
+from lab.proxy import Process
 
 from . import config
 from .clients import Clients, Link

@@ -1,12 +1,13 @@
 """TCP and TLS for peers that choose how they end, and record how the other side did."""
 import asyncio
-import functools
 import socket
 import ssl
 import struct
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
+
+from lab.sockets import shared_tls_context, without_delay
 
 from .clock import now
 from .config import CERTIFICATE
@@ -76,8 +77,7 @@ class Wire(Pipe):
     def __init__(self, sock: socket.socket) -> None:
         super().__init__()
         sock.setblocking(False)
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.sock = sock
+        self.sock = without_delay(sock)
         self.fd = sock.fileno()
         self.loop = asyncio.get_running_loop()
 
@@ -98,7 +98,8 @@ class Wire(Pipe):
         """Performs the TLS handshake, if `transport` has one."""
         if transport not in ("tls", "h2"):
             return
-        self.tls = tls_context(transport, is_server).wrap_bio(self.incoming, self.outgoing, is_server)
+        context = shared_tls_context("h2" if transport == "h2" else "http/1.1", certificate=CERTIFICATE, is_server=is_server)
+        self.tls = context.wrap_bio(self.incoming, self.outgoing, is_server)
         received = bytes(self.buffer)
         self.buffer.clear()
         self._decrypt(received)
@@ -199,13 +200,3 @@ class Wire(Pipe):
             if action not in ("close", "die"):
                 self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             self.sock.close()
-
-
-@functools.cache
-def tls_context(transport: str, is_server: bool) -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    context.load_cert_chain(CERTIFICATE)
-    context.set_alpn_protocols(["h2" if transport == "h2" else "http/1.1"])
-    return context

@@ -2,13 +2,11 @@
 import csv
 import re
 import shutil
-import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
-from framework.process import write_certificate
+from lab import ROOT, certificates
 
-PROJECT = Path(__file__).resolve().parents[4]
 # Files that HAProxy accepts too.
 PROJECT_FILES = [
     "examples/haproxy.cfg",
@@ -30,7 +28,7 @@ def load(corpus):
     Path("project").mkdir()
     if corpus:
         return copy_corpus(Path(corpus))
-    return [Original("project", statements(PROJECT / name)) for name in PROJECT_FILES]
+    return [Original("project", statements(ROOT / name)) for name in PROJECT_FILES]
 
 
 def copy_corpus(corpus):
@@ -56,13 +54,9 @@ def write_pki():
     """Creates the files that configurations refer to as ../_pki/NAME."""
     for name in CERTIFICATES:
         Path("_pki", name).parent.mkdir(exist_ok=True)
-        write_certificate(f"_pki/{name}")
+        Path("_pki", name).write_text(certificates.self_signed())
 
-    Path("_pki/db").touch()
-    Path("_pki/ca.cnf").write_text("[ca]\ndatabase = db\n")
-    for command in [
-        "x509 -in s0.pem -out ca.pem",
-        "ca -gencrl -config ca.cnf -name ca -md sha256 -crldays 30 -keyfile s0.pem -cert ca.pem -out crl.pem",
-        "genpkey -genparam -algorithm DH -pkeyopt group:ffdhe2048 -out dh.pem",
-    ]:
-        subprocess.run(["openssl", *command.split()], cwd="_pki", capture_output=True, check=True)
+    authority = Path("_pki/s0.pem").read_text()
+    Path("_pki/ca.pem").write_text(certificates.public_blocks(authority)[0])
+    Path("_pki/crl.pem").write_text(certificates.revocation_list(authority))
+    Path("_pki/dh.pem").write_text(certificates.dh_parameters("ffdhe2048"))

@@ -3,6 +3,8 @@ import re
 from dataclasses import dataclass, field, fields, is_dataclass
 from typing import Any
 
+from lab.messages import Message
+
 Headers = list[tuple[str, str]]
 
 HOME = "127.0.0.1"
@@ -20,6 +22,7 @@ AFTER_RELOAD = "> "
 
 # The time after which a client gives up.
 TIMEOUT_SECONDS = 5.0
+CHUNK_SIZE = 4000
 
 
 @dataclass
@@ -39,6 +42,9 @@ class Content:
         if data and self.size:
             return (data * (self.size // len(data) + 1))[:self.size]
         return data
+
+    def message(self, line: str, *first_headers: tuple[str, str]) -> Message:
+        return Message(line, [*first_headers, *self.headers], self.body(), self.framing, CHUNK_SIZE, self.trailers)
 
 
 @dataclass

@@ -6,13 +6,15 @@ from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import replace
 
-from framework import Facts, Key, NotStarted, Program
+from framework import Facts, Key, Program
+from lab.messages import Message
+from lab.proxy import NotStarted
 
 from . import files, logs, statistics
 from .case import (
     HOME, PROXY, Command, Connection, Datagram, Exchange, Pause, Reload, Restart, Site, Step, without_prefix,
 )
-from .clients import Clients, Received, converse
+from .clients import Clients, converse, decoded_body
 from .mocks.stage import Stage
 from .mocks.syslog import Syslog
 from .proxies import Proxies
@@ -125,7 +127,7 @@ class Play:
         observations = of_response(received)
         if step.returns_statistics:
             observations = [(name, value) for name, value in observations if name != "header content-length"]
-            self._note("figure", statistics.figures(received.decoded_body().decode("latin1")))
+            self._note("figure", statistics.figures(decoded_body(received).decode("latin1")))
         else:
             observations += of_body(received)
         self._note("client", observations)
@@ -141,21 +143,22 @@ class Play:
             self._note(layer, [("reply", re.sub(r"0x[0-9a-f]+", "ID", reply).strip())])
 
 
-def of_response(received: Received) -> Observations:
-    observations = [("status", received.status), ("reason", received.reason), ("end", received.end)]
-    observations += [("interim", status) for status in received.interim]
-    for name, value in of_headers(received.head.headers):
+def of_response(received: Message) -> Observations:
+    reason = received.line[len("HTTP/1.1 200 "):]
+    observations = [("status", received.status or "none"), ("reason", reason), ("end", received.end)]
+    observations += [("interim", head.status) for head in received.interim]
+    for name, value in of_headers(received.headers):
         if name == "header age" and value.isdigit():
             value = str(int(value) // AGE_STEP_SECONDS * AGE_STEP_SECONDS)
         elif name == "header date" and " 2022 " not in value:  # The mocks send only dates of that year.
             value = "now"
         observations.append((name, value))
-    return observations + of_headers(received.body.trailers, "trailer")
+    return observations + of_headers(received.trailers, "trailer")
 
 
-def of_body(received: Received) -> Observations:
+def of_body(received: Message) -> Observations:
     """Masks the number of a cached page's copy if the header X-Copy has it, so that copies can be compared."""
-    body = received.decoded_body()
-    if copy := received.head.header("x-copy"):
+    body = decoded_body(received)
+    if copy := received.header("x-copy"):
         body = body.replace(f"copy {copy} of".encode(), b"copy NN of")
     return [("body", brief(body))]

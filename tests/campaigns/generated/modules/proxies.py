@@ -1,10 +1,10 @@
 """The program under test and, if a case has one, its peer."""
 import re
-import time
 from pathlib import Path
 
-from framework import NotStarted, Process, Program
-from framework.process import wait_until
+from framework import Program
+from lab.proxy import NotStarted, Process
+from lab.waits import until, wait_until
 
 from . import files, scheduling
 from .case import PEER, PROXY, Site
@@ -38,7 +38,7 @@ class Proxies:
         for name in self.programs:
             self.start(name)
         if any(" check " in line for line in self.site.lines()):
-            wait_until(self._has_checked_servers)
+            wait_until(self._has_checked_servers, "the first checks")
 
     def _has_checked_servers(self) -> bool:
         rows = self.running[PROXY].statistics("-1 4 -1")
@@ -47,7 +47,7 @@ class Proxies:
     def start(self, name: str) -> None:
         if name in self.running:
             self.running.pop(name).kill()
-        self.running[name] = Process(self.programs[name], Path(f"{name}.cfg").read_text(), name)
+        self.running[name] = Process(self.programs[name].path, Path(f"{name}.cfg").read_text(), name)
         self.output_position = 0
 
     def reload(self) -> None:
@@ -78,13 +78,8 @@ class Proxies:
         return lost
 
     def _receives_mark(self, name: str, key: str) -> bool:
-        started = time.monotonic()
-        while f"key={key} " not in self.running[name].command(f"show table mesh/mark key {key}"):
-            elapsed = time.monotonic() - started
-            if elapsed > MAX_REPLICATION_SECONDS:
-                return False
-            time.sleep(0.005 + elapsed / 4)
-        return True
+        query = f"show table mesh/mark key {key}"
+        return until(lambda: f"key={key} " in self.running[name].command(query), MAX_REPLICATION_SECONDS, 0.005, 0.25)
 
     def printed(self) -> Observations:
         """Returns the labels and values that the script has printed since the last call."""

@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 Headers = tuple[tuple[str, str], ...]
 
+TIMEOUT_SECONDS = 10
 SOURCES = ["127.0.0.1", "10.1.2.3", "192.168.1.46", "203.0.113.9"]
 SERVERS = ["127.0.1.1", "127.0.1.2", "127.0.1.3"]
 DEAD_SERVER = "127.0.1.9"

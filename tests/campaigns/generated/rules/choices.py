@@ -6,7 +6,8 @@ real faults.
 """
 import re
 
-from framework import Facts, Key, Process
+from framework import Facts, Key
+from lab.proxy import Process
 
 from . import records
 

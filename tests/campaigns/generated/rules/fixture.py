@@ -1,7 +1,7 @@
 """The lines and files that every case has."""
 from pathlib import Path
 
-from framework.process import write_certificate
+from lab import certificates
 
 from .case import CLEAR_PORT, DEAD_SERVER, TLS_PORT
 
@@ -51,7 +51,7 @@ ERROR_HEADERS = "Cache-Control: no-cache\r\nConnection: close\r\nContent-Type: t
 
 
 def write_files() -> None:
-    write_certificate("site.pem")
+    Path("site.pem").write_text(certificates.self_signed())
     for name, text in FILES.items():
         Path(name).write_text(text)
     for status in (200, 401, 403, 429, 500, 502, 503):

@@ -1,10 +1,12 @@
 """The servers behind the proxy."""
 import contextlib
 import socket
-import threading
+
+from lab import http1, sockets
+from lab.messages import Message
 
 from .case import NO_RESPONSE, SERVER_PORT, SERVERS, Exchange
-from .message import Message, filler, read_line, read_message
+from .message import checked, facts_of, filler
 
 
 class Origin:
@@ -13,8 +15,7 @@ class Origin:
     def __init__(self) -> None:
         self.expect(Exchange())
         for address in SERVERS:
-            listener = socket.create_server((address, SERVER_PORT))
-            threading.Thread(target=self._accept, args=[listener], daemon=True).start()
+            sockets.serve((address, SERVER_PORT), self._serve)
 
     def expect(self, exchange: Exchange) -> None:
         self.exchange = exchange
@@ -25,22 +26,17 @@ class Origin:
         """Returns which servers have received the current request, and its last form."""
         return {"servers": " ".join(self.addresses)} | self.last_request
 
-    def _accept(self, listener: socket.socket) -> None:
-        while True:
-            peer, _ = listener.accept()
-            threading.Thread(target=self._serve, args=[peer], daemon=True).start()
-
     def _serve(self, peer: socket.socket) -> None:
-        with peer, peer.makefile("rb") as stream, contextlib.suppress(OSError, EOFError, ValueError):
+        with peer.makefile("rb") as stream, contextlib.suppress(ValueError):
             proxy_header = {}
             if stream.peek(6).startswith(b"PROXY "):
-                without_ports = read_line(stream).split()[:4]
+                without_ports = http1.read_line(stream).split()[:4]
                 proxy_header["PROXY"] = " ".join(without_ports)
 
             while True:
-                request = read_message(stream)
+                request = checked(http1.read_message(stream))
                 self.addresses.append(peer.getsockname()[0])
-                self.last_request = request.facts() | proxy_header
+                self.last_request = facts_of(request) | proxy_header
                 if not respond(peer, request, self.exchange):
                     return
 
@@ -57,7 +53,9 @@ def respond(peer: socket.socket, request: Message, exchange: Exchange) -> bool:
     if closes or is_http10:
         headers.append(("Connection", "close" if closes else "keep-alive"))
 
-    body = None if exchange.status in (204, 304) else filler(exchange.download)
-    response = Message(f"HTTP/1.1 {exchange.status} Reason", tuple(headers), body)
-    peer.sendall(response.encode(chunked=exchange.chunked and not is_http10, head_only=request.line.startswith("HEAD")))
+    response = Message(f"HTTP/1.1 {exchange.status} Reason", headers)
+    if exchange.status not in (204, 304):
+        response.body = filler(exchange.download)
+        response.framing = "chunked" if exchange.chunked and not is_http10 else "length"
+    peer.sendall(http1.encode(response, head_only=request.line.startswith("HEAD")))
     return not closes

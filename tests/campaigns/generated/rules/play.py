@@ -3,11 +3,15 @@ import re
 import time
 from dataclasses import replace
 
-from framework import Facts, Key, NotStarted, Process, Program
+from framework import Facts, Key, Program
+from lab import messages, sockets
+from lab.http1 import Http1
+from lab.http2 import Http2
+from lab.proxy import NotStarted, Process
 
 from . import choices, fixture, records, stepwise
-from .case import COOKIE_JAR, NOTE_LAYER, TLS_PORT, Client, Exchange, Site
-from .clients import Http1, Http2
+from .case import COOKIE_JAR, NOTE_LAYER, TIMEOUT_SECONDS, TLS_PORT, Client, Exchange, Site
+from .message import checked, facts_of, request_of, server_name
 from .origin import Origin
 
 RUNS = Key("start", "", "runs")
@@ -16,7 +20,7 @@ MAX_CLOSE_POLLS = 12
 
 def play(program: Program, site: Site, origin: Origin) -> Facts | None:
     try:
-        with Process(program, fixture.render(site.lines, program.variant)) as process:
+        with Process(program.path, fixture.render(site.lines, program.variant)) as process:
             return observe(process, program.variant, site, origin)
     except NotStarted as error:
         return {RUNS: "no: " + " ".join(re.findall(r"(?:ALERT\] +\(\d+\)|panicked)(.*)", str(error)))}
@@ -99,8 +103,11 @@ class Conversation:
                 self.connections[client] = self._connect(exchange)
                 # Otherwise chance decides whether the rules of a TCP frontend see the request.
                 self.process.wait_until_idle()
-            *interim, final = self.connections[client].request(exchange)
-        except (OSError, EOFError, ValueError) as error:
+            # The request leaves in one write, so that rules see its body at a defined time.
+            final = self.connections[client].send(request_of(exchange))
+            self.connections[client].receive()
+            checked(final)
+        except (OSError, ValueError) as error:
             self._close(client)
             return {"status": "hangs" if isinstance(error, TimeoutError) else "closed"}
 
@@ -108,16 +115,24 @@ class Conversation:
             if name == "set-cookie":
                 cookie, _, content = value.partition(";")[0].partition("=")
                 self.cookies[cookie] = content
-        if exchange.last or not self.connections[client].is_reusable:
+        if exchange.last or self.connections[client].is_closing:
             self._close(client)
-        return {"status": final.status, **final.facts(), "interim": str(interim)}
+        return {"status": final.status, **facts_of(final), "interim": str(final.interim)}
 
-    def _connect(self, exchange: Exchange):
-        if self.variant == "http3" and exchange.client.port == TLS_PORT:
-            from .http3 import Http3
+    def _connect(self, exchange: Exchange) -> messages.Client:
+        client = exchange.client
+        address = "127.0.0.1", client.port
+        has_tls = client.port == TLS_PORT
+        if self.variant == "http3" and has_tls:
+            from lab.http3 import Http3  # Only this variant needs aioquic.
 
-            return Http3(exchange)
-        return Http2(exchange) if exchange.client.version == "2" else Http1(exchange)
+            return Http3(sockets.connect_udp(address, TIMEOUT_SECONDS, client.source), server_name(exchange))
+
+        connection = sockets.connect(address, TIMEOUT_SECONDS, client.source)
+        if has_tls:
+            context = sockets.shared_tls_context("h2" if client.version == "2" else "http/1.1")
+            connection = context.wrap_socket(connection, server_hostname=server_name(exchange))
+        return Http2(connection, "https" if has_tls else "http") if client.version == "2" else Http1(connection)
 
     def _close(self, client: Client) -> None:
         """Closes a connection, and waits until the proxy has ended its session."""

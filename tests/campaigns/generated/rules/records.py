@@ -1,7 +1,8 @@
 """Reads what an operator sees: stick tables, log lines and counters, without what depends on time."""
 import re
 
-from framework import Facts, Key, Process
+from framework import Facts, Key
+from lab.proxy import Process
 
 COLUMNS = re.compile(
     r"scur|slim|stot|bin|bout|d(req|resp|con|ses)|e(req|con|resp|int)|w(retr|redis|rew)|status|weight|act|bck|lbtot"

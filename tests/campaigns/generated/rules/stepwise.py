@@ -8,13 +8,15 @@ import io
 import socket
 import time
 
-from framework import Facts, Key, Process
-from framework.hello import client_hello
+from framework import Facts, Key
+from lab import http1
+from lab.messages import Message
+from lab.proxy import Process
+from lab.sockets import client_hello, without_delay
 
 from . import choices
-from .case import NOTE_LAYER, SERVERS, SHORT_DELAY_MS, STEPWISE_PORT, Exchange, Site
-from .clients import TIMEOUT_SECONDS, encode_http1, server_name
-from .message import Message, filler, read_message
+from .case import NOTE_LAYER, SERVERS, SHORT_DELAY_MS, STEPWISE_PORT, TIMEOUT_SECONDS, Exchange, Site
+from .message import checked, facts_of, filler, request_of, server_name
 
 SSH_GREETING = b"SSH-2.0-OpenSSH_9.2\r\n"
 # This exceeds a short delay by more than the resolution of the programs' timers.
@@ -44,7 +46,7 @@ def run(process: Process, site: Site) -> Facts:
 def request_bytes(exchange: Exchange) -> bytes:
     if exchange.protocol == "tls":
         return client_hello(server_name(exchange))
-    return SSH_GREETING if exchange.protocol == "ssh" else encode_http1(exchange)
+    return SSH_GREETING if exchange.protocol == "ssh" else http1.encode(request_of(exchange))
 
 
 def pieces(data: bytes, cuts: tuple[str, ...]) -> dict[str, bytes]:
@@ -67,8 +69,7 @@ class Peer:
     """One end of a connection, which never blocks."""
 
     def __init__(self, connection: socket.socket) -> None:
-        self.socket = connection
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.socket = without_delay(connection)
         self.socket.setblocking(False)
         self.received = b""
         self.has_ended = False
@@ -158,8 +159,9 @@ class Visit:
 
     def _send_response(self, server: Peer) -> None:
         exchange = self.exchange
-        response = Message(f"HTTP/1.1 {exchange.status} Reason", exchange.reply, filler(exchange.download))
-        for name, piece in pieces(response.encode(exchange.chunked), exchange.reply_cuts).items():
+        framing = "chunked" if exchange.chunked else "length"
+        response = Message(f"HTTP/1.1 {exchange.status} Reason", exchange.reply, filler(exchange.download), framing)
+        for name, piece in pieces(http1.encode(response), exchange.reply_cuts).items():
             server.send(piece)
             self._finish_step(name)
             if server.has_ended and self.client.has_ended:
@@ -191,10 +193,10 @@ class Visit:
             return {"status": "closed" if self.client.has_ended else "hangs", **facts}
 
         try:
-            response = read_message(io.BytesIO(self.client.received))
-        except (EOFError, ValueError):
+            response = checked(http1.read_message(io.BytesIO(self.client.received)))
+        except (ConnectionError, ValueError):
             return {"status": "truncated", **facts}
-        return {"status": response.status, **facts, **response.facts()}
+        return {"status": response.status, **facts, **facts_of(response)}
 
     def server_facts(self) -> dict[str, str]:
         facts = {"servers": " ".join(self.addresses), "connected": self.connected}
@@ -204,6 +206,6 @@ class Visit:
 
         received = self.server.received
         if self.exchange.protocol == "http":
-            with contextlib.suppress(EOFError, ValueError):
-                return facts | read_message(io.BytesIO(received)).facts()
+            with contextlib.suppress(ConnectionError, ValueError):
+                return facts | facts_of(checked(http1.read_message(io.BytesIO(received))))
         return facts | {"data": "all" if received == self.request else f"{len(received)} bytes"}

@@ -1,12 +1,9 @@
 """Plays several cases at once, because a play mostly waits. Each worker has its own network and directory."""
 import functools
-import multiprocessing
-import os
-import tempfile
 from collections.abc import Iterator
-from concurrent.futures import ProcessPoolExecutor
 
-from framework import Case, Facts, Program, network
+from framework import Case, Facts, Program
+from lab import namespaces
 
 from . import fixture
 from .case import SOURCES, Site
@@ -20,12 +17,7 @@ MIN_BATCHES_PER_WORKER = 8
 
 def play_all(batches: list[Batch], max_workers: int) -> Iterator[list[Facts | None]]:
     count = min(max_workers, len(batches) // MIN_BATCHES_PER_WORKER)
-    if count < 2:
-        yield from map(play_batch, batches)
-        return
-
-    with ProcessPoolExecutor(count, multiprocessing.get_context("fork"), isolate) as workers:
-        yield from workers.map(play_batch, batches)
+    return namespaces.map_isolated(play_batch, batches, count, prepared_origin.cache_clear)
 
 
 def play_batch(batch: Batch) -> list[Facts | None]:
@@ -33,18 +25,11 @@ def play_batch(batch: Batch) -> list[Facts | None]:
     return [play(program, Site.from_json(case), prepared_origin()) for case in cases]
 
 
-def isolate() -> None:
-    network.isolate()
-    os.chdir(tempfile.mkdtemp(dir="."))
-    prepared_origin.cache_clear()
-
-
 @functools.cache
 def prepared_origin() -> Origin:
     """Sets up the network, the files and the servers of this process."""
-    network.add_addresses(SOURCES[1:])
-    # Client ports are recognised in logs by their range, which is too small to keep them in TIME-WAIT.
-    network.sysctl("net.ipv4.ip_local_port_range", "60000 65001")
-    network.sysctl("net.ipv4.tcp_max_tw_buckets", "0")
+    for address in SOURCES[1:]:
+        namespaces.ip(f"address replace {address} dev lo")
+    namespaces.use_high_client_ports()
     fixture.write_files()
     return Origin()

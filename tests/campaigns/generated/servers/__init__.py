@@ -7,7 +7,8 @@ import argparse
 from collections.abc import Iterator
 from random import Random
 
-from framework import Case, Difference, Facts, Generator, Key, NotStarted, Program, shorter
+from framework import Case, Difference, Facts, Generator, Key, Program, shorter
+from lab.proxy import NotStarted
 from framework.plays import chunks
 
 from . import check_cases, check_play, differences, dns_cases, dns_play, history_cases, history_play

@@ -4,7 +4,8 @@ import re
 import socket
 from collections import defaultdict
 
-from framework import Process, Program
+from framework import Program
+from lab.proxy import Process
 
 from .stage import Backend, Loop, configuration, log_lines, owner, receive, server_states
 
@@ -72,7 +73,7 @@ def play(program: Program, backends: list[Backend]) -> None:
     with Loop() as loop:
         loop.listen(8080, accept)
         loop.listen(8081, accept)
-        with Process(program, configuration(backends)) as process:
+        with Process(program.path, configuration(backends)) as process:
             loop.wait(is_finished, pause=0.05)
             loop.drain()
 

@@ -5,7 +5,8 @@ import struct
 from dataclasses import dataclass
 from pathlib import Path
 
-from framework import Process, Program
+from framework import Program
+from lab.proxy import Process
 
 from .stage import Backend, Loop, configuration, server_states
 
@@ -132,7 +133,7 @@ def play(program: Program, backends: list[Backend]) -> None:
     sections = "".join(map(resolvers, backends))
     with Loop() as loop:
         servers = {backend: NameServer(loop, backend) for backend in backends}
-        with Process(program, configuration(backends) + sections) as process:
+        with Process(program.path, configuration(backends) + sections) as process:
             for index in range(max(len(backend.case["steps"]) for backend in backends)):
                 active = {backend: server for backend, server in servers.items() if backend.case["steps"][index:]}
                 advance(loop, active, index)
@@ -143,7 +144,7 @@ def play(program: Program, backends: list[Backend]) -> None:
         config = configuration(backends, "load-server-state-from-file global") + sections
         # No query is answered or times out, so only the file can supply the addresses.
         config = config.replace("init-addr none", "init-addr last,none").replace("retry 150ms", "retry 1h")
-        with Process(program, config) as process:
+        with Process(program.path, config) as process:
             observe(process, backends, "restart")
 
     for backend in backends:

@@ -3,7 +3,8 @@ import re
 from collections import Counter
 from pathlib import Path
 
-from framework import Key, Process, Program
+from framework import Key, Program
+from lab.proxy import Process
 
 from .eligible import eligible_addresses, may_refuse
 from .history_mocks import Mocks, Peer, response
@@ -139,7 +140,7 @@ def play(program: Program, backends: list[Backend]) -> None:
     defaults = "" if program.is_haproxy else f"default-server {STARTS_UP}"
     with Loop() as loop:
         mocks = Mocks(loop, backends)
-        with Process(program, configuration(backends, defaults)) as process:
+        with Process(program.path, configuration(backends, defaults)) as process:
             histories = Histories(process, mocks, backends, program.is_haproxy)
             histories.observe("start", backends)
             for index in range(max(len(backend.case["steps"]) for backend in backends)):
@@ -152,7 +153,7 @@ def play(program: Program, backends: list[Backend]) -> None:
     with Loop() as loop:
         mocks = Mocks(loop, backends)
         defaults += "\n    load-server-state-from-file global"
-        with Process(program, configuration(backends, defaults)) as process:
+        with Process(program.path, configuration(backends, defaults)) as process:
             Histories(process, mocks, backends, program.is_haproxy).observe("restart", backends)
 
     # The short `inter` also limits the time to connect, which a busy machine can exceed.

@@ -6,7 +6,8 @@ import time
 from collections import defaultdict
 from collections.abc import Callable
 
-from framework import Case, Facts, Key, Process
+from framework import Case, Facts, Key
+from lab.proxy import Process
 
 TIMEOUT_SECONDS = 30
 FRONTEND = ("127.0.0.1", 8000)

@@ -10,6 +10,8 @@ from typing import Any
 import h2.connection
 import h2.events
 
+from lab.sockets import tls_context, without_delay
+
 from . import messages
 
 TIMEOUT_SECONDS = 60
@@ -27,8 +29,7 @@ def request(host: str) -> bytes:
 @functools.lru_cache(maxsize=2000)
 def context(settings: tuple[str, ...], is_server: bool) -> ssl.SSLContext:
     values = dict(setting.split() for setting in settings)
-    result = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
-    result.check_hostname = False
+    result = tls_context(is_server=is_server)
     result.verify_mode = ssl.VerifyMode[f"CERT_{values.get('verify', 'NONE')}"]
     # Not every system library has DHE, and results must not depend on the machine.
     result.set_ciphers(values.get("ciphers", "DEFAULT") + ":!DHE:@SECLEVEL=0")
@@ -64,8 +65,7 @@ class Peer:
 
     def __init__(self, connection: socket.socket, settings: list[str], is_server: bool, **options: Any) -> None:
         connection.settimeout(TIMEOUT_SECONDS)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.connection = connection
+        self.connection = without_delay(connection)
         self.incoming = ssl.MemoryBIO()
         self.outgoing = ssl.MemoryBIO()
         self.tls = context(tuple(settings), is_server).wrap_bio(self.incoming, self.outgoing, is_server, **options)

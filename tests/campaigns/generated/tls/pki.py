@@ -1,35 +1,15 @@
 """The certificates, CA files and CRLs that all cases share."""
 import hashlib
 import ssl
-import subprocess
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 
-KEYS = {
-    "ec": "EC -pkeyopt ec_paramgen_curve:P-256",
-    "rsa": "RSA",
-    "ed": "ED25519",
-    "root": "EC -pkeyopt ec_paramgen_curve:P-256",
-    "middle": "EC -pkeyopt ec_paramgen_curve:P-256",
-}
+from lab import certificates
+from lab.certificates import EC, RSA
+
+KEYS = {"ec": EC, "rsa": RSA, "ed": "ED25519", "root": EC, "middle": EC}
 CA = "basicConstraints = CA:TRUE"
-CONFIG = """
-[ca]
-default_ca = issuer
-[issuer]
-database = index
-serial = serial
-new_certs_dir = .
-default_md = sha256
-default_crl_days = 30
-policy = empty
-[req]
-distinguished_name = empty
-string_mask = {string_mask}
-[empty]
-[extensions]
-{extensions}
-"""
 
 
 @dataclass(frozen=True)
@@ -95,9 +75,9 @@ class Pki:
 
     def __init__(self) -> None:
         for name, algorithm in KEYS.items():
-            openssl(f"genpkey -algorithm {algorithm} -out {name}.key")
+            Path(f"{name}.key").write_text(certificates.new_key(algorithm))
         for group in ("ffdhe2048", "ffdhe3072"):
-            openssl(f"genpkey -genparam -algorithm DH -pkeyopt group:{group} -out {group}.dh")
+            Path(f"{group}.dh").write_text(certificates.dh_parameters(group))
 
         self.names = {}
         for name, certificate in CERTIFICATES.items():
@@ -106,9 +86,8 @@ class Pki:
             self.names[der.hex().upper()] = f"<{name}>"
             self.names[hashlib.sha1(der).hexdigest().upper()] = f"<SHA-1 of {name}>"
 
-        Path("index").write_text("R\t490101000000Z\t200101000000Z\t0BAD\tunknown\t/CN=revoked\n")
         for name in ("root", "middle"):
-            openssl(f"ca -config ca.cnf -gencrl -cert {name}.crt -keyfile {name}.key -out {name}.crl")
+            Path(f"{name}.crl").write_text(certificates.revocation_list(Path(f"{name}.pem").read_text(), ["0BAD"]))
         for path, parts in COMBINED_FILES.items():
             concatenate(path, parts)
 
@@ -124,18 +103,15 @@ def issue(name: str, certificate: Certificate) -> None:
     extensions = certificate.extensions
     if certificate.alternative_names:
         extensions += f"\nsubjectAltName = {certificate.alternative_names}"
-    Path("ca.cnf").write_text(CONFIG.format(string_mask=certificate.string_mask, extensions=extensions))
-    Path("index").write_text("")
-    Path("serial").write_text(certificate.serial + "\n")
-    openssl(f"req -config ca.cnf -new -utf8 -key {certificate.key}.key -out request -subj", certificate.subject)
-
-    if certificate.issuer:
-        signer = f"-cert {certificate.issuer}.crt -keyfile {AUTHORITIES[certificate.issuer].key}.key"
-    else:
-        signer = f"-selfsign -keyfile {certificate.key}.key"
-    dates = f"-startdate {certificate.first_year}0102030405Z -enddate {certificate.last_year}1101000000Z"
-    section = "-extensions extensions" if extensions else ""
-    openssl(f"ca -config ca.cnf -batch -notext -preserveDN -in request -out {name}.crt {signer} {dates} {section}")
+    start = datetime(certificate.first_year, 1, 2, 3, 4, 5)
+    end = datetime(certificate.last_year, 11, 1)
+    issuer = Path(f"{certificate.issuer}.pem").read_text() if certificate.issuer else ""
+    key = Path(f"{certificate.key}.key").read_text()
+    issued = certificates.issue(
+        certificate.subject, start, end, extensions, issuer,
+        key=key, serial=certificate.serial, string_mask=certificate.string_mask,
+    )
+    Path(f"{name}.crt").write_text(issued.removesuffix(key))
 
     chain = [f"{member}.crt" for member in (name, *certificate.chain)]
     concatenate(f"{name}.pem", [*chain, f"{certificate.key}.key"])
@@ -144,9 +120,3 @@ def issue(name: str, certificate: Certificate) -> None:
 def concatenate(path: str, parts: list[str]) -> None:
     Path(path).parent.mkdir(exist_ok=True)
     Path(path).write_text("".join(Path(part).read_text() for part in parts))
-
-
-def openssl(words: str, *arguments: str) -> None:
-    result = subprocess.run(["openssl", *words.split(), *arguments], capture_output=True, check=False)
-    if result.returncode:
-        raise RuntimeError(f"openssl {words}: {result.stderr.decode('latin1')}")

@@ -2,10 +2,11 @@
 import select
 import socket
 import ssl
-import time
 from collections.abc import Iterator
 
-from framework import Case, Facts, Key, NotStarted, Process, Program
+from framework import Case, Facts, Key, Program
+from lab.proxy import NotStarted, Process
+from lab.waits import wait_until
 
 from . import config, peers, selection
 from .peers import TIMEOUT_SECONDS, Peer
@@ -17,7 +18,7 @@ UNREACHABLE = Key("invariant", "", "unreachable")
 def play(program: Program, cases: list[Case]) -> list[Facts]:
     """Plays cases that share a `global` section. A case that the program refuses does not affect the others."""
     try:
-        process = Process(program, config.prepare(cases))
+        process = Process(program.path, config.prepare(cases))
     except NotStarted:
         if len(cases) == 1:
             return [{STARTED: "no"}]
@@ -35,11 +36,7 @@ def play(program: Program, cases: list[Case]) -> list[Facts]:
 
 def wait_for_logs(process: Process) -> None:
     """Waits until all sessions have ended, which can be after their clients have left."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while process.is_running() and "\nCurrConns: 0\n" not in process.command("show info"):
-        if time.monotonic() > deadline:
-            raise TimeoutError("a session does not end")
-        time.sleep(0.01)
+    wait_until(lambda: not process.is_running() or "\nCurrConns: 0\n" in process.command("show info"), "the last session")
 
 
 def play_case(case: Case, index: int, listener: socket.socket) -> Facts:

@@ -9,11 +9,11 @@ import json
 import re
 import shlex
 import shutil
-import socket
 import subprocess
-import time
 from pathlib import Path
 
+from lab import proxy
+from lab.waits import wait_until
 from observation import OTHER_TRAFFIC, TIMEOUT, Server, explain, lb, observe, report, running, totals
 from sites import Site
 
@@ -45,11 +45,7 @@ class Outcome:
 
 
 def command(line):
-    with socket.socket(socket.AF_UNIX) as stream, stream.makefile() as reader:
-        stream.settimeout(TIMEOUT)
-        stream.connect("admin.sock")
-        stream.sendall(f"{line}\n".encode())
-        return reader.read()
+    return proxy.command("admin.sock", line, TIMEOUT)
 
 
 def reset(site, keep=None):
@@ -59,10 +55,9 @@ def reset(site, keep=None):
     if "add-acl" in site.config:
         command(f"clear acl virt@seen{site.seed}")
     if "track-sc" in site.config and keep != "table":
-        deadline = time.monotonic() + TIMEOUT
         # An entry stays until lb has noticed that its client has left.
-        while "used:0" not in command(f"clear table t{site.seed}; show table t{site.seed}"):
-            assert time.monotonic() < deadline, f"the table of seed {site.seed} stays in use"
+        clear = f"clear table t{site.seed}; show table t{site.seed}"
+        wait_until(lambda: "used:0" in command(clear), f"the table of seed {site.seed} to be unused", TIMEOUT)
 
 
 def flood(site, request):

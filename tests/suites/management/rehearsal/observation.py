@@ -1,15 +1,15 @@
 """Observes a running lb with a client and mock servers, and compares that with `lb explain`."""
 import collections
 import contextlib
-import http.client
 import json
 import os
 import re
-import socket
-import ssl
 import subprocess
 import sys
 import threading
+
+from lab import http1, sockets
+from lab.messages import Message
 
 LB = os.path.abspath(sys.argv[1])
 TIMEOUT = 30
@@ -17,7 +17,6 @@ TIMEOUT = 30
 HOP_HEADERS = ("connection", "content-length", "transfer-encoding")
 # Marks an answer about a counter that the request reads, but that only other requests raise.
 OTHER_TRAFFIC = "other traffic has raised"
-TLS = ssl._create_unverified_context()
 totals = collections.Counter()
 
 
@@ -26,23 +25,17 @@ class Server:
     seen, response = {}, {}
 
     def __init__(self, host, name):
-        self.name, self.listener = name, socket.create_server((host, 0))
-        self.address = "%s:%d" % self.listener.getsockname()
-        threading.Thread(target=self.accept, daemon=True).start()
-
-    def accept(self):
-        while True:
-            threading.Thread(target=self.serve, args=self.listener.accept()[:1], daemon=True).start()
+        self.name = name
+        self.address = "%s:%d" % sockets.serve((host, 0), self.serve)
 
     def serve(self, connection):
-        with connection, connection.makefile("rb") as reader, contextlib.suppress(OSError, ValueError):
+        with connection.makefile("rb") as reader, contextlib.suppress(ValueError):
             while first := reader.peek(1)[:1]:
                 if first == b"\x16":
                     return Server.seen.update(server=self.name)
-                method, path, _ = reader.readline().decode().split()
-                headers = http.client.parse_headers(reader)
-                reader.read(int(headers.get("content-length", 0)))
-                Server.seen.update(server=self.name, method=method, path=path, request_headers=lines(headers.items()))
+                request = http1.read_message(reader)
+                method, path, _ = request.line.split()
+                Server.seen.update(server=self.name, method=method, path=path, request_headers=lines(request.headers))
                 head = [f"HTTP/1.1 {self.response['status']} OK", "content-length: 0", *self.response["headers"]]
                 connection.sendall("\r\n".join(head + ["", ""]).encode())
 
@@ -55,17 +48,16 @@ def observe(request):
     """Sends a request, which has the form of a test case, and returns what both sides have received."""
     scheme, host, port, path = re.fullmatch(r"(\w+)://([^/]*):(\d+)(.*)", request["url"]).groups()
     Server.seen, Server.response = {}, request["response"]
-    head = [f"{request['method']} {path} HTTP/1.1", *request["headers"], "", request.get("body", "")]
-    with contextlib.ExitStack() as stack, contextlib.suppress(OSError, http.client.HTTPException):
-        to, source = (request["destination"], port), (request["source"], 0)
-        stream = stack.enter_context(socket.create_connection(to, TIMEOUT, source))
+    headers = [line.split(": ", 1) for line in request["headers"]]
+    sent = Message(f"{request['method']} {path} HTTP/1.1", headers, request.get("body", "").encode())
+    with contextlib.suppress(OSError):
+        stream = sockets.connect((request["destination"], int(port)), TIMEOUT, request["source"])
         if scheme == "https":
-            stream = stack.enter_context(TLS.wrap_socket(stream, server_hostname=host))
-        stream.sendall("\r\n".join(head).encode())
-        response = stack.enter_context(http.client.HTTPResponse(stream, method=request["method"]))
-        response.begin()
-        Server.seen.update(status=response.status, response_headers=lines(response.getheaders()))
-        Server.seen.update(body=response.read().decode(errors="replace"))
+            stream = sockets.shared_tls_context().wrap_socket(stream, server_hostname=host)
+        with http1.Http1(stream) as client:
+            response = client.exchange(sent)
+        Server.seen.update(status=int(response.status), response_headers=lines(response.headers))
+        Server.seen.update(body=response.body.decode(errors="replace"))
     return dict(Server.seen)
 
 

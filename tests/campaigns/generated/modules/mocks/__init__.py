@@ -1,10 +1,11 @@
 """The servers and agents behind the proxy. They reply as the current exchange prescribes, and note what arrives."""
-import contextlib
+import functools
 import socket
-import threading
 from collections.abc import Callable
 
 from h2.exceptions import H2Error
+
+from lab import sockets
 
 from . import agent, fastcgi, web
 from .stage import Stage
@@ -26,21 +27,12 @@ def start() -> Stage:
     """Starts the mocks on every address of the namespace. They run until the process ends."""
     stage = Stage()
     for port, handler in HANDLERS.items():
-        listener = socket.create_server(("", port))
-        threading.Thread(target=accept, args=[stage, listener, handler], daemon=True).start()
+        sockets.serve(("", port), functools.partial(serve, stage, handler))
     return stage
 
 
-def accept(stage: Stage, listener: socket.socket, handler: Handler) -> None:
-    while True:
-        connection, _ = listener.accept()
-        threading.Thread(target=serve, args=[stage, connection, handler], daemon=True).start()
-
-
-def serve(stage: Stage, connection: socket.socket, handler: Handler) -> None:
-    with connection, contextlib.suppress(OSError, EOFError):
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        try:
-            handler(stage, connection)
-        except (ValueError, LookupError, H2Error) as error:
-            stage.messages.append([("malformed", type(error).__name__)])
+def serve(stage: Stage, handler: Handler, connection: socket.socket) -> None:
+    try:
+        handler(stage, connection)
+    except (ValueError, LookupError, H2Error) as error:
+        stage.messages.append([("malformed", type(error).__name__)])

@@ -4,8 +4,9 @@ import socket
 import struct
 from collections.abc import Iterator
 
+from lab.http1 import encode_fields
+
 from ..case import Response
-from ..http1 import encode_fields
 from ..values import Observations, brief
 from .stage import Stage
 

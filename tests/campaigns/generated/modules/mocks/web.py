@@ -5,12 +5,12 @@ from dataclasses import replace
 
 from h2 import events
 
-from rules.message import Message, read_message
+from lab import http1
+from lab.messages import Message, decoded
 
-from .. import http1
 from ..case import Response
-from ..http2 import Http2, Upload, decoded
 from ..values import Observations, brief, of_headers
+from .http2 import Http2, Upload
 from .stage import Stage
 
 RANGE_SIZE = 10
@@ -36,33 +36,33 @@ def response_to(method: str, request: Message, planned: Response) -> Response:
     return planned
 
 
-def of_request(head: Message, body: http1.Body) -> Observations:
-    data = gzip.decompress(body.data) if head.header("content-encoding") == "gzip" else body.data
+def of_request(request: Message) -> Observations:
+    data = gzip.decompress(request.body) if request.header("content-encoding") == "gzip" else request.body
     return [
-        ("line", head.line),
-        *of_headers(head.headers),
-        ("body", brief(data) + ("" if body.is_complete else " (cut)")),
-        *of_headers(body.trailers, "trailer"),
+        ("line", request.line),
+        *of_headers(request.headers),
+        ("body", brief(data) + ("" if request.is_complete else " (cut)")),
+        *of_headers(request.trailers, "trailer"),
     ]
 
 
 def serve_http1(stage: Stage, connection: socket.socket) -> None:
     with connection.makefile("rb") as stream:
         while True:
-            head = read_message(stream, head_only=True)
+            head = http1.read_head(stream)
             if head.line.startswith("GET /check "):
-                connection.sendall(http1.encode("HTTP/1.1 200 OK", Response()))
+                connection.sendall(http1.encode(Response().message("HTTP/1.1 200 OK")))
                 continue
             if head.header("expect"):
                 connection.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
-            request = of_request(head, http1.read_body(stream, head))
+            request = of_request(http1.read_body(stream, head))
             stage.messages.append([*request, ("address", connection.getsockname()[0])])
 
             method = head.line.split()[0]
             response = response_to(method, head, stage.exchange.response)
             if response.early_hints:
                 connection.sendall(b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>\r\n\r\n")
-            connection.sendall(http1.encode(f"HTTP/1.1 {response.status} Why", response, head_only=method == "HEAD"))
+            connection.sendall(http1.encode(response.message(f"HTTP/1.1 {response.status} Why"), head_only=method == "HEAD"))
             if response.framing == "close":
                 return
 
@@ -70,9 +70,8 @@ def serve_http1(stage: Stage, connection: socket.socket) -> None:
 def serve_script_call(stage: Stage, connection: socket.socket) -> None:
     """Responds to `core.httpclient`. The path is /STATUS, with an optional /chunked, /close or /big."""
     with connection.makefile("rb") as stream:
-        head = read_message(stream, head_only=True)
-        body = http1.read_body(stream, head)
-    stage.messages.append([(f"call {name}", value) for name, value in of_request(head, body)])
+        head = http1.read_message(stream)
+    stage.messages.append([(f"call {name}", value) for name, value in of_request(head)])
 
     method, target, _ = head.line.split()
     status, _, form = target.partition("?")[0].strip("/").partition("/")
@@ -84,28 +83,26 @@ def serve_script_call(stage: Stage, connection: socket.socket) -> None:
         framing=form if form in ("chunked", "close") else "length",
     )
     response = response_to(method, head, planned)
-    connection.sendall(http1.encode(f"HTTP/1.1 {status} Why", response, head_only=method == "HEAD"))
+    connection.sendall(http1.encode(response.message(f"HTTP/1.1 {status} Why"), head_only=method == "HEAD"))
 
 
 def serve_http2(stage: Stage, connection: socket.socket) -> None:
-    peer = Http2(connection, is_client=False)
-    heads: dict[int, Message] = {}
-    bodies: dict[int, http1.Body] = {}
+    peer = Http2(connection)
+    requests: dict[int, Message] = {}
     for event in peer.events():
         match event:
             case events.RequestReceived(stream_id=stream):
                 headers = decoded(event.headers)
-                heads[stream] = Message(dict(headers)[":method"], tuple(headers))
-                bodies[stream] = http1.Body()
-                if heads[stream].header("expect"):
+                requests[stream] = Message(dict(headers)[":method"], headers, end="complete")
+                if requests[stream].header("expect"):
                     peer.codec.send_headers(stream, [(":status", "100")])
             case events.DataReceived(stream_id=stream):
-                bodies[stream].data += event.data
+                requests[stream].body += event.data
             case events.TrailersReceived(stream_id=stream):
-                bodies[stream].trailers = decoded(event.headers)
+                requests[stream].trailers = decoded(event.headers)
             case events.StreamEnded(stream_id=stream):
-                stage.messages.append(of_request(heads[stream], bodies.pop(stream)))
-                respond_in_http2(stage, peer, stream, heads.pop(stream))
+                stage.messages.append(of_request(requests[stream]))
+                respond_in_http2(stage, peer, stream, requests.pop(stream))
 
 
 def respond_in_http2(stage: Stage, peer: Http2, stream: int, head: Message) -> None:

@@ -1,18 +1,26 @@
-"""A running proxy and its admin socket."""
+"""The runtime API, and a proxy that runs for the length of a block."""
 import contextlib
 import csv
-import os
-import re
 import signal
 import socket
 import subprocess
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
-from .generator import Program
+from .processes import is_idle
+from .waits import wait_until
 
 TIMEOUT_SECONDS = 60
+
+
+def command(address: str | Path | tuple[str, int], text: str, timeout: float = TIMEOUT_SECONDS, encoding: str = "latin1") -> str:
+    """Sends a line to a Unix or TCP socket, and returns what arrives until the socket closes."""
+    with socket.socket(socket.AF_INET if isinstance(address, tuple) else socket.AF_UNIX) as admin:
+        admin.settimeout(timeout)
+        admin.connect(address if isinstance(address, tuple) else str(address))
+        admin.sendall(text.encode(errors="surrogateescape") + b"\n")
+        with admin.makefile("rb") as reply:
+            return reply.read().decode(encoding, "surrogateescape")
 
 
 class NotStarted(Exception):
@@ -25,18 +33,18 @@ class Process:
     The configuration must have `stats socket unix@NAME.sock level admin`. Waits end with `TimeoutError`.
     """
 
-    def __init__(self, program: Program, config: str, name: str = "haproxy", arguments: Sequence[str] = ()) -> None:
+    def __init__(self, program: str, config: str, name: str = "haproxy", arguments: Sequence[str] = ()) -> None:
         self.name = name
         Path(f"{name}.cfg").write_text(config)
         Path(f"{name}.sock").unlink(missing_ok=True)
 
-        command = [program.path, "-db", "-f", f"{name}.cfg", *arguments]
+        words = [program, "-db", "-f", f"{name}.cfg", *arguments]
         with open(f"{name}.out", "wb") as output, open(f"{name}.err", "wb") as errors:
-            self.child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=errors)
+            self.child = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=output, stderr=errors)
         self.pid = self.child.pid
 
         try:
-            wait_until(self._responds)
+            wait_until(self._responds, "the admin socket")
         except BaseException:
             self.kill()
             raise
@@ -56,13 +64,13 @@ class Process:
 
     def wait_until_idle(self) -> None:
         """Waits until every thread sleeps, and so has handled its input, however busy the machine is."""
-        wait_until(lambda: is_idle(self.pid))
+        wait_until(lambda: is_idle([self.pid]), "an idle proxy")
 
     def reload(self) -> bool:
         """Reloads lb in place, and returns whether that succeeded."""
         start = len(self.errors())
         self.child.send_signal(signal.SIGUSR2)
-        wait_until(lambda: "Loading " in self.errors()[start:] or not self.is_running())
+        wait_until(lambda: "Loading " in self.errors()[start:] or not self.is_running(), "the reload")
         self.wait_until_idle()
         return "Loading success" in self.errors()[start:]
 
@@ -70,13 +78,7 @@ class Process:
         return self.child.poll() is None
 
     def command(self, text: str) -> str:
-        """Sends a runtime command, and returns the reply."""
-        with socket.socket(socket.AF_UNIX) as admin:
-            admin.settimeout(TIMEOUT_SECONDS)
-            admin.connect(f"{self.name}.sock")
-            admin.sendall(text.encode() + b"\n")
-            with admin.makefile("rb") as reply:
-                return reply.read().decode("latin1")
+        return command(f"{self.name}.sock", text)
 
     def statistics(self, selection: str = "") -> list[dict[str, str]]:
         """Returns the rows of `show stat`."""
@@ -101,29 +103,3 @@ class Process:
     def kill(self) -> None:
         self.child.kill()
         self.child.wait()
-
-
-def is_idle(pid: int) -> bool:
-    """Returns whether no thread of a process is running, ready to run, or waiting for the disk."""
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-        for thread in os.listdir(f"/proc/{pid}/task"):
-            with open(f"/proc/{pid}/task/{thread}/stat", "rb", buffering=0) as status:
-                if re.search(rb"\) [RD] ", status.read(64)):
-                    return False
-    return True
-
-
-def wait_until(condition: Callable[[], bool]) -> None:
-    started = time.monotonic()
-    while not condition():
-        elapsed = time.monotonic() - started
-        if elapsed > TIMEOUT_SECONDS:
-            raise TimeoutError
-        time.sleep(0.001 + elapsed / 4)
-
-
-def write_certificate(path: str, common_name: str = "example.com") -> None:
-    """Writes a self-signed certificate and its key into one file."""
-    command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes".split()
-    command += ["-subj", f"/CN={common_name}", "-keyout", path, "-out", path]
-    subprocess.run(command, capture_output=True, check=True)

@@ -1,42 +1,13 @@
-"""The application that clients and servers speak over every protocol, and the framing that both sides share."""
+"""The framing of HTTP/1, WebSocket and gRPC on asyncio's streams, for clients and servers."""
 import asyncio
 import base64
 import hashlib
 from dataclasses import dataclass
 
-RESPONSE_SIZE = 1200
-UPLOAD_PIECE = b"u" * 500
-UPLOAD_PIECES = 6
 WEBSOCKET_GUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455, section 1.3
 WEBSOCKET_MASK = b"\x01\x02\x03\x04"
 
 Fields = dict[str, str]
-
-
-@dataclass(frozen=True)
-class Wish:
-    """What a client wants. A request carries it as its path, or at the start of a line."""
-
-    route: str
-    client: int
-    number: int
-    hold_ms: int  # how long a healthy server takes
-
-    @property
-    def path(self) -> str:
-        return f"/{self.route}/{self.client}/{self.number}/{self.hold_ms}"
-
-    @property
-    def content(self) -> bytes:
-        """The only response that fulfils the wish."""
-        return self.path.encode().ljust(RESPONSE_SIZE - 1, b".") + b"\n"
-
-    @staticmethod
-    def parse(path: str) -> "Wish | None":
-        match path.split("/"):
-            case ["", route, *numbers] if len(numbers) == 3 and all(number.isdecimal() for number in numbers):
-                return Wish(route, *map(int, numbers))
-        return None
 
 
 @dataclass(frozen=True)

@@ -10,7 +10,7 @@
 
 The test's own process is the LAN's gateway, so it can also open sockets to the machines.
 """
-import contextlib
+import functools
 import os
 import shlex
 import shutil
@@ -19,32 +19,22 @@ import socket
 import subprocess
 import sys
 import tempfile
-import time
 import unittest
 from pathlib import Path
+
+from lab import ROOT, waits
+from lab.namespaces import ip, signal_members
+from lab.processes import spawn
 
 if "LAB_DIRECTORY" not in os.environ:
     sys.exit("These tests change the network. Start them with tests/campaigns/example_recipes/run.")
 
 HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[2]
 RECIPES = ROOT / "examples/recipes"
 COUNTERPARTS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "counterparts"
 SHOWN_LOG_LINES = 40
 
-
-def wait_until(condition, what, timeout=120, interval=0.5):
-    """Returns the first true result of `condition`. An AssertionError or OSError counts as false."""
-    deadline = time.monotonic() + timeout
-    while True:
-        try:
-            if last := condition():
-                return last
-        except (AssertionError, OSError) as error:
-            last = error
-        if time.monotonic() > deadline:
-            raise AssertionError(f"waited {timeout} s for {what}; last result: {last}")
-        time.sleep(interval)
+wait_until = functools.partial(waits.wait_until, timeout=120, interval=0.5, backoff=0, ignoring=(AssertionError, OSError))
 
 
 def require(program, recipe):
@@ -52,10 +42,6 @@ def require(program, recipe):
     path = shutil.which(program)
     assert path, f"{program} is missing; run tests/campaigns/example_recipes/install/{recipe}"
     return path
-
-
-def ip(arguments):
-    subprocess.run(["ip", *arguments.split()], check=True)
 
 
 class Machine:
@@ -112,7 +98,7 @@ class Machine:
         """Unplugs the machine and then kills its processes, so that no FIN or RST leaves it."""
         ip(f"link set p-{self} nomaster")
         with open(f"/proc/{self.pid}/ns/net") as namespace:
-            wait_until(lambda: kill_members(namespace) == 0, f"the processes of {self} to end", interval=0.05)
+            wait_until(lambda: not signal_members(namespace.fileno(), signal.SIGKILL), f"the end of {self}", interval=0.05)
             ip(f"link delete p-{self}")
         while self._processes:
             process = self._processes.pop()
@@ -159,9 +145,7 @@ class Machine:
 
     def start(self, command, *, log, env=None, user=None):
         """Starts a command in the background, and returns its Popen. A failed test prints the end of the log."""
-        with open(self.logs / log, "ab") as output:
-            process = subprocess.Popen(self.command(command, user), env=self.environment | (env or {}),
-                                       stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
+        process = spawn(self.command(command, user), self.logs / log, env=self.environment | (env or {}), start_new_session=True)
         self._processes.append(process)
         return process
 
@@ -191,17 +175,6 @@ def unit_setting(name):
     """Returns the words of all lines of lb.service that set `name`."""
     settings = (line.partition("=") for line in (ROOT / "packaging/shipped/lb.service").read_text().splitlines())
     return [word for key, _, value in settings if key == name for word in shlex.split(value)]
-
-
-def kill_members(namespace):
-    """Kills the processes in a network namespace, and returns their number. /proc lists only the lab's processes."""
-    count = 0
-    for process in filter(str.isdigit, os.listdir("/proc")):
-        with contextlib.suppress(OSError):
-            if os.path.samestat(os.stat(f"/proc/{process}/ns/net"), os.fstat(namespace.fileno())):
-                os.kill(int(process), signal.SIGKILL)
-                count += 1
-    return count
 
 
 class LabTest(unittest.TestCase):

@@ -1,9 +1,6 @@
-"""A client's connection in each protocol. It carries one request at a time."""
+"""Clients on asyncio, which can upload slowly and be cancelled. A connection carries one request at a time."""
 import asyncio
 import contextlib
-import functools
-import socket
-import ssl
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
@@ -21,10 +18,13 @@ from h2.connection import H2Connection
 from h2.errors import ErrorCodes
 from h2.exceptions import H2Error
 
-import messages
-from messages import UPLOAD_PIECE, UPLOAD_PIECES, Fields
-from sites import ADDRESS, HOST, Site
+from . import async_framing as framing
+from .async_framing import Fields
+from .messages import HOST
+from .sockets import connect_udp, shared_tls_context
 
+UPLOAD_PIECE = b"u" * 500
+UPLOAD_PIECES = 6
 WEBSOCKET_KEY = "dGhlIHNhbXBsZSBub25jZQ=="
 BROWSER_FIELDS = {"user-agent": "visitor", "accept": "*/*", "accept-language": "en", "cache-control": "no-cache", "cookie": "a=1"}
 GRPC_UNAUTHENTICATED = "16"
@@ -89,9 +89,10 @@ class Response:
 class Endpoint:
     """What a client needs to connect."""
 
-    site: Site
+    address: tuple[str, int]
     source: str
-    port: int
+    has_tls: bool
+    ca_file: str
     certificate: str | None = None
 
 
@@ -114,24 +115,16 @@ class Connection(ABC):
     def close(self) -> None: ...
 
 
-@functools.cache
-def tls_context(certificate: str | None, alpn: str) -> ssl.SSLContext:
-    context = ssl.create_default_context(cafile="ca.pem")
-    context.set_alpn_protocols([alpn])
-    if certificate:
-        context.load_cert_chain(f"{certificate}.pem")
-    return context
-
-
 class Stream(Connection):
     alpn = "http/1.1"
 
     async def open(self) -> None:
         endpoint = self.endpoint
-        has_tls = endpoint.site.has_tls or endpoint.site.protocol == "passthrough"
-        context = tls_context(endpoint.certificate, self.alpn) if has_tls else None
+        context = None
+        if endpoint.has_tls:
+            context = shared_tls_context(self.alpn, ca_file=endpoint.ca_file, certificate=endpoint.certificate)
         self.reader, self.writer = await asyncio.open_connection(
-            ADDRESS, endpoint.port, local_addr=(endpoint.source, 0), ssl=context, server_hostname=HOST if has_tls else None)
+            *endpoint.address, local_addr=(endpoint.source, 0), ssl=context, server_hostname=HOST if context else None)
 
     def is_open(self) -> bool:
         return not (self.writer.is_closing() or self.reader.at_eof())
@@ -159,11 +152,11 @@ class Http1(Stream):
         return await self.exchange_with(request, {"content-length": str(request.upload_size)} if request.upload_size else {})
 
     async def exchange_with(self, request: Request, fields: Fields) -> Response:
-        self.write(messages.encode_head(f"{request.method} {request.path} HTTP/1.1", {"host": HOST} | request.fields() | fields))
+        self.write(framing.encode_head(f"{request.method} {request.path} HTTP/1.1", {"host": HOST} | request.fields() | fields))
         await self.upload(request, request.body())
-        head = await messages.read_head(self.reader)
+        head = await framing.read_head(self.reader)
         _, status, _ = head.first_line
-        body = await messages.read_body(self.reader, head.fields)
+        body = await framing.read_body(self.reader, head.fields)
         if head.fields.get("connection") == "close":
             self.close()
         return Response(head.fields | {":status": status}, body)
@@ -180,12 +173,12 @@ class WebSocket(Http1):
             if response.status != "101":
                 return response
             self.is_upgraded = True
-        await self.upload(request, messages.websocket_frame(request.line(), messages.WEBSOCKET_MASK))
-        return Response({}, await messages.read_websocket_frame(self.reader))
+        await self.upload(request, framing.websocket_frame(request.line(), framing.WEBSOCKET_MASK))
+        return Response({}, await framing.read_websocket_frame(self.reader))
 
     def close(self) -> None:
         if self.is_upgraded:
-            self.write(b"\x88\x80" + messages.WEBSOCKET_MASK)
+            self.write(b"\x88\x80" + framing.WEBSOCKET_MASK)
         super().close()
 
 
@@ -208,7 +201,7 @@ class Http2(Stream):
 
     async def exchange_with(self, request: Request, fields: Fields, body: bytes) -> Response:
         stream = self.codec.get_next_available_stream_id()
-        scheme = "https" if self.endpoint.site.has_tls else "http"
+        scheme = "https" if self.endpoint.has_tls else "http"
         try:
             self.codec.send_headers(stream, list((request.pseudo_fields(scheme) | request.fields() | fields).items()), end_stream=not body)
             unsent = len(body)
@@ -257,10 +250,10 @@ class Http2(Stream):
 class Grpc(Http2):
     async def exchange(self, request: Request) -> Response:
         fields = {":method": "POST", "content-type": "application/grpc", "te": "trailers"}
-        response = await self.exchange_with(request, fields, messages.grpc_message(request.body()))
+        response = await self.exchange_with(request, fields, framing.grpc_message(request.body()))
         if response.status == "200" and "grpc-status" not in response.fields:
             raise StreamResetError
-        return Response(response.fields, response.body[len(messages.grpc_message(b"")):])
+        return Response(response.fields, response.body[len(framing.grpc_message(b"")):])
 
 
 class QuicEvents(QuicConnectionProtocol):
@@ -290,13 +283,13 @@ class Http3(Connection):
     is_multiplexed = True
 
     async def open(self) -> None:
-        configuration = QuicConfiguration(alpn_protocols=["h3"], server_name=HOST, cafile="ca.pem")
+        configuration = QuicConfiguration(alpn_protocols=["h3"], server_name=HOST, cafile=self.endpoint.ca_file)
         if self.endpoint.certificate:
-            configuration.load_cert_chain(f"{self.endpoint.certificate}.pem")
+            configuration.load_cert_chain(self.endpoint.certificate)
         self.quic = QuicConnection(configuration=configuration)
         loop = asyncio.get_running_loop()
         self.transport, self.protocol = await loop.create_datagram_endpoint(lambda: QuicEvents(self.quic), (self.endpoint.source, 0))
-        self.protocol.connect((ADDRESS, self.endpoint.port))
+        self.protocol.connect(self.endpoint.address)
         try:
             while not isinstance(await self.protocol.next_event(), quic_events.HandshakeCompleted):
                 pass
@@ -356,10 +349,7 @@ class Http3(Connection):
 
 class Datagrams(Connection):
     async def open(self) -> None:
-        self.socket = socket.socket(type=socket.SOCK_DGRAM)
-        self.socket.setblocking(False)
-        self.socket.bind((self.endpoint.source, 0))
-        self.socket.connect((ADDRESS, self.endpoint.port))
+        self.socket = connect_udp(self.endpoint.address, 0, self.endpoint.source)
 
     def is_open(self) -> bool:
         return True
@@ -370,9 +360,3 @@ class Datagrams(Connection):
 
     def close(self) -> None:
         self.socket.close()
-
-
-BY_PROTOCOL: dict[str, type[Connection]] = {
-    "http1": Http1, "http2": Http2, "http3": Http3, "grpc": Grpc, "websocket": WebSocket, "tcp": Lines, "passthrough": Lines,
-    "udp": Datagrams, "fastcgi": Http1,
-}

@@ -1,7 +1,7 @@
-"""An HTTP/2 connection on a blocking socket, for clients and servers."""
+"""A server's HTTP/2 connection on a blocking socket."""
 import contextlib
 import socket
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from h2.config import H2Configuration
@@ -9,7 +9,9 @@ from h2.connection import H2Connection
 from h2.events import DataReceived, Event
 from h2.exceptions import StreamClosedError
 
-from .case import Content, Headers
+from lab.messages import encoded
+
+from ..case import Content, Headers
 
 FRAME_SIZE = 8000
 
@@ -22,20 +24,12 @@ class Upload:
     finish: Callable[[], None]
 
 
-def encoded(headers: Headers) -> list[tuple[bytes, bytes]]:
-    return [(name.lower().encode(), value.encode("latin1")) for name, value in headers]
-
-
-def decoded(headers: Iterable[tuple[bytes, bytes]]) -> Headers:
-    return [(name.decode("latin1"), value.decode("latin1")) for name, value in headers]
-
-
 class Http2:
-    def __init__(self, connection: socket.socket, is_client: bool) -> None:
+    def __init__(self, connection: socket.socket) -> None:
         self.connection = connection
         self.uploads: dict[int, Upload] = {}
         settings = H2Configuration(
-            client_side=is_client,
+            client_side=False,
             validate_inbound_headers=False,
             normalize_inbound_headers=False,
             validate_outbound_headers=False,
