@@ -28,6 +28,6 @@ worst-loads *ARGUMENTS: _build
 growth *ARGUMENTS: _build-unless-given
     set -f; tests/campaigns/bench/growth "${LB_PROGRAM:-target/release/lb}" {{ARGUMENTS}}
 
-# Compare with HAProxy behind network links: delay, loss, connection tracking and failover (needs root; 20 minutes).
+# Compare with HAProxy behind network links and through a VIP (needs root).
 network-links *ARGUMENTS: _build-with-baseline
     set -f; tests/campaigns/bench/link "${LB_PROGRAM:-target/release/lb}" {{ARGUMENTS}}

@@ -81,7 +81,7 @@ def link(output: str) -> str:
             row[2] = shown
         elif measurement == "failed":
             row[3] = f"{ours} / {theirs}"
-        elif haproxy and not measurement.startswith("slowest") and (bool(cliff), float(haproxy)) > worst.get(name, (False, -1)):
+        elif haproxy and (bool(cliff), float(haproxy)) > worst.get(name, (False, -1)):
             worst[name] = bool(cliff), float(haproxy)
             row[4:] = shown, measurement.rpartition(",")[0]
     return table("Scenario | CPU time (nginx) | Throughput | Failed, lb / HAProxy | Worst time | Of", rows.values())

@@ -1,25 +1,16 @@
 """Traffic through a VIP that an lb cluster holds, or keepalived for HAProxy."""
 import contextlib
 import functools
-import os
-import signal
-import socket
-import time
 from dataclasses import replace
-from pathlib import Path
 
-from comparison import CPU, HAPROXY, SPLICING, Results, Settings
-from processes import family
-from scenarios import CLOSE, CROWD, HTTP1, TCP, Scenario
+from comparison import HAPROXY, SPLICING, Results, Settings
+from scenarios import CLOSE, HTTP1, TCP, Scenario
 
-from . import clients, throughput
-from .nodes import NODES, PROBE_INTERVAL, SESSION_FAILOVER, Deployment, start_nodes, verify, wait_for_holder
-from .rounds import FAILED, P99, SERVED, Case, Figures, alternate, percentile
-from .sites import BACK, CLIENT, Site
+from . import throughput
+from .nodes import NODES, SESSION_FAILOVER, Deployment, start_nodes, verify, wait_for_holder
+from .rounds import Case
+from .sites import BACK, CLIENT
 
-CROWD_TIMEOUT = 120
-# Each turn needs a new cluster, and takes over half a minute.
-MAX_CROWD_ROUNDS = 2
 # `prefer` is missing, because it would move the VIP during the measurement.
 CLUSTER_OPTIONS = f"""spread on
 shared-config on
@@ -79,44 +70,6 @@ def with_all_options(scenario: Scenario, stack: contextlib.ExitStack, settings: 
     return compare(deployments, stack, settings)
 
 
-def cut_power(node: Site) -> None:
-    for device in "front", "back":
-        node.proxy.run(f"ip link set {device} down")
-    # A stopped process, unlike a killed one, spends none of the next holder's CPU time on closing its sockets.
-    for pid in family(node.pid):
-        os.kill(pid, signal.SIGSTOP)
-
-
-def reconnect(program: Path) -> Figures:
-    """Cuts the holder's power under a crowd of idle clients, which all reconnect as soon as the VIP responds again."""
-    with contextlib.ExitStack() as stack:
-        nodes = start_nodes(stack, Deployment(program, HTTP1["tls"]))
-        holder = wait_for_holder(nodes)
-        stack.enter_context(holder.client.entered())
-        streams: list[socket.socket] = []
-        stack.callback(clients.close_all, streams)
-        # Only the number of the old connections matters, so they save the time of TLS handshakes.
-        clients.run([clients.new_client(False, streams) for _ in range(CROWD)], 0.0002)
-        begun = time.monotonic()
-        cut_power(holder)
-        successor = wait_for_holder([node for node in nodes if node is not holder], attempt_seconds=PROBE_INTERVAL)
-        outage = time.monotonic() - begun
-        before = successor.cpu_seconds()
-        clients.close_all(streams)
-        latencies = list(clients.run([clients.new_client(True, streams) for _ in range(CROWD)], 0, CROWD_TIMEOUT).values())
-        return {
-            SERVED: len(latencies),
-            FAILED: CROWD - len(latencies),
-            "outage, ms": outage * 1e3,
-            P99: percentile(latencies, 99),
-            CPU: (successor.cpu_seconds() - before) / len(latencies) * 1e6,
-        }
-
-
-def crowd(_stack: contextlib.ExitStack, settings: Settings) -> Results:
-    return alternate(settings.programs(), reconnect, min(settings.rounds, MAX_CROWD_ROUNDS))
-
-
 CASES = {
     f"{prefix}-{name}": Case(f"`{name}` through a VIP{remark}", functools.partial(measure, LOADS[name]), throughput.TURN_SECONDS)
     for prefix, remark, measure, names in (
@@ -125,4 +78,4 @@ CASES = {
         ("vip-all", ", with all cluster options", with_all_options, ("keep-alive", "short", "tcp", "tcp-short")),
     )
     for name in names
-} | {"vip-crowd": Case(f"{CROWD:,} TLS clients reconnect after a failover", crowd)}
+}

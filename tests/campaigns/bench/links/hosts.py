@@ -1,14 +1,11 @@
 """Network namespaces that stand for machines, and the links between them."""
 import contextlib
 import itertools
-import multiprocessing
 import os
 import subprocess
 from pathlib import Path
 
 from lab import namespaces
-
-from . import delay
 
 NUMBERS = itertools.count()
 STATEFUL_FIREWALL = "table inet firewall { chain input { type filter hook input priority 0; ct state invalid drop; }; }"
@@ -36,7 +33,7 @@ class Host:
 
     def configure(self, device: str, address: str) -> None:
         self.run(f"ip address add {address}/24 dev {device}")
-        self.run(f"ip link set {device} mtu {delay.MTU} txqueuelen 10000 up")
+        self.run(f"ip link set {device} txqueuelen 10000 up")
 
     def track_connections(self) -> None:
         self.run(f"nft {STATEFUL_FIREWALL}")
@@ -49,24 +46,12 @@ def client_host(stack: contextlib.ExitStack) -> Host:
     return host
 
 
-def join(stack: contextlib.ExitStack, device: str, ends: dict[str, Host], loss: float | None) -> None:
-    """Links two hosts, given by address: with veth if `loss` is None, and otherwise through the delay line."""
+def join(device: str, ends: dict[str, Host]) -> None:
+    """Links two hosts, given by address."""
     first, second = ends.values()
-    descriptors = []
-    if loss is None:
-        first.run(f"ip link add name {device} type veth peer name {device} netns {second.name}")
-    else:
-        for host in first, second:
-            with host.entered():
-                descriptors.append(delay.open_tun(device))
-            stack.callback(os.close, descriptors[-1])
+    first.run(f"ip link add name {device} type veth peer name {device} netns {second.name}")
     for address, host in ends.items():
         host.configure(device, address)
-    if descriptors:
-        line = multiprocessing.get_context("fork").Process(target=delay.forward, args=(*descriptors, loss))
-        line.start()
-        stack.callback(line.join)
-        stack.callback(line.kill)
 
 
 def bridge(stack: contextlib.ExitStack, device: str, members: dict[str, Host]) -> None:

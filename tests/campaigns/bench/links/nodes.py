@@ -99,18 +99,18 @@ def start_nodes(stack: contextlib.ExitStack, deployment: Deployment) -> list[Sit
     return nodes
 
 
-def connect_to_vip(client: Host, tls: bool = False, attempt_seconds: float = 1) -> socket.socket:
+def connect_to_vip(client: Host, tls: bool = False) -> socket.socket:
     """Waits until a request to the VIP succeeds, and returns its connection."""
     kept: list[socket.socket] = []
     with client.entered():
-        if not until(lambda: clients.run([clients.new_client(tls, kept)], 0, attempt_seconds), TIMEOUT, PROBE_INTERVAL):
+        if not until(lambda: clients.run([clients.new_client(tls, kept)], 0, timeout=1), TIMEOUT, PROBE_INTERVAL):
             raise Failure("no node serves the VIP")
     return kept[0]
 
 
-def wait_for_holder(nodes: list[Site], tls: bool = False, attempt_seconds: float = 1) -> Site:
+def wait_for_holder(nodes: list[Site], tls: bool = False) -> Site:
     """Returns the node that serves the VIP, once there is one."""
-    with connect_to_vip(nodes[0].client, tls, attempt_seconds) as stream:
+    with connect_to_vip(nodes[0].client, tls) as stream:
         query = f"ss -Htn state established dst {CLIENT}:{stream.getsockname()[1]}"
         return max(nodes, key=lambda node: len(node.proxy.run(query)))
 

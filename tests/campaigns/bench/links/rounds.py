@@ -14,8 +14,6 @@ Figures = dict[str, float]
 Subject = TypeVar("Subject")
 SERVED, FAILED, HANDSHAKES = "served", "failed", "handshakes per second"
 P99 = "99th percentile, ms"
-# Replaces the 99th percentile below 100 requests. One lost SYN decides it, so it is never a cliff.
-SLOWEST = "slowest request, ms"
 TOTALS = SERVED, FAILED
 HIGHER_IS_BETTER = SERVED, RATE, HANDSHAKES
 # HAProxy is clearly ahead if it is better by this factor in this share of the rounds.
@@ -50,7 +48,7 @@ def percentile(seconds: list[float], rank: int) -> float:
 def is_cliff(measurement: str, samples: dict[str, list[float]]) -> bool:
     if measurement == FAILED:
         return sum(samples["lb"]) > MARGIN * sum(samples.get("HAProxy", []))
-    if "HAProxy" not in samples or measurement == SLOWEST:
+    if "HAProxy" not in samples:
         return False
     losses = [one < 1 / MARGIN if measurement in HIGHER_IS_BETTER else one > MARGIN for one in ratios(samples, "HAProxy")]
     return statistics.mean(losses) >= MAJORITY

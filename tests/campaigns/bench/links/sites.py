@@ -49,13 +49,11 @@ def start_server(stack: contextlib.ExitStack, host: Host) -> None:
     host.run(f"nft table ip logs {{ chain input {{ type filter hook input priority 0; udp dport {LOG_PORT} drop; }}; }}")
 
 
-def start_hosts(
-    stack: contextlib.ExitStack, client_loss: float | None = None, server_loss: float | None = None
-) -> tuple[Host, Host, Host]:
+def start_hosts(stack: contextlib.ExitStack) -> tuple[Host, Host, Host]:
     """Returns the linked hosts of the client, the proxy and the running server."""
     client, proxy, server = client_host(stack), Host(stack), Host(stack)
-    join(stack, "front", {CLIENT: client, PROXY: proxy}, client_loss)
-    join(stack, "back", {f"{BACK}.1": proxy, ORIGIN: server}, server_loss)
+    join("front", {CLIENT: client, PROXY: proxy})
+    join("back", {f"{BACK}.1": proxy, ORIGIN: server})
     start_server(stack, server)
     return client, proxy, server
 
@@ -73,12 +71,9 @@ def start_minimal_proxy(stack: contextlib.ExitStack, lb: Path) -> Site:
     return Site(client, proxy, server, process.pid)
 
 
-def start_site(
-    stack: contextlib.ExitStack, program: Path | None, scenario: Scenario, *flags: str,
-    client_loss: float | None = None, server_loss: float | None = None,
-) -> Site:
-    """Starts `program`, or nginx for None. A side with a loss, even of 0, is behind the delay line."""
-    client, proxy, server = start_hosts(stack, client_loss, server_loss)
+def start_site(stack: contextlib.ExitStack, program: Path | None, scenario: Scenario, *flags: str) -> Site:
+    """Starts `program`, or nginx for None."""
+    client, proxy, server = start_hosts(stack)
     file = proxy.file("cfg")
     file.write_text(config(scenario) if program else nginx_proxy_config(scenario, PROXY, ORIGIN))
     command = [program, *flags, "-db", "-f"] if program else ["nginx", "-e", "stderr", "-p", Path.cwd(), "-c"]
