@@ -23,7 +23,9 @@ fn status_and_trials_agree_with_the_clients() {
     if !skip::unless(&[Need::Root, Need::Namespaces]) || !crate::support::require_http3() {
         return;
     }
-    let Some([python, ..]) = debian::require_all([debian::AIOQUIC_PYTHON, debian::NFT, OPENSSL]) else { return };
+    let Some([python, ..]) = debian::require_all([debian::AIOQUIC_PYTHON, debian::NFT, OPENSSL]) else {
+        return;
+    };
 
     let mut command = Command::new(python);
     command.arg(RUN).args(["--lb", crate::lb(), "--plays", PLAYS, "--seed"]);

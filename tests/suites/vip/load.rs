@@ -1,6 +1,5 @@
 //! Sends 2,000 requests per second through the VIP.
 
-use crate::vip::client::PROBE_TIMEOUT;
 use crate::vip::world::World;
 use lb_harness::try_get;
 use std::net::SocketAddr;
@@ -23,11 +22,6 @@ pub(crate) struct Load {
 
 impl Load {
     /// Starts clients that open a new connection for each request.
-    pub(crate) fn start(world: &World, at: SocketAddr) -> Self {
-        Self::with_timeout(world, at, PROBE_TIMEOUT)
-    }
-
-    /// Starts clients with a custom timeout.
     pub(crate) fn with_timeout(world: &World, at: SocketAddr, timeout: Duration) -> Self {
         let end = CancellationToken::new();
         let client = |number| {
