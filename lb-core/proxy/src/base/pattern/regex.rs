@@ -30,6 +30,9 @@ const MAX_SEARCH_TIME: Duration = Duration::from_secs(1);
 /// A last alternative that ends the search after its first attempt. The `\E` closes an open `\Q`.
 const END_AFTER_ONE_ATTEMPT: &str = r"\E|(*COMMIT)(*FAIL)";
 
+/// Lookaheads and possessive quantifiers, which make a match depend on the text after it.
+const READING_AHEAD: [&str; 6] = ["(?=", "(?!", "*+", "++", "?+", "}+"];
+
 /// The failure to decide whether a regular expression matches. Callers must not treat it as a mismatch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a regular expression reached its limit of backtracking, time or memory")]
@@ -141,9 +144,7 @@ impl Pattern {
 
     #[cold]
     fn search_thoroughly(&self, text: &[u8], start: usize) -> Result<Option<Groups>, MatchError> {
-        if self.lacks_required_part(text) {
-            return Ok(None);
-        }
+        let Some(text) = self.relevant_part(text).filter(|text| start <= text.len()) else { return Ok(None) };
 
         let has_one_attempt = has_one_attempt(&self.source);
         let regex = self.thorough.get_or_init(|| {
@@ -167,19 +168,27 @@ impl Pattern {
         Ok(None)
     }
 
-    /// Returns whether `text` lacks a literal or the ending of the expression. That is the usual cause of a long search,
-    /// because PCRE2 finds it out only by trying every combination of the repetitions.
-    fn lacks_required_part(&self, text: &[u8]) -> bool {
+    /// Returns the start of `text` in which every match lies, or `None` if the text lacks a literal or the ending of the
+    /// expression. Text in which no match can end is the usual cause of a long search, because PCRE2 finds that out only
+    /// by trying every combination of the repetitions.
+    fn relevant_part<'a>(&self, text: &'a [u8]) -> Option<&'a [u8]> {
         let lower = text.to_ascii_lowercase();
         let literals = required_literals(self.source.as_bytes());
         if literals.iter().any(|literal| memmem::find(&lower, literal).is_none()) {
-            return true;
+            return None;
         }
 
-        let Some(ending) = required_ending(&self.source) else { return false };
+        let Some(ending) = required_ending(&self.source) else { return Some(text) };
         let ignore_case = self.ignore_case || self.source.starts_with("(?i)");
-        let regex = RegexBuilder::new().caseless(ignore_case).build(ending);
-        matches!(regex.and_then(|regex| regex.is_match(text)), Ok(false))
+        let regex = RegexBuilder::new().caseless(ignore_case).build(&format!("^(?s:.*){ending}"));
+        let Ok(last_ending) = regex.and_then(|regex| regex.find(text)) else { return Some(text) };
+
+        // An ending matches no more bytes than its source has, and `$` examines two more.
+        let length = last_ending?.end() + ending.len() + 2;
+        if READING_AHEAD.iter().any(|syntax| self.source.contains(syntax)) {
+            return Some(text);
+        }
+        Some(text.get(..length).unwrap_or(text))
     }
 
     #[inline]
@@ -295,6 +304,15 @@ mod tests {
     }
 
     #[test]
+    fn a_long_text_after_the_last_possible_match_is_not_searched() {
+        let rest = fill_buffer("/abcdefghij");
+        for pattern in [r"^(.*)/(.*)/(.*)\.php", r"^/(.*)/(.*)/(.*)\.(php|asp)\b"] {
+            assert_eq!(is_match(pattern, &format!("/a/b/c.php{rest}")), Ok(true), "{pattern}");
+            assert_eq!(is_match(pattern, &format!("/c.php{rest}")), Ok(false), "{pattern}");
+        }
+    }
+
+    #[test]
     fn runaway_backtracking_is_an_error() {
         let one_long_attempt = format!("{}!", "a".repeat(50));
         assert_eq!(is_match("^(a+)+$", &one_long_attempt), Err(MatchError));
@@ -328,6 +346,8 @@ mod tests {
             "(?i)",
             "[^a]",
             "b{0,2}",
+            "(?:a+b)?+",
+            "(?!.*/)",
             "(?<=a)",
             "(?!b)",
             "(?:a(?R)?b)",
@@ -340,7 +360,7 @@ mod tests {
             let pattern = Pattern::new(&source, random.bool()).unwrap();
             let spans =
                 |groups: Groups| (0..groups.count()).map(|group| groups.0.get(group)).collect::<Vec<_>>();
-            for length in 0..10 {
+            for length in (0..10).chain([20, 30]) {
                 let text: Vec<u8> = (0..length).map(|_| random.choice(*b"aabbAB/\n\xe9").unwrap()).collect();
                 let expected = pattern.search(&text, 0).unwrap().map(spans);
                 assert_eq!(
