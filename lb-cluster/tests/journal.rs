@@ -47,10 +47,10 @@ fn engine_state(plan: &Plan) -> String {
             out,
             "{} {} {} {:?} {} {checked:?} {:?}",
             server.name,
-            server.weight.load(Relaxed),
-            server.admin.load(Relaxed),
+            server.weight(),
+            server.admin_state(),
             server.address(),
-            server.maxconn.load(Relaxed),
+            server.maxconn(),
             server.state(),
         );
     }

@@ -17,7 +17,6 @@ use lb_proxy::model::server::{Operational, Server, ServerState, admin};
 use lb_tls::Kind;
 use serde_json::{Value, json};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 const SWITCH: &str = "enabled disabled";
@@ -113,7 +112,7 @@ fn describe(backend: &Backend, server: &Server, record: &ServerRecord) -> Value 
 
     value["admin_state"] = if server.in_maintenance() {
         "maint"
-    } else if server.admin.load(Relaxed) & admin::DRAIN != 0 {
+    } else if server.admin_state() & admin::DRAIN != 0 {
         "drain"
     } else {
         "ready"

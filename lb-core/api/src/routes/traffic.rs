@@ -144,7 +144,7 @@ fn describe_server(server: &Server, active_plan: &ActivePlan) -> ServerView {
         name: server.name.clone(),
         address: address(server),
         state: state(server),
-        weight: server.weight.load(Relaxed),
+        weight: server.weight(),
         rate: server.counters.rate(clock::millis(), |thread| &thread.sess_rate),
         sessions: server.served.load(Relaxed),
         check,

@@ -73,7 +73,7 @@ fn agent_reply_is_applied_before_the_connection_closes() {
         let (mut wire, _) = agent.accept().unwrap();
         wire.write_all(b"75%\n").unwrap();
         let _ = wire.read(&mut [0]);
-        server.weight.load(Relaxed)
+        server.weight()
     });
     run_checks(&plan, 1);
     assert_eq!(weight_at_the_end.join().unwrap(), 75);
@@ -95,7 +95,7 @@ fn reload_during_an_agents_reply_discards_its_weight_with_the_agent() {
             std::thread::sleep(Duration::from_millis(100));
         });
     });
-    assert_eq!(server_of(&new).weight.load(Relaxed), 10);
+    assert_eq!(server_of(&new).weight(), 10);
 }
 
 #[test]

@@ -223,7 +223,7 @@ pub static COLUMNS: &[Column] = &[
     column("slim", b"CLP", "Session limit: maxconn, or fullconn for a backend")
         .frontend(|frontend| Value::U32(frontend.connections.max()))
         .backend(|backend| Value::U32(backend.fullconn))
-        .server(|_, server| optional_limit(Some(server.maxconn.load(Relaxed))))
+        .server(|_, server| optional_limit(Some(server.maxconn())))
         .listener(|_, listener| Value::U32(listener.connections.max())),
     counter!("stot", "Total number of sessions", c => c.sess_tot.get(), frontend backend server listener),
     counter!("bin", "Total request bytes", c => c.bin.get(), frontend backend server listener),
@@ -426,7 +426,7 @@ pub static COLUMNS: &[Column] = &[
     }),
     column("uweight", b"MaP", "Configured weight, before slow start is applied")
         .backend(|backend| Value::U32(usable_servers(backend).weight))
-        .server(|_, server| Value::U32(server.weight.load(Relaxed))),
+        .server(|_, server| Value::U32(server.weight())),
     column("agg_server_status", b"MGP", "Servers by state, for Prometheus").backend(|_| Value::U32(0)),
     column("agg_server_check_status", b"MGP", "Servers by state, for Prometheus; deprecated")
         .backend(|_| Value::U32(0)),

@@ -18,7 +18,6 @@ use lb_proxy::model::server::{Operational, Server, admin};
 use lb_wire::process::shortage;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// Number of consecutive samples in which a limit must be reached. A shorter peak is normal.
@@ -275,8 +274,7 @@ fn add_backend_problems(
         return;
     }
 
-    let is_unresolved =
-        |server: &Server| server.admin.load(Relaxed) & admin::MAINT == admin::RESOLUTION_MAINT;
+    let is_unresolved = |server: &Server| server.admin_state() & admin::MAINT == admin::RESOLUTION_MAINT;
     let is_down = |server: &Server| !server.up() && !server.in_maintenance();
     let declines_in_check_only_backend = |server: &Server| {
         has_declined(backend, server) && roles.is_check_only(backend) && !roles.fails_every_role(server)

@@ -139,7 +139,7 @@ fn update(plan: &Plan, server: &Arc<Server>, discovered: &DiscoveredServer) -> R
             .apply(plan)?;
     }
     let weight = discovered.weight.unwrap_or(server.config.weight);
-    if server.weight.load(Relaxed) != weight {
+    if server.weight() != weight {
         server.set_weight(weight);
     }
     server.set_listing(&discovered.listing);

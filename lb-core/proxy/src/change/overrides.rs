@@ -4,7 +4,6 @@ use crate::model::plan::Plan;
 use crate::model::proxy::Backend;
 use crate::model::server::{Server, admin};
 use std::collections::HashMap;
-use std::sync::atomic::Ordering::Relaxed;
 
 const MAX_LISTED: usize = 20;
 
@@ -99,11 +98,11 @@ fn changed_server_settings(server: &Server) -> Option<String> {
         return Some("added".to_owned());
     }
     let line = &server.config;
-    let bits = server.admin.load(Relaxed);
+    let bits = server.admin_state();
     changed(&[
         ("state", (bits & admin::FORCED_MAINT != 0) != line.disabled || bits & admin::FORCED_DRAIN != 0),
         ("address", server.history.is_readdressed()),
-        ("weight", server.weight.load(Relaxed) != line.weight),
-        ("maxconn", server.maxconn.load(Relaxed) != line.maxconn.max(line.minconn).unwrap_or(0)),
+        ("weight", server.weight() != line.weight),
+        ("maxconn", server.maxconn() != line.maxconn.max(line.minconn).unwrap_or(0)),
     ])
 }

@@ -57,16 +57,14 @@ impl Change {
         let number = |name: &str, value: u32| Some((name.to_owned(), Some(u64::from(value))));
 
         match self {
-            Self::Weight { .. } => server_setting("weight", &|server| server.weight.load(Relaxed).into()),
+            Self::Weight { .. } => server_setting("weight", &|server| server.weight().into()),
             Self::State { .. } => server_setting("state", &|server| {
-                (server.admin.load(Relaxed) & (admin::FORCED_MAINT | admin::FORCED_DRAIN)).into()
+                (server.admin_state() & (admin::FORCED_MAINT | admin::FORCED_DRAIN)).into()
             }),
             Self::Health { .. } if !self.is_transient(plan) => {
                 server_setting("health", &|server| server.up().into())
             }
-            Self::ServerMaxconn { .. } => {
-                server_setting("maxconn", &|server| server.maxconn.load(Relaxed).into())
-            }
+            Self::ServerMaxconn { .. } => server_setting("maxconn", &|server| server.maxconn().into()),
             Self::Address { .. } => server_setting("addr", &|server| pinned::hash(&server.address())),
             Self::Fqdn { .. } => server_setting("fqdn", &|server| pinned::hash(&server.hostname())),
             Self::Checks { agent, .. } => server_setting(if *agent { "agent" } else { "check" }, &|server| {

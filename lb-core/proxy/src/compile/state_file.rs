@@ -221,7 +221,7 @@ mod tests {
             let server = &servers(&[1], |line| line.disabled = disabled)[0];
             let line = format!("3 b 1 s 127.0.0.7 {saved} 1 1 1 1 0 2 0 0 0 0 - 90 - 0 0 - - 0");
             crate::compile::state_file::parse_line(&line).unwrap().2.restore(server);
-            let found = (server.state() as u8, server.admin.load(std::sync::atomic::Ordering::Relaxed));
+            let found = (server.state() as u8, server.admin_state());
             assert_eq!(found, state, "{disabled} {saved}");
         }
     }

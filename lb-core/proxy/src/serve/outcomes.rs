@@ -430,7 +430,7 @@ pub(super) fn classify_missing_server(backend: &Backend) -> Outcome {
     let servers = backend.servers.load();
     if servers.is_empty() {
         Outcome::EmptyBackend
-    } else if servers.iter().all(|server| server.admin.load(Relaxed) & OUT_OF_SERVICE != 0) {
+    } else if servers.iter().all(|server| server.admin_state() & OUT_OF_SERVICE != 0) {
         Outcome::ErrorPage
     } else {
         Outcome::NoServer

@@ -12,7 +12,6 @@ use crate::model::server::{Operational, Server, ServerState};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::atomic::Ordering::Relaxed;
 
 /// Maximum number of stick table entries that are copied, over all tables.
 const MAX_TABLE_ENTRIES: usize = 20_000;
@@ -43,7 +42,7 @@ impl ServerRecord {
             is_up: server.up(),
             is_usable: server.usable(),
             is_backup: server.config.backup,
-            weight: server.weight.load(Relaxed),
+            weight: server.weight(),
         }
     }
 }

@@ -88,11 +88,11 @@ fn copy_runtime_settings(old: &Server, name: &str) -> Vec<Change> {
     {
         changes.push(Change::Address { backend: backend(), server: server(), ip: Some(ip), port: None });
     }
-    let weight = old.weight.load(Relaxed);
+    let weight = old.weight();
     if weight != old.config.weight {
         changes.push(Change::Weight { backend: backend(), server: server(), weight });
     }
-    let maxconn = old.maxconn.load(Relaxed);
+    let maxconn = old.maxconn();
     if maxconn != old.config.maxconn.unwrap_or(0) {
         changes.push(Change::ServerMaxconn { backend: backend(), server: server(), maxconn });
     }

@@ -7,7 +7,6 @@ use lb_proxy::model::server::numbers::{parse_maxconn, parse_weight};
 use lb_proxy::model::server::{Operational, Server, ServerState};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 pub(super) const DISABLE: Command = Command {
     words: &["disable", "server"],
@@ -74,7 +73,7 @@ fn state(call: &Call<'_>, state: ServerState) -> Result<Outcome, String> {
 
 fn get_weight(call: &Call<'_>) -> Result<Outcome, String> {
     let (_, _, server) = server_arg(call)?;
-    let weight = server.weight.load(Ordering::Relaxed);
+    let weight = server.weight();
     Ok(Outcome::Dump(format!("{weight} (initial {})\n", server.config.weight)))
 }
 

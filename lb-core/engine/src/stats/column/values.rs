@@ -49,7 +49,7 @@ pub(super) fn current_sessions(stats: &ProxyStats) -> Value {
 
 /// Returns a server's status string (management guide 9.1 "status").
 pub(super) fn server_status(server: &Server) -> String {
-    let bits = server.admin.load(Relaxed);
+    let bits = server.admin_state();
     if bits & admin::RESOLUTION_MAINT != 0 {
         return "MAINT (resolution)".into();
     }

@@ -98,7 +98,7 @@ fn has_own_health(server: &Server) -> bool {
 
 /// Returns the state that an operator has set, regardless of tracked servers and DNS.
 fn forced_state(server: &Server) -> ServerState {
-    match server.admin.load(Relaxed) {
+    match server.admin_state() {
         bits if bits & admin::FORCED_MAINT != 0 => ServerState::Maint,
         bits if bits & admin::FORCED_DRAIN != 0 => ServerState::Drain,
         _ => ServerState::Ready,

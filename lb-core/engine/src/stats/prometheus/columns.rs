@@ -9,7 +9,6 @@ use lb_proxy::base::lease::FrontendState;
 use lb_proxy::model::proxy::{Frontend, Listener};
 use lb_proxy::model::server::{Operational, Server, admin};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// A metric together with the columns that it is read from.
 pub(super) struct ColumnReader {
@@ -117,7 +116,7 @@ fn listener_state(frontend: &Frontend, listener: &Listener) -> &'static str {
 }
 
 fn server_state(server: &Server) -> &'static str {
-    let bits = server.admin.load(Ordering::Relaxed);
+    let bits = server.admin_state();
     if bits & admin::MAINT != 0 {
         return "MAINT";
     }

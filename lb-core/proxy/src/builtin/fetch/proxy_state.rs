@@ -67,7 +67,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
         server(args, context, |server| Sample::int(server.config.weight))
     }),
     fetch("srv_uweight", Type::Int, Nothing, |args, context| {
-        server(args, context, |server| Sample::int(server.weight.load(Relaxed)))
+        server(args, context, |server| Sample::int(server.weight()))
     }),
     fetch("srv_weight", Type::Int, Nothing, |args, context| {
         let (backend, server) = server_names(args, context)?;
@@ -116,7 +116,7 @@ fn queued_requests(backend: &Backend) -> u32 {
 fn slots(backend: &Backend) -> i64 {
     let mut free = 0;
     for server in backend.servers.load().iter().filter(|server| server.up()) {
-        let maxconn = server.maxconn.load(Relaxed);
+        let maxconn = server.maxconn();
         let maxqueue = server.config.maxqueue.unwrap_or(0);
         if maxconn == 0 || maxqueue == 0 {
             return -1;
@@ -150,7 +150,7 @@ fn free(backend: &Backend) -> i64 {
 
 /// Returns a server's free connection slots, or `None` if it has no `maxconn`.
 fn free_slots(server: &Server) -> Option<i64> {
-    match server.maxconn.load(Relaxed) {
+    match server.maxconn() {
         0 => None,
         maxconn => Some((i64::from(maxconn) - i64::from(server.served.load(Relaxed))).max(0)),
     }

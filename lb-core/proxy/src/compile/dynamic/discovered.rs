@@ -20,7 +20,6 @@ use lb_wire::process;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 /// The address of a trial server, which only serves to examine the options of a `discover` line.
 const PLACEHOLDER_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 1);
@@ -60,7 +59,7 @@ pub fn add_discovered(
         if let Some(weight) = entry.weight
             && !pending.server.history.has_inherited(ServerSetting::Weight)
         {
-            pending.server.weight.store(weight.min(256), Relaxed);
+            pending.server.init_weight(weight);
         }
         if !pending.server.history.has_inherited(ServerSetting::State) {
             pending.server.init_listing(&entry.listing);

@@ -29,8 +29,8 @@ fn find(plan: &Plan, name: &str) -> Arc<Server> {
 }
 
 fn numbers(server: &Server) -> (u32, u8, Operational, u32) {
-    let weight = server.weight.load(Relaxed);
-    let admin = server.admin.load(Relaxed);
+    let weight = server.weight();
+    let admin = server.admin_state();
     let health = server.check.as_ref().map_or(0, |probe| probe.last().health.value());
     (weight, admin, server.state(), health)
 }

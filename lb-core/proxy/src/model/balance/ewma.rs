@@ -146,7 +146,7 @@ impl Candidate {
             errors: server.latency.errors.load(Relaxed).count_ones(),
             decayed: (stored * decay).max(MIN_LATENCY),
             outstanding: server.served.load(Relaxed) as f32,
-            weight: (server.weight.load(Relaxed) * server.slowstart_step()).max(1) as f32,
+            weight: (server.weight() * server.slowstart_step()).max(1) as f32,
         }
     }
 

@@ -294,7 +294,7 @@ impl Balance {
     /// weight of the servers that receive traffic. Backup servers receive traffic only if no active server
     /// is usable.
     pub fn in_use(&self, servers: &[Arc<Server>]) -> (u32, u32, u32) {
-        self.weigh_servers_in_use(servers, |server| server.weight.load(Ordering::Relaxed))
+        self.weigh_servers_in_use(servers, |server| server.weight())
     }
 
     /// Like [`Self::in_use`], with each server's weight taken from `weight_of`.
@@ -339,7 +339,7 @@ impl Balance {
     /// Returns the effective weight of `server` times [`STEPS`]. A static algorithm ignores slow start.
     fn weight_in_steps(&self, server: &Server) -> u32 {
         let step = if self.is_dynamic() { server.slowstart_step() } else { STEPS };
-        server.weight.load(Ordering::Relaxed) * step
+        server.weight() * step
     }
 
     /// Returns whether a request for a full server waits in that server's queue instead of the

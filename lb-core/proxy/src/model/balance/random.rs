@@ -52,7 +52,7 @@ pub(super) fn pick<'a>(
 /// compared without a division.
 fn load(server: &Server, other: &Server) -> u64 {
     let load = server.served.load(Ordering::Relaxed) + server.queued.load(Ordering::Relaxed);
-    u64::from(load) * u64::from(other.weight.load(Ordering::Relaxed)) * u64::from(other.slowstart_step())
+    u64::from(load) * u64::from(other.weight()) * u64::from(other.slowstart_step())
 }
 
 /// Returns the first acceptable server at or after a random position in the weighted schedule. With

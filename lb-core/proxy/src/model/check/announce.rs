@@ -81,7 +81,7 @@ impl Announcer {
         let mut active_weight = 0;
         let mut backup_weight = 0;
         for server in servers.iter().filter(|server| server.usable()) {
-            let weight = server.weight.load(Relaxed);
+            let weight = server.weight();
             if server.config.backup {
                 backup_weight += weight;
             } else {
@@ -132,7 +132,7 @@ impl Announcer {
             if outcome == crate::base::check::Outcome::Conditional { "conditionally " } else { "" };
         let result = if outcome >= crate::base::check::Outcome::Passed { "succeeded" } else { "failed" };
         let (count, threshold) = health.progress();
-        let state = match (health.is_up(), server.weight.load(Relaxed)) {
+        let state = match (health.is_up(), server.weight()) {
             (false, _) => "DOWN",
             (true, 0) => "DRAIN",
             (true, _) => "UP",

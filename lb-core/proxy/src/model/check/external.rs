@@ -101,7 +101,7 @@ impl External {
             ("HAPROXY_SERVER_ID", text(server.id)),
             ("HAPROXY_SERVER_ADDR", address),
             ("HAPROXY_SERVER_PORT", if port == UNUSED { String::new() } else { port }),
-            ("HAPROXY_SERVER_MAXCONN", text(server.maxconn.load(Relaxed))),
+            ("HAPROXY_SERVER_MAXCONN", text(server.maxconn())),
             ("HAPROXY_SERVER_CURCONN", text(server.served.load(Relaxed))),
             ("HAPROXY_SERVER_SSL", if server.config.ssl { "1" } else { "0" }.to_owned()),
             ("HAPROXY_SERVER_PROTO", protocol.to_owned()),

@@ -21,7 +21,7 @@ pub fn status_text(server: &Server) -> String {
         _ if server.is_ejected() => return "DOWN (ejected)".into(),
         Operational::Stopping => "NOLB",
         Operational::Starting | Operational::Running => {
-            let is_draining = server.admin.load(Relaxed) & admin::DRAIN != 0;
+            let is_draining = server.admin_state() & admin::DRAIN != 0;
             if is_draining && agent.is_some() {
                 return "DRAIN (agent)".into();
             }

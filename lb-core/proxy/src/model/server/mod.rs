@@ -130,15 +130,14 @@ thread_safe!(
         pub config: Arc<model::ServerLine>,
         /// State shared with the other servers of the backend.
         pub pool: Arc<ServerPool>,
-        /// Current weight, before slow start scaling. Change it with [`Server::set_weight`].
-        pub weight: AtomicU32,
-        /// Administrative state, bits of [`admin`]. Change it with [`Server::set_admin`].
-        pub admin: AtomicU8,
-        /// Operational state, an [`Operational`]. Change it with [`Server::set_operational`].
+        /// Current weight, before slow start scaling.
+        weight: AtomicU32,
+        /// Administrative state, bits of [`admin`].
+        admin: AtomicU8,
+        /// Operational state, an [`Operational`].
         operational: AtomicU8,
-        /// Maximum number of concurrent requests; 0 means no limit. Change it with
-        /// [`Server::set_maxconn`].
-        pub maxconn: AtomicU32,
+        /// Maximum number of concurrent requests; 0 means no limit.
+        maxconn: AtomicU32,
         /// Peak queue length (`qmax`).
         pub queued_max: AtomicU32,
         /// Pools of idle connections.

@@ -77,6 +77,24 @@ impl Server {
         }
     }
 
+    /// Returns the administrative state, as bits of [`admin`].
+    #[inline]
+    pub fn admin_state(&self) -> u8 {
+        self.admin.load(Ordering::Relaxed)
+    }
+
+    /// Returns the current weight, before slow start scaling.
+    #[inline]
+    pub fn weight(&self) -> u32 {
+        self.weight.load(Ordering::Relaxed)
+    }
+
+    /// Returns the maximum number of concurrent requests; 0 means no limit.
+    #[inline]
+    pub fn maxconn(&self) -> u32 {
+        self.maxconn.load(Ordering::Relaxed)
+    }
+
     /// Returns whether the server is in maintenance for any reason.
     pub fn in_maintenance(&self) -> bool {
         self.admin.load(Ordering::Relaxed) & admin::MAINT != 0
@@ -101,6 +119,11 @@ impl Server {
     /// maintenance.
     pub fn up(&self) -> bool {
         self.state() != Operational::Stopped && !self.in_maintenance() && !self.is_ejected()
+    }
+
+    /// Sets the weight of a server that is not in its backend yet, so that the balancer need not be informed.
+    pub(crate) fn init_weight(&self, weight: u32) {
+        self.weight.store(weight.min(MAX_WEIGHT), Ordering::Relaxed);
     }
 
     /// Sets the weight, from 0 to 256. With weight 0, only existing and persistent sessions are

@@ -207,7 +207,7 @@ fn take_from_any_pool(
 /// connection. Without that, busy threads would keep passing too few connections between them. Always returns `false`
 /// for a server whose connections are limited, or that uses a gateway protocol such as FastCGI.
 fn count_takeover_and_check_limit(server: &Arc<Server>) -> bool {
-    let is_limited = server.maxconn.load(Ordering::Relaxed) > 0
+    let is_limited = server.maxconn() > 0
         || server.config.pool_max_conn.is_some_and(|limit| limit >= 0)
         || server.http_versions().gateway.is_some();
     if is_limited {
@@ -331,7 +331,7 @@ pub(super) fn close_excess(server: &Arc<Server>) {
     if server.http_versions().gateway.is_some() {
         backlog::replace_idle(server);
     }
-    let limit = server.maxconn.load(Ordering::Relaxed);
+    let limit = server.maxconn();
     if limit > 0 {
         close_idle_while(server, || {
             server.served.load(Ordering::SeqCst) + server.idle.load(Ordering::SeqCst) > limit

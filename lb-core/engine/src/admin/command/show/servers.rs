@@ -147,7 +147,7 @@ impl ServerRecord {
         Self {
             address: server.address().ip(),
             port: server.address().port(),
-            uweight: server.weight.load(Ordering::Relaxed).into(),
+            uweight: server.weight().into(),
             iweight: server.config.weight.into(),
             last_time_change: since,
             check_status: last.as_ref().map_or(1, |last| last.report.status as u8),
@@ -194,7 +194,7 @@ fn line(backend: &Backend, has_forced_id: bool, server: &Server, record: &Server
         server.id,
         server.name,
         server.state() as u8,
-        server.admin.load(Ordering::Relaxed),
+        server.admin_state(),
         u8::from(has_forced_id),
         record.fqdn.as_deref().unwrap_or("-"),
         server.service().unwrap_or("-"),

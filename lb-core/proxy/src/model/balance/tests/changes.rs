@@ -145,7 +145,7 @@ impl Backend {
         let mut members = Vec::new();
         for (server, index) in servers.iter().zip(0..) {
             let weight = if self.balance.is_dynamic() {
-                server.weight.load(Relaxed) * server.slowstart_step()
+                server.weight() * server.slowstart_step()
             } else {
                 (server.config.weight / divisor).max(1)
             };
@@ -374,7 +374,7 @@ fn a_change_reads_no_other_server() {
     let before = backend.balance.active_servers(&backend.list);
 
     // This write bypasses the balancer, which therefore only notices it by reading that server.
-    servers[0].weight.store(0, Relaxed);
+    servers[0].init_weight(0);
     servers[1].administer(ServerState::Maint);
     backend.replace_server(&servers[1]);
     assert_eq!(backend.balance.active_servers(&backend.list), before);

@@ -138,7 +138,7 @@ fn state(server: &Server, exchange: Option<&Exchange>) -> String {
             backend.balance.effective_weight(server),
             backend.balance.total_effective_weight(&backend.servers.load()),
         ),
-        None => (server.weight.load(Relaxed), 0),
+        None => (server.weight(), 0),
     };
     let backend_sessions = server.pool.sessions();
     format!(
