@@ -76,7 +76,7 @@ pub fn exchange(frontend: Arc<Frontend>, head: &[u8]) -> Exchange {
 
 /// Parses `head` as the response of `exchange`.
 pub fn respond(exchange: &mut Exchange, head: &[u8]) {
-    let method = exchange.request.method;
+    let method = exchange.request.method();
     let parsed =
         parse_response(head, MAX_HEADERS, method, &mut exchange.response, &mut Connection::default());
     assert!(matches!(parsed, Parsed::Complete(_)), "{parsed:?}");

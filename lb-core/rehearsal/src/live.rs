@@ -165,7 +165,7 @@ impl Subject {
             report_assumption(None, place, format!("the application '{application}' changes nothing"));
         }
         // Without state imported from a running lb, the stick tables are empty.
-        if self.live.is_none()
+        if self.live_state().is_none()
             && let Some(rule) = section.stick.first()
         {
             report_assumption(None, &rule.place, "the stick table has no entry for this client");

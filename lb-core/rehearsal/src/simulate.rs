@@ -317,7 +317,7 @@ impl Subject {
                 // The connection loop reports any error of the socket.
                 _ = accepted.readable().await;
             }
-            if let Some(state) = &self.live {
+            if let Some(state) = self.live_state() {
                 state.restore_data(&self.plan);
             }
             for preset in presets {

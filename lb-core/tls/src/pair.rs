@@ -125,7 +125,7 @@ pub struct CertifiedKey {
     /// The DER-encoded OCSP id; set if stapling is enabled for this certificate.
     pub(crate) ocsp_id: OnceLock<Vec<u8>>,
     /// The OCSP response to staple, which can be replaced at run time.
-    pub(crate) ocsp: ArcSwapOption<Vec<u8>>,
+    ocsp: ArcSwapOption<Vec<u8>>,
     /// `nextUpdate` of the OCSP response, in seconds since 1970.
     ocsp_expires: AtomicI64,
 }
@@ -327,6 +327,11 @@ impl CertifiedKey {
         let expires = self.ocsp_cert_id().and_then(|id| ocsp::next_update(&response, &id));
         self.ocsp.store(Some(Arc::new(response)));
         self.ocsp_expires.store(expires.unwrap_or(0), Ordering::Release);
+    }
+
+    /// Returns the stored OCSP response, even if it has expired.
+    pub(crate) fn ocsp(&self) -> Option<Arc<Vec<u8>>> {
+        self.ocsp.load_full()
     }
 
     /// Returns the OCSP response to staple. Clients reject an expired one, so that is left out.

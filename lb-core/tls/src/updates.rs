@@ -329,7 +329,7 @@ impl Store {
             return;
         }
 
-        let delay = if pair.ocsp.load().is_some() { self.defaults.ocsp_min_delay } else { 0 };
+        let delay = if pair.ocsp().is_some() { self.defaults.ocsp_min_delay } else { 0 };
         entry.next = unix_seconds() + delay;
         entry.position =
             self.updates.settings.lock().get(name).map_or(usize::MAX, |setting| setting.position);
@@ -346,7 +346,7 @@ impl Store {
             .certificates
             .get(name)
             .and_then(|stored| stored.pair())
-            .filter(|pair| pair.ocsp.load().is_some());
+            .filter(|pair| pair.ocsp().is_some());
         let mut entries = self.updates.entries.lock();
         if let Some(entry) = entries.get_mut(name) {
             entry.next = 0;
@@ -376,7 +376,7 @@ impl Store {
     /// Returns the certificate's total numbers of successful and failed updates.
     pub fn record_ocsp_update(&self, name: &str, outcome: u8) -> (u32, u32) {
         let expiry = self.certificate(name).and_then(|pair| {
-            let response = pair.ocsp.load_full()?;
+            let response = pair.ocsp()?;
             ocsp::next_update(&response, &pair.ocsp_cert_id()?)
         });
         let mut entries = self.updates.entries.lock();

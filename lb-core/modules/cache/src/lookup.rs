@@ -177,7 +177,7 @@ impl Miss {
 /// Returns whether the request is a GET without `Range`. Only such a request fetches the whole body, which
 /// the cache needs.
 fn fetches_full_body(exchange: &Exchange) -> bool {
-    exchange.request.method == Method::Get && !exchange.request.headers.contains(&RANGE)
+    exchange.request.method() == Method::Get && !exchange.request.headers.contains(&RANGE)
 }
 
 fn has_body(exchange: &Exchange) -> bool {

@@ -169,7 +169,7 @@ impl Object {
         let is_not_modified = conditional::is_not_modified(&request.headers, |name| self.headers.get(name));
         let selected = if is_not_modified {
             None
-        } else if ranges && request.method == Method::Get {
+        } else if ranges && request.method() == Method::Get {
             Some(range::select(&request.headers, &self.headers, length))
         } else {
             Some(Selected::Whole)

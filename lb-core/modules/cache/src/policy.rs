@@ -133,7 +133,7 @@ pub(crate) fn parse_http_date(text: &[u8]) -> Option<i64> {
 pub(crate) fn permissions(request: &Request) -> Permissions {
     let headers = &request.headers;
     let is_shared = headers.first_of(HeaderId::Authorization).is_none() && request.version > Version::Http10;
-    let is_read = matches!(request.method, Method::Get | Method::Head);
+    let is_read = matches!(request.method(), Method::Get | Method::Head);
 
     // As in HAProxy, a request with any freshness directive in `Cache-Control` bypasses the cache lookup.
     let bypasses;
@@ -151,7 +151,7 @@ pub(crate) fn permissions(request: &Request) -> Permissions {
 
     Permissions {
         lookup: is_shared && is_read && !bypasses,
-        store: is_shared && request.method == Method::Get && !no_store,
+        store: is_shared && request.method() == Method::Get && !no_store,
         may_refresh: is_shared && is_read && !no_store,
         is_anonymous_read: is_shared && is_read,
     }
@@ -166,7 +166,7 @@ pub(crate) fn accepted_staleness(request: &Request) -> Duration {
 
 /// Returns whether a server has accepted an unsafe request, which invalidates its target (RFC 9111 4.4).
 pub(crate) fn invalidates(exchange: &Exchange) -> bool {
-    !matches!(exchange.request.method, Method::Get | Method::Head | Method::Options | Method::Trace)
+    !matches!(exchange.request.method(), Method::Get | Method::Head | Method::Options | Method::Trace)
         && exchange.service.is_none()
         && (200..400).contains(&exchange.response.status)
 }

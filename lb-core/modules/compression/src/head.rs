@@ -49,7 +49,7 @@ impl<'a> Selection<'a> {
     /// Returns whether a request may be compressed.
     pub(crate) fn includes_request(&self, request: &Request) -> bool {
         request.version >= Version::Http11
-            && request.method != Method::Connect
+            && request.method() != Method::Connect
             && !request.headers.upgrades()
             && self.includes(&request.headers, request.framing)
     }

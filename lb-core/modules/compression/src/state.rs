@@ -94,7 +94,7 @@ impl Compressing {
         let settings = sections(exchange).find(|settings| settings.is_active());
         let coding = settings.and_then(|settings| settings.negotiate(&exchange.request.headers, |_| true));
         self.coding = if exchange.request.version == Version::Http10 { None } else { coding };
-        self.method = exchange.request.method;
+        self.method = exchange.request.method();
         if coding.is_some() && sections(exchange).any(|settings| settings.offload) {
             head::hide_encodings(&mut exchange.request.headers);
         }

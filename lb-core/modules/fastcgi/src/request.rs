@@ -153,7 +153,7 @@ impl Carrier for Request {
         };
 
         self.begin(&mut state.out);
-        transfer.method = request.method;
+        transfer.method = request.method();
         transfer.allows_chunks = request.version > Version::Http10 && !transfer.is_health_check;
         transfer.expects_continue = !has_no_body
             && transfer.allows_chunks

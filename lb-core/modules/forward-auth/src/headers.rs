@@ -95,7 +95,7 @@ fn remove_forged_trailers(rule: &Arc<Rule>, exchange: &mut Exchange) {
 pub(crate) fn write_subrequest(rule: &Rule, exchange: &Exchange, subrequest: &mut Request) {
     let request = &exchange.request;
     subrequest.set_method(rule.method.as_ref().map_or(request.method_text(), String::as_bytes));
-    let expects_body = !matches!(subrequest.method, Method::Get | Method::Head);
+    let expects_body = !matches!(subrequest.method(), Method::Get | Method::Head);
     subrequest.set_target(rule.uri.as_bytes());
 
     // A server takes the host from an absolute target, even without a `Host` header.

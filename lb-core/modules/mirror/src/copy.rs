@@ -34,7 +34,7 @@ impl Recorder {
     fn start(&self, exchange: &Exchange) -> Result<RequestCopy, Outcome> {
         let rule = &self.rule;
         let request = &exchange.request;
-        if request.method == Method::Connect || request.headers.upgrades() {
+        if request.method() == Method::Connect || request.headers.upgrades() {
             return Err(Outcome::Incomplete);
         }
         if matches!(request.framing, Framing::Length(length) if length > rule.max_body as u64) {
@@ -140,7 +140,7 @@ impl RequestCopy {
             return Outcome::Denied;
         }
 
-        let is_repeatable = matches!(exchange.request.method, Method::Get | Method::Head | Method::Options);
+        let is_repeatable = matches!(exchange.request.method(), Method::Get | Method::Head | Method::Options);
         match self.detached.send(&self.body, &self.trailers, rule.response_limits, is_repeatable).await {
             Ok(()) => Outcome::Answered,
             Err(_) => Outcome::Failed,

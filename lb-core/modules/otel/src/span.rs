@@ -66,8 +66,8 @@ pub(super) struct Span {
     pub(super) events: Vec<SpanEvent>,
     /// Trace id and span id of each linked span.
     pub(super) links: Vec<(u128, u64)>,
-    pub(super) status: OtelStatus,
-    pub(super) description: Vec<u8>,
+    status: OtelStatus,
+    description: Vec<u8>,
     pub(super) dropped: Dropped,
     remaining_bytes: usize,
 }
@@ -135,6 +135,14 @@ impl Span {
         } else {
             self.dropped.links += 1;
         }
+    }
+
+    pub(super) fn status(&self) -> OtelStatus {
+        self.status
+    }
+
+    pub(super) fn description(&self) -> &[u8] {
+        &self.description
     }
 
     pub(super) fn set_status(&mut self, status: OtelStatus, mut description: Vec<u8>) {

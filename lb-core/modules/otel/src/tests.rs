@@ -163,7 +163,7 @@ fn client_trace_is_continued_and_propagated_to_the_server() {
     assert_eq!(rules.links, [(request.context.trace, request.context.span)]);
     assert_eq!(traced.attributes(request), "method=GET line=HTTP/1.1 port=Int(80) text=/a! status=Int(503)");
     assert_eq!((request.events.len(), request.events[0].attributes.len()), (1, 2));
-    assert_eq!((request.status, &*request.description), (OtelStatus::Error, &b"no: 503"[..]));
+    assert_eq!((request.status(), request.description()), (OtelStatus::Error, &b"no: 503"[..]));
     let parent = format!("00-4bf92f3577b34da6a3ce929d0e0e4736-{:016x}-01", rules.context.span);
     for (name, value) in [
         ("traceparent", parent.as_str()),

@@ -116,7 +116,7 @@ impl State {
     fn response_head(&self, exchange: &mut Exchange) -> Result<Verdict> {
         let Some(instance) = self.instance.clone() else { return Ok(Verdict::Continue) };
         let mut head = head::response(&exchange.response)?;
-        let is_last = exchange.response.framing == Framing::None || exchange.request.method == Method::Head;
+        let is_last = exchange.response.framing == Framing::None || exchange.request.method() == Method::Head;
         let call = Hook::start(async move {
             instance.module.lock().await.response_header_filter(&mut head, is_last).await?;
             Ok((instance, head))

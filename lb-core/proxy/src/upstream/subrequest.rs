@@ -52,7 +52,7 @@ impl Detached {
         let policy = self.backend.http_reuse;
         self.backend.stats.counters.mine().req_tot.inc();
         let reader = ResponseReader {
-            method: self.exchange.request.method,
+            method: self.exchange.request.method(),
             limits,
             accepts_violations: self.backend.options.accept_invalid_response,
             idle: None,

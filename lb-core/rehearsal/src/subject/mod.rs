@@ -53,7 +53,7 @@ pub struct Subject {
     /// The sender of the PROXY header, by `bind` line.
     pub(crate) proxy_header_senders: HashMap<Place, IpAddr>,
     /// The state that was imported from a running lb, if any.
-    pub(crate) live: Option<LiveState>,
+    live: Option<LiveState>,
     /// The index of each line in `source_lines`.
     lines: HashMap<Place, usize>,
     /// The indexes of the proxies with each name.
@@ -61,6 +61,10 @@ pub struct Subject {
 }
 
 impl Subject {
+    pub(crate) fn live_state(&self) -> Option<&LiveState> {
+        self.live.as_ref()
+    }
+
     /// Makes requests see the lists, servers, variables and stick tables of a running lb.
     pub fn set_live_state(&mut self, mut state: LiveState) {
         self.runtime.block_on(async { state.restore_settings(&self.plan) });

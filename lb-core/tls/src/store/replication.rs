@@ -191,7 +191,7 @@ impl Store {
         let mut copies = Vec::new();
         for (name, stored) in &files.certificates {
             if let Some(pair) = stored.pair()
-                && pair.ocsp.load_full().is_some_and(|ocsp| ocsp.as_slice() == response)
+                && pair.ocsp().is_some_and(|ocsp| ocsp.as_slice() == response)
                 && let Some(copy) = self.copy(Kind::Certificate, name)
             {
                 copies.push(copy);
@@ -208,7 +208,7 @@ impl Store {
                     let text = pair.parts.text().ok()?;
                     let mut companions = pair.parts.companion_files();
                     companions.retain(|(extension, _)| extension != "ocsp");
-                    if let Some(ocsp) = pair.ocsp.load_full() {
+                    if let Some(ocsp) = pair.ocsp() {
                         companions.push(("ocsp".to_owned(), ocsp.to_vec()));
                     }
                     Content::Certificate(Secret(text), companions)

@@ -231,7 +231,7 @@ impl Store {
         })?;
         // Only a certificate with stapling enabled has an id.
         pair.ocsp_id.get()?;
-        Some(pair.ocsp.load_full().map(|response| (*response).clone()).unwrap_or_default())
+        Some(pair.ocsp().map(|response| (*response).clone()).unwrap_or_default())
     }
 
     /// Exports a certificate's key, leaf and chain as PEM.

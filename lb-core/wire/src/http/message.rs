@@ -91,7 +91,7 @@ pub struct Request {
     /// The request's headers. The request line is stored in the same buffer.
     pub headers: Headers,
     /// Parsed method.
-    pub method: Method,
+    method: Method,
     method_text: Span,
     /// The method that was received, if a rule has replaced it.
     received_method: Option<Method>,
@@ -187,6 +187,12 @@ impl Request {
     #[inline]
     pub fn method_text(&self) -> &[u8] {
         self.headers.bytes(self.method_text)
+    }
+
+    /// Returns the method. [`Self::method_text`] has the token of an unknown one.
+    #[inline]
+    pub fn method(&self) -> Method {
+        self.method
     }
 
     /// Replaces the method.

@@ -73,7 +73,7 @@ impl Service for PageService {
     }
 
     fn reads_body(&self, exchange: &Exchange) -> bool {
-        exchange.request.method == Method::Post && self.page.is_admin(exchange)
+        exchange.request.method() == Method::Post && self.page.is_admin(exchange)
     }
 
     fn answer(self: Arc<Self>, exchange: &Exchange, body: Option<&[u8]>) -> Answer {
@@ -88,7 +88,7 @@ fn answer(page: &Arc<Page>, exchange: &Exchange, body: Option<&[u8]>, render: &R
     let request = &exchange.request;
     let view = parse_view(page, request);
     let admin = page.is_admin(exchange);
-    if request.method == Method::Post {
+    if request.method() == Method::Post {
         let outcome = match body {
             _ if !admin || form::is_cross_site(request) => Outcome::Denied,
             None => Outcome::TooLong,

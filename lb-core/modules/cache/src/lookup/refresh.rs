@@ -57,7 +57,7 @@ impl Lookup {
 
         // The cache needs the full body, whatever the client has requested.
         let mut request = (*exchange.request).clone();
-        if request.method == Method::Head {
+        if request.method() == Method::Head {
             request.set_method(b"GET");
         }
         request.headers.remove_if(|name, _| {

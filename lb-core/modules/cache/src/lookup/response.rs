@@ -190,7 +190,7 @@ impl Lookup {
             }
             // The response has no body. Cache it as empty only if the request is still a GET: a rule may have
             // changed the method to HEAD.
-            (Some(_), Framing::None) => (exchange.request.method == Method::Get).then(Bytes::new),
+            (Some(_), Framing::None) => (exchange.request.method() == Method::Get).then(Bytes::new),
             (Some((_, cache)), Framing::Length(length)) if length > cache.settings.max_object_size as u64 => {
                 None
             }

@@ -149,6 +149,6 @@ fn json_span<'a>(batch: &'a Batch<'_>, span: &'a Span) -> JsonSpan<'a> {
             .map(|(trace, span)| Link { trace_id: format!("{trace:032x}"), span_id: format!("{span:016x}") })
             .collect(),
         dropped_links_count: span.dropped.links,
-        status: Status { message: text(&span.description), code: code(span.status) },
+        status: Status { message: text(span.description()), code: code(span.status()) },
     }
 }

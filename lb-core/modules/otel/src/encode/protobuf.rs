@@ -141,8 +141,8 @@ fn write_span(message: &mut Message, batch: &Batch<'_>, span: &Span) {
     message.number(14, span.dropped.links.into());
 
     message.message(15, |status| {
-        status.text(2, &span.description);
-        status.number(3, u64::from(code(span.status)));
+        status.text(2, span.description());
+        status.number(3, u64::from(code(span.status())));
     });
     message.fixed32(16, u32::from(span.context.sampled));
 }

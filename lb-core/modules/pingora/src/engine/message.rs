@@ -22,7 +22,7 @@ const PLACEHOLDER_DATE: &str = "Sun, 06 Nov 1994 08:49:37 GMT";
 
 /// Returns the status for a request that Pingora's proxy cannot forward.
 pub(super) fn refusal(request: &Request) -> Option<u16> {
-    if request.method == Method::Connect {
+    if request.method() == Method::Connect {
         return Some(405);
     }
     request.headers.iter().any(|(_, value)| has_control_character(value)).then_some(400)

@@ -68,7 +68,7 @@ impl Stream {
             digest: crate::service::digest(exchange),
             client: exchange.session.number,
             reader: ResponseReader {
-                method: exchange.request.method,
+                method: exchange.request.method(),
                 allows_chunks: exchange.request.version != Version::Http10,
                 limits: request.server.transport.http_versions.limits,
             },

@@ -85,8 +85,8 @@ impl Carrier for ServerRequest {
     fn send_request(&self, request: &Request, ends_stream: bool) -> bool {
         let sent = self.send(|stream| {
             write_request(request, self.connection.default_authority.as_bytes(), &mut stream.output);
-            stream.method = request.method;
-            stream.is_request_complete = ends_stream && request.method != Method::Connect;
+            stream.method = request.method();
+            stream.is_request_complete = ends_stream && request.method() != Method::Connect;
         });
         // A request that could not be sent is reported through `poll_response`, as a rejection that may be retried.
         if sent.is_none() {

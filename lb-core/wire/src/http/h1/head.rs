@@ -287,7 +287,7 @@ impl HeadScan {
         let framing = match self.coding {
             // Bytes after a CONNECT head belong to the tunnel, so the request has no body. If its headers
             // announce one anyway, do not reuse the connection for another request.
-            TransferCoding::None | TransferCoding::Chunked if request.method == Method::Connect => {
+            TransferCoding::None | TransferCoding::Chunked if request.method() == Method::Connect => {
                 close |=
                     self.coding == TransferCoding::Chunked || self.length.is_some_and(|length| length > 0);
                 request.headers.remove_of(HeaderId::ContentLength);
@@ -316,7 +316,7 @@ impl HeadScan {
         // next request.
         if is_http10
             && framing != Framing::None
-            && matches!(request.method, Method::Get | Method::Head | Method::Delete)
+            && matches!(request.method(), Method::Get | Method::Head | Method::Delete)
             && !crate::tuning::current().h1_accepts_any_payload
         {
             return Err(Defect::BodyInHttp10);

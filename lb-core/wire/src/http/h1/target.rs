@@ -14,7 +14,7 @@ pub(in crate::http) fn normalise_target(
     lenience: &mut Lenience,
 ) -> Result<(), Defect> {
     let target = request.target();
-    if request.method == Method::Connect {
+    if request.method() == Method::Connect {
         let is_other_form =
             matches!(target.first(), Some(b'/' | b'*')) || memchr::memmem::find(target, b"://").is_some();
         let result = normalise_authority_form(request);
@@ -26,7 +26,7 @@ pub(in crate::http) fn normalise_target(
 
     match target.first() {
         Some(b'/') => Ok(()),
-        Some(b'*') if target == b"*" && request.method == Method::Options => Ok(()),
+        Some(b'*') if target == b"*" && request.method() == Method::Options => Ok(()),
         _ => normalise_absolute_form(request, lenience),
     }
 }
@@ -79,7 +79,7 @@ fn normalise_absolute_form(request: &mut Request, lenience: &mut Lenience) -> Re
     let normalised = without_port(authority, default_port).to_vec();
     let has_redundant_port = normalised.len() != authority.len();
     // An empty path becomes `/`, except in a server-wide OPTIONS request (RFC 9112 3.2.4).
-    let lacks_path = end == rest.len() && request.method != Method::Options;
+    let lacks_path = end == rest.len() && request.method() != Method::Options;
 
     let mut new_host = None;
     if let Some(host) = request.headers.first_of(HeaderId::Host) {

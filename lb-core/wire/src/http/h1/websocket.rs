@@ -24,7 +24,7 @@ pub fn add_key(request: &mut Request) {
 /// Adds `Sec-WebSocket-Accept` to a 101 response that lacks it.
 pub fn add_accept(request: &Request, response: &mut Response) {
     let accept = HeaderKey::new(b"sec-websocket-accept");
-    if response.status != 101 || response.headers.contains(&accept) || request.method == Method::Connect {
+    if response.status != 101 || response.headers.contains(&accept) || request.method() == Method::Connect {
         return;
     }
     if let Some(value) = accept_value(request) {

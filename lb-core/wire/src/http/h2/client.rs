@@ -172,7 +172,7 @@ impl Connection {
         state.send_window = self.peer_settings.window;
         state.local_ended = ends_stream;
         if let Some(sent) = &mut state.sent_request {
-            sent.is_head = request.method == Method::Head;
+            sent.is_head = request.method() == Method::Head;
             sent.tunnel = tunnel.clone();
         }
 

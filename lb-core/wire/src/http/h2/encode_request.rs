@@ -33,7 +33,7 @@ pub(crate) enum Tunnel {
 impl Tunnel {
     /// Returns the kind of tunnel that `request` is for.
     pub(super) fn from_request(request: &Request) -> Self {
-        if request.method == Method::Connect {
+        if request.method() == Method::Connect {
             return Self::Connect;
         }
         if let Some(protocols) = request.headers.first_of(HeaderId::Upgrade)
@@ -54,7 +54,7 @@ fn indexed_name_field(name: u8, value: &[u8], out: &mut Vec<u8>) {
 
 /// Encodes a request head. Omits connection-specific headers, and `Host` if `:authority` is sent.
 pub(super) fn request(request: &Request, tunnel: &Tunnel, out: &mut Vec<u8>) {
-    match (tunnel, request.method) {
+    match (tunnel, request.method()) {
         (Tunnel::Connect | Tunnel::Protocol(_), _) => indexed_name_field(METHOD, b"CONNECT", out),
         (Tunnel::None, Method::Get) => out.push(INDEXED_FIELD | METHOD_GET),
         (Tunnel::None, Method::Post) => out.push(INDEXED_FIELD | METHOD_POST),
@@ -98,7 +98,7 @@ fn write_target(request: &Request, tunnel: &Tunnel, out: &mut Vec<u8>) -> bool {
     // `path_start` finds no path in the target `*`, so the asterisk has ended up in `origin`.
     let path = if origin == b"*" { origin } else { path };
     match path {
-        b"" if request.method == Method::Options => indexed_name_field(PATH, b"*", out),
+        b"" if request.method() == Method::Options => indexed_name_field(PATH, b"*", out),
         b"" | b"/" => out.push(INDEXED_FIELD | PATH_ROOT),
         [b'?', ..] => indexed_name_field(PATH, &[b"/", path].concat(), out),
         path => indexed_name_field(PATH, path, out),

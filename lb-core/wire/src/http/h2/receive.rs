@@ -425,7 +425,7 @@ impl Connection {
         // Determine the length that the DATA frames must add up to. Tunnels have none, nor do invalid requests, which
         // only get a 400 response.
         let accepts_any_data =
-            || request.method == Method::Connect || request_options.is_none_or(|options| options.upgrade);
+            || request.method() == Method::Connect || request_options.is_none_or(|options| options.upgrade);
         let length = match request.framing {
             Framing::Length(length) => Some(length),
             Framing::None if !ends_stream && !accepts_any_data() => Some(0),

@@ -198,7 +198,7 @@ impl RequestBuilder {
         };
         self.join_cookies(&mut request.headers);
 
-        let is_tunnel = request.method == Method::Connect || self.pseudo.protocol.is_some();
+        let is_tunnel = request.method() == Method::Connect || self.pseudo.protocol.is_some();
         request.framing = match self.length {
             _ if is_tunnel => Framing::None,
             // The stream ends although `content-length` announces a body.

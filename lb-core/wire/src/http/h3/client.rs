@@ -15,7 +15,7 @@ pub fn write_request(request: &Request, default_authority: &[u8], out: &mut Vec<
     write_frame(HEADERS, out, |out| {
         out.extend_from_slice(&qpack::STATIC_PREFIX);
         qpack::encode(b":method", request.method_text(), out);
-        if request.method == Method::Connect {
+        if request.method() == Method::Connect {
             qpack::encode(b":authority", &request.encode_target(request.target()), out);
         } else {
             write_target(request, default_authority, out);
@@ -42,7 +42,7 @@ fn write_target(request: &Request, default_authority: &[u8], out: &mut Vec<u8>) 
     qpack::encode(b":scheme", scheme, out);
     qpack::encode(b":authority", authority, out);
     match path {
-        b"" if origin == b"*" || request.method == Method::Options => qpack::encode(b":path", b"*", out),
+        b"" if origin == b"*" || request.method() == Method::Options => qpack::encode(b":path", b"*", out),
         b"" | [b'?', ..] => qpack::encode(b":path", &[b"/", path].concat(), out),
         path => qpack::encode(b":path", path, out),
     }

@@ -95,7 +95,7 @@ pub fn decode_request(
     };
     request.mark_as_http3();
 
-    let is_tunnel = request.method == Method::Connect;
+    let is_tunnel = request.method() == Method::Connect;
     let length = match request.framing {
         Framing::Length(length) => Some(length),
         Framing::None if !is_tunnel => Some(0),

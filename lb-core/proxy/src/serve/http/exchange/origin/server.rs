@@ -339,7 +339,7 @@ impl Waiter for Run<'_> {
     fn is_redirected(&self, server: &Server) -> bool {
         let request = &self.exchange.request;
         server.config.redir.is_some()
-            && matches!(request.method, Method::Get | Method::Head)
+            && matches!(request.method(), Method::Get | Method::Head)
             && request.path_and_query().starts_with(b"/")
     }
 

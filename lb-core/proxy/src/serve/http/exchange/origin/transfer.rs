@@ -570,7 +570,7 @@ impl Run<'_> {
             response.clear();
         }
         let mut connection = Connection::default();
-        let method = self.exchange.request.method;
+        let method = self.exchange.request.method();
         let backend = self.exchange.backend.as_ref();
         let mut lenience =
             Lenience::new(backend.is_some_and(|backend| backend.options.accept_invalid_response));

@@ -59,7 +59,7 @@ impl Run<'_> {
     /// Takes the already decoded request head of an HTTP/2 stream.
     async fn receive_from_stream(&mut self, connection: Option<Connection>) -> bool {
         let request = &mut self.exchange.request;
-        self.original_method = request.method;
+        self.original_method = request.method();
         self.exchange.bytes_in = request.counted_size();
         let Some(connection) = connection else {
             let failure = Failure::invalid(400, request.defect.unwrap_or_default());
@@ -175,7 +175,7 @@ impl Run<'_> {
                 }
                 let request = &mut self.exchange.request;
                 self.work.client.consume(n);
-                self.original_method = request.method;
+                self.original_method = request.method();
                 self.exchange.bytes_in = request.counted_size();
                 // If body bytes arrived with the head, validate their chunked encoding now, before anything
                 // is forwarded.
