@@ -578,24 +578,34 @@ mod tests {
         assert!(!overview.is_served_without("lb1"));
     }
 
+    fn silent_node() -> Node {
+        Node {
+            name: "lb2".into(),
+            address: "10.0.0.2:7000".into(),
+            role: NodeRole::Follower,
+            is_up: false,
+            is_heard: false,
+            is_slow: false,
+            is_too_old: false,
+            maintenance: false,
+            differences: Vec::new(),
+            report: None,
+            findings: Findings::default(),
+        }
+    }
+
+    #[test]
+    fn refused_node_is_not_reported_as_down() {
+        let node = Node { is_too_old: true, ..silent_node() };
+        assert_eq!(node.state(), "too old");
+        assert!(node.warnings("lb1", None).is_empty());
+    }
+
     #[test]
     fn firewall_is_blamed_only_if_the_port_accepts_no_connection() {
         let cases = [(true, true, "too slowly"), (true, false, "firewall"), (false, true, "does not answer")];
         for (is_heard, is_slow, expected) in cases {
-            let node = Node {
-                name: "lb2".into(),
-                address: "10.0.0.2:7000".into(),
-                role: NodeRole::Follower,
-                is_up: false,
-                is_heard,
-                is_slow,
-                is_too_old: false,
-                maintenance: false,
-                differences: Vec::new(),
-                report: None,
-                findings: Findings::default(),
-            };
-            let problems = node.warnings("lb1", None);
+            let problems = Node { is_heard, is_slow, ..silent_node() }.warnings("lb1", None);
             assert!(matches!(&problems[..], [problem] if problem.text.contains(expected)), "{expected}");
         }
     }
