@@ -69,7 +69,7 @@ impl FixedSettings {
             |name: &str| name == "uid" || name == "gid" || typed.iter().any(|(known, _)| *known == name);
         let untyped = haproxy_cfg_parser::tables::fixed_globals()
             .filter(|key| !is_typed(key.name))
-            .map(|key| (key.name, !old.all(key).eq(new.all(key))));
+            .map(|key| (key.name, old.differs_from(new, key)));
 
         let mut changes = describe_changed(typed.into_iter().chain(untyped));
         // A new worker is not needed for a change of the VIPs alone, and must not start if it could not rejoin the

@@ -385,7 +385,7 @@ fn build_plan(
 
     // `-c` compiles for one thread, to avoid allocating per-thread counters that it will not use.
     let threads = if matches!(options.action, Action::Check) { 1 } else { threads };
-    let passphrase_command = config.global.all(setting::SSL_PASSPHRASE_CMD).next_back().unwrap_or_default();
+    let passphrase_command = config.global.words(setting::SSL_PASSPHRASE_CMD).unwrap_or_default();
     let world = &Decrypting::new(world, passphrase_command);
     let compile_options =
         lb_proxy::compile::Options { threads, maxconn, world, previous, held: &vips, plan_use };
@@ -595,7 +595,7 @@ fn apply_overrides(config: &mut Config, options: &Options) {
         config.global.dns_families = vec!["ipv4".to_owned()];
     }
     if options.disabled.contains(&"REUSEPORT") {
-        config.global.lines.push((setting::NOREUSEPORT.name, Vec::new()));
+        config.global.set(setting::NOREUSEPORT, Vec::new());
     }
     config.global.nosplice |= options.disabled.contains(&"SPLICE");
     config.global.insecure_fork |= options.allows_fork;

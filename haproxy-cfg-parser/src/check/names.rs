@@ -298,12 +298,12 @@ fn check_tables(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
         }
     }
 
-    for (words, place) in proxy.lines_of(setting::STICK_TABLE) {
-        let Some(peers) = word_after(words, "peers") else { continue };
-        if !cx.named.contains(&("peers", peers.to_owned())) {
-            let text = format!("Proxy '{owner}': unable to find sync peers '{peers}'.");
-            diagnostics.push(alert(place, text));
-        }
+    if let Some((words, place)) = proxy.line_of(setting::STICK_TABLE)
+        && let Some(peers) = word_after(words, "peers")
+        && !cx.named.contains(&("peers", peers.to_owned()))
+    {
+        let text = format!("Proxy '{owner}': unable to find sync peers '{peers}'.");
+        diagnostics.push(alert(place, text));
     }
 }
 

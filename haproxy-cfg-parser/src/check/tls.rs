@@ -28,9 +28,11 @@ pub(super) fn check(global: &Global, proxy: &Proxy, diagnostics: &mut Vec<Diagno
             diagnostics.push(Diagnostic { severity, ..diagnostic });
         }
 
-        let curves = bind.options.all(setting::CURVES).filter_map(<[String]>::first);
+        let curves = bind.options.get(setting::CURVES);
         // A provider can add groups, which only the TLS library can check.
-        for list in curves.filter(|list| !group::is_valid_list(list) && !global.has(setting::SSL_PROVIDER)) {
+        if let Some(list) =
+            curves.filter(|list| !group::is_valid_list(list) && !global.has(setting::SSL_PROVIDER))
+        {
             let text = format!("unable to set SSL curves list to '{list}' for {}", title(bind));
             diagnostics.push(Diagnostic {
                 help: Some("use groups that OpenSSL supports, e.g. `X25519:P-256`".to_owned()),

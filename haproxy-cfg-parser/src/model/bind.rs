@@ -73,7 +73,7 @@ pub struct BindOptions {
     /// `nbconn`: number of connections that an `rhttp@` listener keeps open.
     pub nbconn: Option<u32>,
     /// Options without a field of their own, as (keyword, unparsed arguments).
-    pub others: Vec<(&'static str, Vec<String>)>,
+    pub(crate) others: Vec<(&'static str, Vec<String>)>,
 }
 
 /// A `stats socket` line.

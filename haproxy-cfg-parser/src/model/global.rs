@@ -107,7 +107,7 @@ pub struct Global {
     /// The options of `unix-bind`, as pairs of name and value.
     pub unix_bind: Vec<(String, String)>,
     /// Every line of the section as its keyword and arguments, for the settings that have no field.
-    pub lines: Vec<(&'static str, Vec<String>)>,
+    pub(crate) lines: Vec<(&'static str, Vec<String>)>,
 }
 
 impl Global {

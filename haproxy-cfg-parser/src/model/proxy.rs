@@ -199,7 +199,16 @@ pub struct Proxy {
     pub otel: Vec<Otel>,
     /// Directives without a field of their own, such as `guid`, as (keyword, unparsed arguments,
     /// location).
-    pub others: Vec<(&'static str, Vec<String>, Place)>,
+    pub(crate) others: Vec<(&'static str, Vec<String>, Place)>,
+    /// Locations of the lines in `others` that come from `defaults`, and have no effect there.
+    pub(crate) ignored_defaults: Vec<Place>,
+}
+
+impl Proxy {
+    /// Creates a section without settings.
+    pub fn new(kind: ProxyKind, name: &str) -> Self {
+        Self { kind, name: name.to_owned(), ..Self::default() }
+    }
 }
 
 /// TCP keep-alive settings. `None` selects the system default.
@@ -320,7 +329,7 @@ pub struct Options {
     pub unusual_names: UnusualNames,
     /// Enabled options without a field of their own, such as `option contstats` and
     /// `option checkcache`, as (keyword, arguments).
-    pub others: Vec<(&'static str, Vec<String>)>,
+    pub(crate) others: Vec<(&'static str, Vec<String>)>,
 }
 
 /// Policy for request headers whose names contain characters other than letters, digits and hyphens

@@ -80,7 +80,9 @@ pub struct ServerLine {
     /// `init-addr`: comma-separated resolution methods, unparsed.
     pub init_addr: Option<String>,
     /// Options without a field of their own, as (keyword, unparsed arguments).
-    pub others: Vec<(&'static str, Vec<String>)>,
+    pub(crate) others: Vec<(&'static str, Vec<String>)>,
+    /// The uses of an option that precede its use in `others`, if a repetition adds to them.
+    pub(crate) earlier_uses: Vec<(&'static str, Vec<String>)>,
     /// Location of the line.
     pub place: Place,
 }
@@ -125,6 +127,7 @@ impl ServerLine {
             resolve: Default::default(),
             init_addr: None,
             others: Vec::new(),
+            earlier_uses: Vec::new(),
             place,
         }
     }

@@ -135,6 +135,7 @@ pin_structs! {
         error_log_format, log_format_sd, unique_id_format, unique_id_header, request_slots, response_slots,
         capture_cookie, error_pages, monitor_uri, monitor_fail, stats, source, checks, email_alert, dispatch,
         client_probes, server_probes, load_server_state, otel, others; has_default_maxconn
+        | ignored_defaults
     }
     ResolveOptions { resolvers, prefer_ipv4, networks, allow_duplicates, ignore_weight }
     Rule { action, condition, place }
@@ -142,7 +143,7 @@ pin_structs! {
         name, address, address_text, template, id, weight, backup, disabled, cookie, maxconn, minconn,
         maxqueue, shard, max_reuse, pool_max_conn, pool_low_conn, pool_purge_delay, source, redir, slowstart,
         check, send_proxy, ssl, no_ssl, may_use_ssl, sni, pool_name, tfo, tcp_user_timeout, socks4,
-        check_via_socks4, hash_key, tlvs, resolve, init_addr, others, place
+        check_via_socks4, hash_key, tlvs, resolve, init_addr, others, place | earlier_uses
     }
     Source { address, usesrc, interface }
     StatsPage {

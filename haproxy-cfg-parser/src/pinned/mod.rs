@@ -7,17 +7,19 @@
 /// Implements [`Pinned`] for structs. The names and their order are part of the encoding.
 ///
 /// List a new field after a semicolon, as in `Name { old, older; new }`. It is then encoded only if it differs from
-/// its type's default, so a configuration that does not use it keeps its hash.
+/// its type's default, so a configuration that does not use it keeps its hash. A field after a `|` counts only in
+/// [`local_hash`].
 #[macro_export]
 macro_rules! pin_structs {
-    ($($name:ident { $($field:ident),+ $(; $($added:ident),+)? })+) => {$(
+    ($($name:ident { $($field:ident),+ $(; $($added:ident),+)? $(| $local:ident)? })+) => {$(
         impl $crate::pinned::Pinned for $name {
             fn encode(&self, out: &mut $crate::pinned::Encoder) {
-                let Self { $($field,)+ $($($added,)+)? } = self;
+                let Self { $($field,)+ $($($added,)+)? $($local,)? } = self;
                 out.record(stringify!($name), &[
                     $((stringify!($field), Some($field as &dyn $crate::pinned::Pinned)),)+
                     $($((stringify!($added), $crate::pinned::unless_default($added)),)+)?
                 ]);
+                $(out.local($local);)?
             }
         }
     )+};
@@ -139,6 +141,13 @@ impl Encoder {
         }
         if is_open {
             self.text.push_str(" }");
+        }
+    }
+
+    /// Appends `value` only for a [`local_hash`].
+    pub fn local(&mut self, value: &dyn Pinned) {
+        if self.is_positional {
+            value.encode(self);
         }
     }
 

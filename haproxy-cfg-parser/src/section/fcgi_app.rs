@@ -163,7 +163,7 @@ pub(crate) fn check_app_reference(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut 
     if !proxy.kind.is_backend() {
         return;
     }
-    for (words, place) in proxy.lines_of(setting::USE_FCGI_APP) {
+    if let Some((words, place)) = proxy.line_of(setting::USE_FCGI_APP) {
         let app = words.first().map(String::as_str).unwrap_or_default();
         if !cx.named.contains(&("fcgi-app", app.to_owned())) {
             let message = format!("proxy '{}' : fcgi-app '{app}' not found.", proxy.name);
@@ -183,10 +183,8 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
 
     for proxy in cx.config.proxies.iter().filter(|proxy| !proxy.disabled && proxy.kind.is_backend()) {
         let name = &proxy.name;
-        let uses_fcgi =
-            |server: &crate::model::ServerLine| server.all(setting::PROTO).flatten().any(|arg| arg == "fcgi");
-        let app = proxy.lines_of(setting::USE_FCGI_APP).next();
-        if let Some((.., place)) = app {
+        let uses_fcgi = |server: &crate::model::ServerLine| server.get(setting::PROTO) == Some("fcgi");
+        if let Some(place) = proxy.place_of(setting::USE_FCGI_APP) {
             if !proxy.servers.iter().any(|server| uses_fcgi(server)) {
                 let text = format!("proxy '{name}': FCGI app configured but no FCGI server found.");
                 alert(place.clone(), text);

@@ -42,6 +42,7 @@ pub(super) fn inherit(proxy: &mut Proxy, kind: ProxyKind, is_defaults: bool, pla
     proxy.place = place;
     proxy.id = None;
     proxy.description = None;
+    proxy.ignore_uninherited_settings();
     if is_defaults {
         // When one `defaults` section inherits from another, rules and ACLs are not passed on.
         for ruleset in Kind::ALL {

@@ -73,10 +73,9 @@ fn forwarded_request(
         url.target = target.into();
         next.method = Some(method.into());
         next.headers = without_framing(headers);
-        let is_http2 = server
-            .all(setting::PROTO)
-            .chain(server.all(setting::ALPN))
-            .flatten()
+        let is_http2 = [setting::PROTO, setting::ALPN]
+            .into_iter()
+            .filter_map(|key| server.get(key))
             .any(|word| word.starts_with("h2"));
         next.version = Some(if is_http2 { Version::Http2 } else { Version::Http1 });
     } else {

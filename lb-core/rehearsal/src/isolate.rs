@@ -11,7 +11,8 @@ const INSPECT_DELAY: std::time::Duration = std::time::Duration::from_secs(3);
 const PURE_FILTERS: &[&str] = &["comp-req", "comp-res", "compression", "grpc-web"];
 /// Filters that never change where a request goes.
 const NEUTRAL_FILTERS: &[&str] = &["bwlim-in", "bwlim-out", "cache", "fcgi-app", "opentelemetry", "trace"];
-const TIER_OPTIONS: [&str; 2] = [setting::TIER.name, setting::ZONE.name];
+const TIER_OPTIONS: [setting::Key<setting::Line, setting::Flag>; 2] =
+    [setting::TIER.flag(), setting::ZONE.flag()];
 /// Algorithms that select by the request or by a fixed order.
 const DETERMINISTIC_ALGORITHMS: &[&str] =
     &["first", "hash", "hdr", "rdp-cookie", "source", "uri", "url_param"];
@@ -32,9 +33,9 @@ pub(crate) fn isolate(mut config: Config, node: Option<String>) -> Config {
     config.global.localpeer = node.or_else(|| localpeer.clone());
     let zone = lb_proxy::base::tiers::node_zone(&config);
     config.global.localpeer = localpeer;
-    config.global.lines.retain(|(keyword, _)| *keyword != setting::NODE_ZONE.name);
+    config.global.remove(setting::NODE_ZONE);
     if let Some(zone) = zone {
-        config.global.lines.push((setting::NODE_ZONE.name, vec![zone]));
+        config.global.set(setting::NODE_ZONE, vec![zone]);
     }
 
     config.global.logs.clear();
@@ -92,9 +93,9 @@ fn isolate_servers(proxy: &mut Proxy) {
     // Each `discover` line yields a candidate with the line's tier and zone. The one in the first tier is kept.
     let discovered = std::mem::take(&mut proxy.discover).into_iter().filter_map(|line| {
         let mut server = discovered_server()?;
-        for name in TIER_OPTIONS {
-            if let Some(value) = line.words.iter().skip_while(|word| *word != name).nth(1) {
-                Arc::make_mut(&mut server).others.push((name, vec![value.clone()]));
+        for key in TIER_OPTIONS {
+            if let Some(value) = line.words.iter().skip_while(|word| *word != key.name).nth(1) {
+                Arc::make_mut(&mut server).push(key, vec![value.clone()]);
             }
         }
         Some(server)
@@ -135,9 +136,8 @@ fn isolate_server(server: &mut ServerLine) {
     server.init_addr = None;
     server.source = None;
 
-    server.retain_settings(|key, words| {
-        TIER_OPTIONS.contains(&key.name) && words.iter().all(|word| word != "auto")
-    });
+    server
+        .retain_settings(|key, words| TIER_OPTIONS.contains(&key) && words.iter().all(|word| word != "auto"));
     server.ssl = false;
     server.may_use_ssl = false;
     server.sni = None;

@@ -153,13 +153,12 @@ impl Subject {
             );
         }
 
-        // The last line of each keyword wins.
-        if let Some((words, place)) = section.lines_of(setting::OUTLIER_EJECTION).next_back()
+        if let Some((words, place)) = section.line_of(setting::OUTLIER_EJECTION)
             && words.first().is_none_or(|word| word != "off")
         {
             report_assumption(None, place, "no server is ejected as an outlier");
         }
-        if let Some((words, place)) = section.lines_of(setting::ENGINE).next_back()
+        if let Some((words, place)) = section.line_of(setting::ENGINE)
             && let Some(application) = words.get(1)
         {
             report_assumption(None, place, format!("the application '{application}' changes nothing"));

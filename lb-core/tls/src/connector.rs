@@ -166,7 +166,7 @@ impl<'a> ServerKeywords<'a> {
         for (key, words) in line.settings() {
             let value = words.first().map_or("", String::as_str);
             match key.name {
-                _ if key == setting::CRT => keywords.crt = Some(value),
+                _ if key == setting::CLIENT_CRT => keywords.crt = Some(value),
                 _ if key == setting::VERIFYHOST => keywords.verify_host = Some(value.to_owned()),
                 _ if key == setting::NO_VERIFYHOST => keywords.verify_host = None,
                 _ if key == setting::SSL_REUSE => keywords.ssl_reuse = Some(true),

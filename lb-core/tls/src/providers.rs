@@ -19,8 +19,8 @@ const BUNDLED_PATH: &CStr = c"/usr/local/lib/ossl-modules";
 
 /// Returns the keywords and their arguments. The order matters, because a path applies to the providers after it.
 pub fn lines(global: &Global) -> impl Iterator<Item = (&str, &str)> {
-    let own = global.lines.iter().filter(|(keyword, _)| KEYWORDS.contains(keyword));
-    own.map(|(keyword, words)| (*keyword, words.first().map_or("", String::as_str)))
+    let own = global.settings().filter(|(key, _)| KEYWORDS.contains(&key.name));
+    own.map(|(key, words)| (key.name, words.first().map_or("", String::as_str)))
 }
 
 /// Returns the names of the active providers.

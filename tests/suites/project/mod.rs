@@ -6,7 +6,6 @@ mod docs;
 mod examples;
 mod layers;
 mod manual;
-mod settings;
 mod style;
 mod tables;
 mod workspace;

@@ -1,6 +1,7 @@
-//! Settings that a proxy inherits from `defaults` and then repeats.
+//! Settings that are repeated, or inherited from `defaults` or `default-server`.
 
-use crate::support::{client::get, compare::on_both, message::response, origin::Origin};
+use crate::support::compare::{Collector, on_both};
+use crate::support::{client::get, message::response, origin::Origin};
 
 #[test]
 fn own_statistics_accounts_and_scopes_replace_inherited_ones() {
@@ -44,5 +45,120 @@ fn a_repeated_cookie_line_keeps_only_the_attributes() {
         ));
         let reply = get(site.at[0], "/", &[]);
         assert_eq!(reply.header("set-cookie"), Some("b=s; path=/; SameSite=Strict; Partitioned"));
+    });
+}
+
+#[test]
+fn repeated_proxy_v2_options_add_up() {
+    let config = |inherited: &str| {
+        format!(
+            "frontend outer
+                 bind <0>
+                 unique-id-format request-7
+                 use_backend %[path,field(2,/)]
+             backend inherited
+                 default-server send-proxy-v2 proxy-v2-options {inherited}
+                 server inner <1> proxy-v2-options crc32c
+             backend twice
+                 server inner <1> send-proxy-v2 proxy-v2-options unique-id proxy-v2-options crc32c
+             frontend inner
+                 bind <1> accept-proxy
+                 http-request return content-type text/plain lf-string id=%[fc_pp_unique_id]"
+        )
+    };
+    on_both(|mut site| {
+        site.start(&config("unique-id"));
+        assert_eq!(get(site.at[0], "/inherited", &[]).text(), "id=request-7");
+        assert_eq!(get(site.at[0], "/twice", &[]).text(), "id=request-7");
+        if site.is_lb() {
+            site.reload(&config("authority"));
+            assert_eq!(get(site.at[0], "/inherited", &[]).text(), "id=");
+        }
+    });
+}
+
+#[test]
+fn repeated_log_steps_add_up() {
+    on_both(|mut site| {
+        let collector = Collector::on(site.at[1]);
+        site.start(
+            "    log <1> format raw local0
+                 log-format %OG
+                 log-steps accept
+             frontend web
+                 bind <0>
+                 log-steps request
+                 log-steps close
+                 http-request deny",
+        );
+        assert_eq!(get(site.at[0], "/", &[]).status, 403);
+        assert_eq!([(); 3].map(|()| collector.next()), ["txn_accept", "txn_request", "txn_close"]);
+    });
+}
+
+#[test]
+fn the_last_state_file_name_counts_and_is_not_inherited() {
+    on_both(|mut site| {
+        let row = |backend| format!("1\n1 {backend} 1 s 127.0.0.1 0 1 1 1 0 1 0 0 0 0 0 0 - 1 - 0 0 - - 0\n");
+        site.write("own", row("own"));
+        site.write("second", row("repeated"));
+        site.start(
+            "    load-server-state-from-file local
+                 server-state-file-name inherited
+             listen own
+                 bind <0>
+                 server s 127.0.0.1:1
+             backend repeated
+                 server-state-file-name first
+                 server-state-file-name second
+                 server s 127.0.0.1:1",
+        );
+        assert_eq!(site.stat("own", "s", "status"), "MAINT");
+        assert_eq!(site.stat("repeated", "s", "status"), "MAINT");
+    });
+}
+
+#[test]
+fn compression_offload_is_not_inherited() {
+    let origin =
+        Origin::start(|request| response(200, "", request.header("accept-encoding").unwrap_or("none")));
+    on_both(|mut site| {
+        site.start(&format!(
+            "    compression algo gzip
+                 compression type text/html
+                 compression offload
+             listen inherited
+                 bind <0>
+                 server s {0}
+             listen own
+                 bind <1>
+                 compression offload
+                 server s {0}",
+            origin.address
+        ));
+        let forwarded = |at: usize| get(site.at[at], "/", &[("accept-encoding", "gzip")]).text();
+        assert_eq!([forwarded(0), forwarded(1)], ["gzip", "none"]);
+        assert!(site.messages().contains("'offload' ignored in 'defaults' section"));
+    });
+}
+
+#[test]
+fn a_backend_has_one_fastcgi_application() {
+    on_both(|site| {
+        let config = |second: &str| {
+            format!(
+                "fcgi-app a
+                     docroot /
+                 fcgi-app b
+                     docroot /
+                 listen web
+                     bind <0>
+                     use-fcgi-app a
+                     use-fcgi-app {second}
+                     server s <1> proto fcgi"
+            )
+        };
+        site.check(&config("a")).unwrap();
+        assert!(site.check(&config("b")).unwrap_err().contains("only one fcgi-app supported per backend"));
     });
 }

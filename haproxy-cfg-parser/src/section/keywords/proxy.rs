@@ -41,7 +41,7 @@ pub(crate) const KEYWORDS: &[Keyword<Draft>] = &[
     row(setting::COMPRESSION_DIRECTION.name, Missing, BOTH, compression::direction, "Whether requests, responses or both are compressed.", "compression direction response"),
     row(setting::COMPRESSION_MINSIZE_REQ.name, Missing, BOTH, compression::min_size, "Minimum size of a request body to compress.", "compression minsize-req 100"),
     row(setting::COMPRESSION_MINSIZE_RES.name, Missing, BOTH, compression::min_size, "Minimum size of a response body to compress.", "compression minsize-res 100"),
-    row(setting::COMPRESSION_OFFLOAD.name, Missing, BOTH, verbatim::store_verbatim, "Removes Accept-Encoding from requests so that servers do not compress.", "compression offload"),
+    row(setting::COMPRESSION_OFFLOAD.name, Missing, BOTH, compression::offload, "Removes Accept-Encoding from requests so that servers do not compress.", "compression offload"),
     row(setting::COMPRESSION_TYPE.name, Missing, BOTH, verbatim::store_with_argument, "Content types to compress.", "compression type text/html"),
     row(setting::COMPRESSION_TYPE_REQ.name, Missing, BOTH, verbatim::store_with_argument, "Request content types to compress.", "compression type-req text/html"),
     row(setting::COMPRESSION_TYPE_RES.name, Missing, BOTH, verbatim::store_with_argument, "Response content types to compress.", "compression type-res text/html"),
@@ -174,7 +174,7 @@ pub(crate) const KEYWORDS: &[Keyword<Draft>] = &[
     row(setting::TRANSPARENT.name, Full, BE, verbatim::store_verbatim, "Forwards connections to their original destination address.", "transparent"),
     row("unique-id-format", Full, BOTH, logging::unique_id_format, "Format of unique request IDs.", "unique-id-format %ci"),
     row("unique-id-header", Full, BOTH, logging::unique_id_header, "Request header that carries the unique ID.", "unique-id-header X-Id"),
-    row(setting::USE_FCGI_APP.name, Missing, BE, verbatim::store_with_argument, "The `fcgi-app` section used by this backend.", "use-fcgi-app a").not_in_defaults(),
+    row(setting::USE_FCGI_APP.name, Missing, BE, verbatim::use_fcgi_app, "The `fcgi-app` section used by this backend.", "use-fcgi-app a").not_in_defaults(),
     row("use-server", Full, BE, routing::use_server, "Selects a server if a condition matches.", "use-server s0 if TRUE").not_in_defaults(),
     row("use_backend", Full, FE, routing::use_backend, "Selects a backend, optionally under a condition.", "use_backend b if TRUE").not_in_defaults(),
 ];

@@ -70,7 +70,7 @@ pub(crate) const OPTIONS: &[ServerOption] = &[
     one("client-sigalgs", Full, store_verbatim, "Signature algorithms allowed for client authentication.", "RSA+SHA256"),
     one("cookie", Full, set::cookie, "Value that identifies the server in the persistence cookie.", "a"),
     one("crl-file", Full, store_verbatim, "Certificate revocation list used to verify the server's certificate.", "f.pem"),
-    one(setting::CRT.name, Full, store_verbatim, "Client certificate presented to the server.", "f.pem"),
+    one(setting::CLIENT_CRT.name, Full, store_verbatim, "Client certificate presented to the server.", "f.pem"),
     one(setting::CURVES.name, Full, store_verbatim, "Elliptic curves allowed for key exchange.", "X25519"),
     flag("disabled", Full, set::disabled, "Starts the server in maintenance mode."),
     one("downinter", Full, checks::downinter, "Interval between health checks while the server is down.", "2s"),

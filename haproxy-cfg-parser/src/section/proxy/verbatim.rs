@@ -5,6 +5,7 @@ use crate::context::{Args, Cx};
 use crate::expr;
 use crate::language::reach::Stage;
 use crate::section::draft::Draft;
+use crate::setting;
 
 /// Stores the line's keyword and unparsed arguments in `Proxy::others`.
 pub(crate) fn store_verbatim(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
@@ -105,6 +106,15 @@ pub(crate) fn monitor_net(cx: &mut Cx<'_>, _: &mut Draft, args: &Args<'_>) {
         format!("'monitor-net' doesn't exist anymore. Please use 'http-request return status 200 if {{ {source} }}' instead."),
     );
     cx.help(format!("write `http-request return status 200 if {{ {source} }}` above the other rules"));
+}
+
+/// Parses `use-fcgi-app NAME`, which may be repeated only with the same name.
+pub(crate) fn use_fcgi_app(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    if draft.proxy.get(setting::USE_FCGI_APP).is_some_and(|earlier| earlier != args.get(1)) {
+        cx.error(args, 1, "'use-fcgi-app' : only one fcgi-app supported per backend");
+        return;
+    }
+    store_with_argument(cx, draft, args);
 }
 
 /// Parses `http-send-name-header NAME`.

@@ -19,7 +19,7 @@ pub(crate) type Parse = fn(&mut Cx<'_>, &mut ServerLine, &'static str, &str) -> 
 
 type OptionResult = Result<(), String>;
 
-/// Stores an option unparsed in `ServerLine::others`, replacing any earlier occurrence.
+/// Stores an option unparsed in `ServerLine::others`.
 pub(crate) fn store_verbatim(
     _: &mut Cx<'_>,
     server: &mut ServerLine,
@@ -36,10 +36,7 @@ pub(crate) fn store_verbatim(
         Vec::new()
     };
 
-    // An option and its `no-` form override each other.
-    let base = |name: &'static str| name.strip_prefix("no-").unwrap_or(name);
-    server.retain_settings(|key, _| base(key.name) != base(name));
-    server.others.push((name, words));
+    server.store(name, words);
     Ok(())
 }
 

@@ -244,7 +244,12 @@ pub(crate) fn plan() -> Arc<Plan> {
                 (model::ProxyKind::Backend, "st"),
                 (model::ProxyKind::Listen, "li"),
             ]
-            .map(|(kind, name)| model::Proxy { kind, name: name.into(), ..testing::proxy() })
+            .map(|(kind, name)| {
+                let mut proxy = testing::proxy();
+                proxy.kind = kind;
+                proxy.name = name.into();
+                proxy
+            })
             .into(),
             ..model::Config::default()
         }),

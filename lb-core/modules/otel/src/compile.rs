@@ -55,7 +55,8 @@ fn filter<'a>(proxy: &'a Proxy, line: &'a Otel, context: &mut Context<'a>) -> Op
 
     let setup = setup?;
     let connector = connector(&setup, line, context)?;
-    let logs = Proxy { logs: line.logs.clone(), ..Proxy::default() };
+    let mut logs = Proxy::default();
+    logs.logs.clone_from(&line.logs);
     let targets = resolve(&logs, &context.config.global);
     let identity = Identity::of(Some(proxy), &context.config.global);
     let logger = Logger::compile(&targets, identity, context);

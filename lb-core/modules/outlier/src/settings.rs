@@ -117,13 +117,16 @@ impl Settings {
 
     /// Returns the settings of the proxy's last line.
     fn from_proxy(proxy: &Proxy) -> Option<Self> {
-        let (words, _) = lines(proxy).next_back()?;
-        Self::parse(words).ok()?
+        Self::parse(proxy.words(setting::OUTLIER_EJECTION)?).ok()?
     }
 }
 
-fn lines(proxy: &Proxy) -> impl DoubleEndedIterator<Item = (&[String], &Place)> {
-    proxy.lines_of(setting::OUTLIER_EJECTION)
+/// Returns the lines to validate, which include those that a later one replaces.
+fn lines(proxy: &Proxy) -> impl Iterator<Item = (&[String], &Place)> {
+    proxy
+        .lines()
+        .filter(|(key, ..)| *key == setting::OUTLIER_EJECTION)
+        .map(|(_, words, place)| (words, place))
 }
 
 /// The settings of the configuration's backends, by name.

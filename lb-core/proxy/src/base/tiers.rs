@@ -65,7 +65,7 @@ pub(crate) fn is_tiered(line: &ServerLine) -> bool {
 
 /// Returns whether `line` takes the value of the option `key` from DNS or service discovery.
 pub fn is_auto<K>(line: &ServerLine, key: Key<Line, K>) -> bool {
-    line.all(key).flatten().any(|value| value == "auto")
+    line.words(key).is_some_and(|words| words == ["auto"])
 }
 
 /// The data that DNS or a discovery source has on a server, besides its address and weight.

@@ -192,7 +192,7 @@ fn discovery_connector(line: &model::Discover, context: &mut Context<'_>) -> Opt
 
 /// Returns the cookie name from `persist rdp-cookie[(<name>)]`, which defaults to `msts`.
 fn rdp_cookie(proxy: &model::Proxy) -> Option<Vec<u8>> {
-    let words = proxy.all(setting::PERSIST_RDP_COOKIE).next_back()?;
+    let words = proxy.words(setting::PERSIST_RDP_COOKIE)?;
     Some(words.first().map_or("msts", String::as_str).as_bytes().to_vec())
 }
 
@@ -429,7 +429,7 @@ fn with_check_section(
         && let Some(section) = context.config.check_section(&line, proxy)
     {
         let hash = pinned::hash(&section.checks).to_string();
-        Arc::make_mut(&mut line).others.push((setting::HEALTHCHECK_HASH.name, vec![hash]));
+        Arc::make_mut(&mut line).push(setting::HEALTHCHECK_HASH, vec![hash]);
     }
     line
 }
@@ -446,7 +446,7 @@ fn with_proxy_settings(line: &Arc<model::ServerLine>, proxy: &model::Proxy) -> A
     if let DynamicCookie { is_enabled: true, key: Some(key) } = DynamicCookie::from_proxy(proxy)
         && line.cookie.is_none()
     {
-        Arc::make_mut(&mut line).others.push((setting::INHERITED_COOKIE_KEY.name, vec![key]));
+        Arc::make_mut(&mut line).push(setting::INHERITED_COOKIE_KEY, vec![key]);
     }
     line
 }
@@ -456,7 +456,8 @@ fn line_of_server(line: &Arc<model::ServerLine>, name: &str, nth: usize) -> Arc<
     if name == line.name {
         return Arc::clone(line);
     }
-    let mut server_line = model::ServerLine { name: name.to_owned(), ..(**line).clone() };
+    let mut server_line = model::ServerLine::clone(line);
+    name.clone_into(&mut server_line.name);
     // Only the first server of a template keeps the `guid`, which must be unique.
     server_line.retain_settings(|key, _| key != setting::GUID || nth == 0);
     Arc::new(server_line)
@@ -470,8 +471,10 @@ fn implicit_server(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Ar
         let text = format!("proxy '{}' : {}.", proxy.name, model::Refusal::DispatchWithServers);
         context.error(&proxy.place, text);
     }
-    let line = model::ServerLine::blank(proxy.place.clone());
-    Some(Arc::new(model::ServerLine { name: name.into(), address, ..line }))
+    let mut line = model::ServerLine::blank(proxy.place.clone());
+    line.name = name.into();
+    line.address = address;
+    Some(Arc::new(line))
 }
 
 /// Returns the name and address of the implicit server for `dispatch` or `option transparent`.

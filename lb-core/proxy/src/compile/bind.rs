@@ -243,7 +243,7 @@ fn reverse_target_error(config: &model::Config, text: &str) -> Option<String> {
     };
 
     let has_option = |key: setting::Key<setting::Line, setting::Text>, value: &str| {
-        line.all(key).flatten().flat_map(|word| word.split(',')).any(|word| word == value)
+        line.get(key).is_some_and(|list| list.split(',').any(|word| word == value))
     };
     (!has_option(setting::PROTO, "h2") && !has_option(setting::ALPN, "h2")).then(|| {
         format!(

@@ -97,7 +97,7 @@ pub(super) fn check_specs(
 /// (`server.proxy_header`) if it has no `addr` or `port` option (`uses_traffic_address`). That default does not apply to
 /// a server that was added at run time, unless it inherits its settings with `from`.
 fn check_proxy_header(server: &Server, uses_traffic_address: bool) -> Option<Style> {
-    if server.config.switch(setting::CHECK_SEND_PROXY, setting::NO_CHECK_SEND_PROXY) == Some(true) {
+    if server.config.has(setting::CHECK_SEND_PROXY) {
         return Some(server.proxy_header.unwrap_or(Style { version: 1, ..Style::default() }));
     }
     let inherits_settings = !server.dynamic || super::dynamic::inherited_from(&server.added_with).is_some();
@@ -193,8 +193,7 @@ pub(super) fn announcer(
 pub fn settings(config: &Config, options: &Options<'_>) -> Settings {
     // Evaluating a sample expression requires a frontend and a listener. Health checks have neither, so
     // create placeholders.
-    let proxy =
-        model::Proxy { kind: ProxyKind::Frontend, name: "CHECKS-FE".into(), ..model::Proxy::default() };
+    let proxy = model::Proxy::new(ProxyKind::Frontend, "CHECKS-FE");
     let mut context = Context::new(config, Some(&proxy));
     let frontend = frontend::frontend(&proxy, 0, Vec::new(), options, &mut context);
     Settings {

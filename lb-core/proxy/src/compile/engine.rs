@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// Returns the `NAME` of `engine pingora [NAME]`, which is empty if omitted. Returns `None` for lb's own engine.
 fn application(proxy: &Proxy) -> Option<&str> {
-    let (engine, rest) = proxy.all(setting::ENGINE).next_back()?.split_first()?;
+    let (engine, rest) = proxy.words(setting::ENGINE)?.split_first()?;
     (engine == "pingora").then(|| rest.first().map_or("", String::as_str))
 }
 

@@ -93,13 +93,7 @@ pub(super) fn frontend(
         turns_to_h2: !proxy.options.has(setting::OPTION_DISABLE_H2_UPGRADE),
         // `tcpka` and `h1_case_adjust` are pairs of the client-side and the server-side setting.
         probes: proxy.options.tcpka.0.then(|| Probes::new(&proxy.client_probes)),
-        // `log-steps` overrides `option logasap`. `option dontlog-normal` does not suppress the `Connect from` line.
-        options: model::Options {
-            logasap: proxy.options.logasap && log_steps.is_none(),
-            dontlog_normal: proxy.options.dontlog_normal
-                && (log_steps.is_some() || !uses_default_log_format(proxy)),
-            ..proxy.options.clone()
-        },
+        options: effective_options(proxy, log_steps.is_some()),
         forwardfor: proxy.options.forwardfor.as_ref().map(forward_for),
         originalto: proxy.options.originalto.as_ref().map(forward_for),
         rules,
@@ -274,6 +268,15 @@ fn logging(proxy: &model::Proxy, context: &mut Context<'_>) -> Logging {
         readable_only,
         ..Logging::default()
     }
+}
+
+/// Returns the section's options, without those that other settings override.
+fn effective_options(proxy: &model::Proxy, has_log_steps: bool) -> model::Options {
+    let mut options = proxy.options.clone();
+    // `log-steps` overrides `option logasap`. `option dontlog-normal` does not suppress the `Connect from` line.
+    options.logasap &= !has_log_steps;
+    options.dontlog_normal &= has_log_steps || !uses_default_log_format(proxy);
+    options
 }
 
 /// Returns whether the proxy logs the default `Connect from` line, which does not depend on the outcome.

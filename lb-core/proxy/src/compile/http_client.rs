@@ -69,16 +69,15 @@ pub fn connector(
     context: &mut Context<'_>,
 ) -> Result<Arc<Connector>, String> {
     let config = &context.config.global.http_client;
-    let others = if verify.unwrap_or(ca_file.is_some() || !config.skips_verification) {
+    let mut line = ServerLine::blank(place.clone());
+    line.ssl = true;
+    if verify.unwrap_or(ca_file.is_some() || !config.skips_verification) {
         let ca_file = ca_file.or(config.ca_file.as_deref()).unwrap_or("@system-ca");
-        vec![
-            (setting::CA_FILE.name, vec![ca_file.to_owned()]),
-            (setting::VERIFY.name, vec!["required".to_owned()]),
-        ]
+        line.push(setting::CA_FILE, vec![ca_file.into()]);
+        line.push(setting::VERIFY, vec!["required".into()]);
     } else {
-        vec![(setting::VERIFY.name, vec!["none".to_owned()])]
-    };
-    let line = ServerLine { ssl: true, others, ..ServerLine::blank(place.clone()) };
+        line.push(setting::VERIFY, vec!["none".into()]);
+    }
     let names = SniSources { omits_ip_sni: true, ..SniSources::default() };
     build_connector(&line, names, HttpUse { in_traffic: true, in_checks: false }, context)
 }

@@ -26,7 +26,7 @@ pub(super) fn sections(
         let Some(local_peer) = peers.peers.iter().find(|peer| peer.name == local) else { continue };
         let bind = peers.bind.clone().or_else(|| local_bind(local_peer, &peers.default_bind));
         let endpoint = bind.as_ref().and_then(|bind| {
-            let proxy = model::Proxy { name: peers.name.clone(), ..model::Proxy::default() };
+            let proxy = model::Proxy::new(model::ProxyKind::Backend, &peers.name);
             let world = Rebased::new(options.world, config, &bind.place);
             tls::endpoint(bind, &proxy, &Options { world: &world, ..*options }, context)
         });

@@ -149,7 +149,7 @@ pub(super) fn load<'a>(
     world: &dyn World,
 ) -> (Option<&'a States>, Option<(Severity, String)>) {
     let base = config.global.server_state_base.as_deref().unwrap_or_default();
-    let local_name = proxy.all(setting::SERVER_STATE_FILE_NAME).next();
+    let local_name = proxy.words(setting::SERVER_STATE_FILE_NAME);
     let (name, file_kind) = match proxy.load_server_state.as_deref() {
         Some("global") => (config.global.server_state_file.as_deref(), "global server state file"),
         Some("local") => {

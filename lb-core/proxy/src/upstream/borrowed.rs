@@ -27,8 +27,7 @@ pub fn borrow(server: &Server, reuse: HttpReuse) -> Option<Borrowed> {
         return server.arrivals.take(name()).map(Borrowed::Http2);
     }
 
-    // If both `check-reuse-pool` and `no-check-reuse-pool` are present, the last one applies.
-    let reuses_pool = config.switch(setting::CHECK_REUSE_POOL, setting::NO_CHECK_REUSE_POOL)?;
+    let reuses_pool = config.has(setting::CHECK_REUSE_POOL);
     let has_own_transport = config.has(setting::CHECK_ALPN) || config.has(setting::CHECK_PROTO);
     if !reuses_pool
         || has_own_transport

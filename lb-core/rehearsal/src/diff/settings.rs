@@ -106,7 +106,7 @@ fn hash_proxy(config: &Config, proxy: &Proxy) -> u64 {
     proxy.acls.sort_by(|one, other| one.name.cmp(&other.name));
     let preserves_names = config.modules.preserving_proxies.contains(&proxy.place);
     let default_servers = Vec::from_iter(config.default_servers.get(&proxy.name).into_iter().flatten());
-    pinned::hash(&(&proxy, preserves_names, default_servers))
+    pinned::local_hash(&(&proxy, preserves_names, default_servers))
 }
 
 /// Returns the sections by their kind and name, with the lines of `defaults` merged into the sections that inherit

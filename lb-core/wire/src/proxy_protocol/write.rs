@@ -29,10 +29,9 @@ impl Style {
     pub fn of(line: &ServerLine) -> Option<Self> {
         let version = line.send_proxy?;
 
-        let options = line.all(setting::PROXY_V2_OPTIONS).next();
         let has_any_option = |names: &[&str]| {
-            let words = options.and_then(<[String]>::first).map_or("", String::as_str);
-            words.split(',').any(|word| names.contains(&word))
+            let lists = line.all(setting::PROXY_V2_OPTIONS).flatten();
+            lists.flat_map(|list| list.split(',')).any(|word| names.contains(&word))
         };
 
         Some(Self {

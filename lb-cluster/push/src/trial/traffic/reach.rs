@@ -34,8 +34,10 @@ impl Hashes {
         let tls_files = pinned::hash(&plan.store.file_hashes());
         let mut proxies: BTreeMap<String, [u64; 3]> = BTreeMap::new();
         for proxy in plan.config.proxies.iter().filter(|proxy| !proxy.disabled) {
-            let mut stripped =
-                Proxy { acls: Vec::new(), logs: Vec::new(), log_format: None, ..proxy.clone() };
+            let mut stripped = Proxy::clone(proxy);
+            stripped.acls.clear();
+            stripped.logs.clear();
+            stripped.log_format = None;
             let all = index.of(proxy, &stripped).hash;
             let rulesets = [
                 &mut stripped.tcp_request_connection,

@@ -100,33 +100,27 @@ impl Compression {
     pub fn of(proxy: &Proxy) -> Option<Self> {
         let mut settings = Self::default();
         for (key, words) in proxy.settings() {
-            let first = words.first().map_or("", String::as_str);
-            let min_size = || haproxy_cfg_parser::extension::size(first).unwrap_or(0);
             let types = words.iter().map(|word| word.to_ascii_lowercase().into_bytes());
-
             if key == setting::COMPRESSION_ALGO || key == setting::COMPRESSION_ALGO_RES {
                 for coding in words.iter().filter_map(|word| Coding::named(word)) {
                     if !settings.responses.codings.contains(&coding) {
                         settings.responses.codings.push(coding);
                     }
                 }
-            } else if key == setting::COMPRESSION_ALGO_REQ {
-                settings.requests.codings = Coding::named(first).into_iter().collect();
             } else if key == setting::COMPRESSION_TYPE || key == setting::COMPRESSION_TYPE_RES {
                 settings.responses.types.extend(types);
             } else if key == setting::COMPRESSION_TYPE_REQ {
                 settings.requests.types.extend(types);
-            } else if key == setting::COMPRESSION_MINSIZE_RES {
-                settings.responses.min_size = min_size();
-            } else if key == setting::COMPRESSION_MINSIZE_REQ {
-                settings.requests.min_size = min_size();
-            } else if key == setting::COMPRESSION_DIRECTION {
-                // The argument is `request`, `response` or `both`.
-                settings.direction = Some((first != "response", first != "request"));
-            } else if key == setting::COMPRESSION_OFFLOAD {
-                settings.offload = true;
             }
         }
+
+        settings.requests.codings.extend(proxy.get(setting::COMPRESSION_ALGO_REQ).and_then(Coding::named));
+        settings.requests.min_size = proxy.get(setting::COMPRESSION_MINSIZE_REQ).unwrap_or(0);
+        settings.responses.min_size = proxy.get(setting::COMPRESSION_MINSIZE_RES).unwrap_or(0);
+        // The argument is `request`, `response` or `both`.
+        let direction = proxy.get(setting::COMPRESSION_DIRECTION);
+        settings.direction = direction.map(|word| (word != "response", word != "request"));
+        settings.offload = proxy.has(setting::COMPRESSION_OFFLOAD);
         (settings != Self::default()).then_some(settings)
     }
 

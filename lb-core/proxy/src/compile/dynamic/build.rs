@@ -58,7 +58,7 @@ pub(super) fn build_server(
     if !discovered && inherited_from(words).is_none() {
         // On a dynamic server, only `check-ssl` enables TLS for checks; `ssl` does not (manual 5.2
         // "check"). A server that inherits its settings with `from` follows the rules for static servers.
-        line.others.insert(0, (setting::NO_CHECK_SSL.name, Vec::new()));
+        line.set_default(setting::NO_CHECK_SSL);
     }
 
     // Compile the connection settings. Errors in their expressions accumulate in `context`.

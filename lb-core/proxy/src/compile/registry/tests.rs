@@ -386,7 +386,8 @@ fn fingerprints_ignore_source_locations() {
 fn stored_hash_of_a_server_still_covers_the_dynamic_cookie_key() {
     let plan =
         compile("backend b\n cookie c insert dynamic\n dynamic-cookie-key k\n server s 127.0.0.1:1\n", None);
-    assert_eq!(find(&plan, "s").config.others, [("dynamic-cookie-key", vec!["k".to_owned()])]);
+    let options = pinned::text(&find(&plan, "s").config.pinned_settings());
+    assert_eq!(options, r#"[("dynamic-cookie-key", ["k"])]"#);
 }
 
 #[test]

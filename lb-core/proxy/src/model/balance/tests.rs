@@ -279,7 +279,7 @@ fn the_balance_factor_bounds_the_load() {
     let mut proxy = testing::proxy();
     proxy.balance = Some(balance("uri", &[]));
     proxy.hash_type = Some(model::HashType { consistent: true, ..Default::default() });
-    proxy.others.push(("hash-balance-factor", vec!["150".into()], testing::place()));
+    proxy.push(haproxy_cfg_parser::setting::HASH_BALANCE_FACTOR, vec!["150".into()]);
     let balance = Balance::new(&proxy, &servers, None).unwrap();
     let slots: Vec<_> =
         (0..100).map(|_| Slot::take(&choose(&balance, &servers, Some(7)).unwrap()).unwrap()).collect();

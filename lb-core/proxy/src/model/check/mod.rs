@@ -70,7 +70,7 @@ impl CheckSpec {
     pub fn definition(&self) -> u64 {
         let line = &self.server.config;
         *self.cached_definition.get_or_init(|| {
-            let options = line.pinned_settings(|_| true);
+            let options = line.pinned_settings();
             pinned::hash(&(self.backend_fingerprint, &line.check, options, line.ssl))
         })
     }

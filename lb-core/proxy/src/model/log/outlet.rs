@@ -74,7 +74,7 @@ impl Outlet {
         context: &mut Context<'_>,
     ) -> Result<Self, String> {
         let (transport, sni) = compile_transport(line, context)?;
-        let protocol = line.all(setting::LOG_PROTO).next();
+        let protocol = line.words(setting::LOG_PROTO);
         let octet_count = match protocol.and_then(<[String]>::first).map(String::as_str) {
             None | Some("legacy") => false,
             Some("octet-count") => true,
@@ -92,7 +92,7 @@ impl Outlet {
             None => Arc::new(AtomicU64::new(ring.end())),
         };
         let address = server_address(&line.address, context)?;
-        let options = line.pinned_settings(|_| true);
+        let options = line.pinned_settings();
         let settings = pinned::hash(&(&line.source, &line.socks4, line.tcp_user_timeout, options));
 
         Ok(Self {

@@ -129,9 +129,9 @@ pub(crate) struct Steps {
 impl Steps {
     /// Returns the steps of a frontend, or `None` if it has no `log-steps` line.
     pub(crate) fn from_proxy(proxy: &model::Proxy) -> Option<Self> {
-        let list = proxy.get(setting::LOG_STEPS)?;
-        let has = |step: Step| list.split(',').any(|name| name == step.0 || name == "all");
-        Some(Self {
+        let names = || proxy.all(setting::LOG_STEPS).flatten().flat_map(|list| list.split(','));
+        let has = |step: Step| names().any(|name| name == step.0 || name == "all");
+        proxy.has(setting::LOG_STEPS).then(|| Self {
             accept: has(Step::ACCEPT),
             request: has(Step::REQUEST),
             connect: has(Step::CONNECT),

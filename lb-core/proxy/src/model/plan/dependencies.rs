@@ -186,18 +186,16 @@ impl<'a> DependencyIndex<'a> {
     pub fn of_message_handling(&self, proxy: &Proxy) -> Dependencies {
         let addresses: Vec<_> = proxy.servers.iter().map(|line: &Arc<ServerLine>| &line.address).collect();
         // Clear the settings that cannot affect a message. `follow_acls` adds the ACLs that are actually used.
-        let relevant = Proxy {
-            binds: Vec::new(),
-            servers: Vec::new(),
-            acls: Vec::new(),
-            maxconn: None,
-            fullconn: None,
-            timeouts: Timeouts::default(),
-            checks: Default::default(),
-            logs: Vec::new(),
-            log_format: None,
-            ..proxy.clone()
-        };
+        let mut relevant = proxy.clone();
+        relevant.binds.clear();
+        relevant.servers.clear();
+        relevant.acls.clear();
+        relevant.maxconn = None;
+        relevant.fullconn = None;
+        relevant.timeouts = Timeouts::default();
+        relevant.checks = Default::default();
+        relevant.logs.clear();
+        relevant.log_format = None;
         self.with_script_inputs(proxy, &(&relevant, addresses), self.all_files_hash)
     }
 }

@@ -20,13 +20,12 @@ pub fn of_proxy(proxy: &Proxy) -> Option<&str> {
 
 /// Assigns a GUID to a proxy created at runtime.
 pub(crate) fn set(proxy: &mut Proxy, guid: &str) {
-    proxy.others.push((setting::PROXY_GUID.name, vec![guid.to_owned()], proxy.place.clone()));
+    proxy.push(setting::PROXY_GUID, vec![guid.into()]);
 }
 
 /// Returns a server's GUID, if it has one.
 pub fn of_server(line: &ServerLine) -> Option<&str> {
-    let words = line.all(setting::GUID).next()?;
-    words.first().map(String::as_str)
+    line.get(setting::GUID)
 }
 
 /// Returns the GUIDs of a `bind` line's listeners: the `guid-prefix` followed by a zero-based

@@ -163,7 +163,7 @@ impl Backend {
 
         let queued = std::mem::take(&mut exchange.sticky);
         let Some(server) = &exchange.server else { return };
-        if server.config.switch(setting::STICK, setting::NON_STICK) == Some(false) {
+        if server.config.has(setting::NON_STICK) {
             return;
         }
 

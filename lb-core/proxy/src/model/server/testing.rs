@@ -12,28 +12,21 @@ pub fn place() -> model::Place {
 
 /// Returns an empty backend section.
 pub fn proxy() -> model::Proxy {
-    model::Proxy {
-        kind: model::ProxyKind::Backend,
-        name: "b".into(),
-        place: place(),
-        mode: model::Mode::Http,
-        ..model::Proxy::default()
-    }
+    let mut proxy = model::Proxy::new(model::ProxyKind::Backend, "b");
+    proxy.place = place();
+    proxy.mode = model::Mode::Http;
+    proxy
 }
 
 /// Returns a `server` line with a loopback address.
 pub fn line(name: &str, weight: u32) -> model::ServerLine {
-    model::ServerLine {
-        name: name.into(),
-        address: model::Address::Inet {
-            host: model::Host::Ip(std::net::Ipv4Addr::LOCALHOST.into()),
-            ports: (80, 80),
-            offset: None,
-        },
-        address_text: "127.0.0.1:80".into(),
-        weight,
-        ..model::ServerLine::blank(place())
-    }
+    let mut line = model::ServerLine::blank(place());
+    line.name = name.into();
+    let host = model::Host::Ip(std::net::Ipv4Addr::LOCALHOST.into());
+    line.address = model::Address::Inet { host, ports: (80, 80), offset: None };
+    line.address_text = "127.0.0.1:80".into();
+    line.weight = weight;
+    line
 }
 
 /// Creates servers `s1`, `s2`, ... of backend `b` with the given weights. `edit` may modify their

@@ -117,7 +117,7 @@ impl Inspector<'_> {
             let differs = first.proxy != bind.proxy
                 || first.options.ssl != bind.options.ssl
                 || first.options.accept_proxy != bind.options.accept_proxy
-                || first.options.get(setting::CRT) != bind.options.get(setting::CRT);
+                || first.options.all(setting::CRT).ne(bind.options.all(setting::CRT));
             if differs {
                 self.report(
                     checks::DUPLICATE_BIND,

@@ -244,7 +244,7 @@ fn may_coalesce(bind: &Bind) -> bool {
     let options = &bind.options;
     let offers_http2 =
         !options.has(setting::NO_ALPN) && options.get(setting::ALPN).is_none_or(|list| list.contains("h2"));
-    let has_one_certificate_file = options.all(setting::CRT).count() == 1
-        && options.get(setting::CRT).is_some_and(|path| path.ends_with(".pem"));
+    let certificates = Vec::from_iter(options.all(setting::CRT).flatten());
+    let has_one_certificate_file = matches!(certificates[..], [path] if path.ends_with(".pem"));
     bind.options.ssl && offers_http2 && has_one_certificate_file
 }

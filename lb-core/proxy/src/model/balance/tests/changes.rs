@@ -332,7 +332,7 @@ fn ketama_follows_changes() {
 #[test]
 fn balance_factor_selects_what_a_scan_selects() {
     let mut proxy = proxy("uri", CONSISTENT);
-    proxy.others.push(("hash-balance-factor", vec!["125".into()], testing::place()));
+    proxy.push(haproxy_cfg_parser::setting::HASH_BALANCE_FACTOR, vec!["125".into()]);
     let mut backend = Backend::new(proxy, Policy::default(), 2 * LARGE);
     let mut slots = Vec::new();
     for _ in 0..40 {
