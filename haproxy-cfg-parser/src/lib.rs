@@ -28,6 +28,7 @@
 //! | Modules | Contents |
 //! |---|---|
 //! | `model`, `setting` | The typed configuration, and typed keys for keywords without a field. |
+//! | `byte_string` | The type of the model's words that may contain any byte. |
 //! | `language` | The signatures of fetches, converters and match methods. |
 //! | `tables` | The keyword tables, for other crates. |
 //! | `extension` | The keywords that lb's modules add to the language. |
@@ -45,10 +46,13 @@
 //!   each use, so that the compiler can reject those. A rejected form of an accepted keyword is a row of
 //!   `model::Refusal`.
 //! - Only `setting` reads the keywords in the model's `others` fields, so a misspelt name does not compile.
+//! - A value of the model that is sent, matched or hashed is a [`ByteString`]. A `String` there is a name, or text for
+//!   messages.
 //! - Messages that HAProxy also prints keep its wording, including its misspellings.
 //! - The names of the types, fields and variants in `model` feed the pinned hashes, so they must not change.
 #![warn(missing_docs)]
 
+mod byte_string;
 mod check;
 mod context;
 pub mod diagnostic;
@@ -79,6 +83,7 @@ pub mod tables;
 mod value;
 mod world;
 
+pub use byte_string::ByteString;
 pub use check::may_serve_http;
 pub use diagnostic::{Diagnostic, DiagnosticKind, Severity};
 pub use directive::{ConditionError, evaluate_condition};

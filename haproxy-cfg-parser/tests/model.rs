@@ -366,11 +366,11 @@ fn auxiliary_sections_are_parsed() {
     assert_eq!(forward.host.as_deref(), Some("keep"));
 
     let profile = &config.log_profiles[0];
-    assert_eq!(profile.log_tag.as_deref(), Some("x"));
+    assert_eq!(profile.log_tag, Some("x".into()));
     assert!(profile.steps[0].drop && profile.steps[1].format.is_some() && profile.steps[1].sd.is_some());
 
     let app = &config.fcgi_apps[0];
-    assert_eq!((app.docroot.as_deref(), app.index.as_deref()), (Some("/srv"), Some("index.php")));
+    assert_eq!((&app.docroot, &app.index), (&Some("/srv".into()), &Some("index.php".into())));
     assert_eq!((app.keep_conn, app.max_reqs, app.acls.len()), (Some(false), Some(10), 1));
     assert!(app.pass_headers[0].1.is_some() && app.params[0].2.is_none());
 

@@ -15,7 +15,7 @@ pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
             for group in user.groups.iter().filter(|group| !has_group(list, group)) {
                 report(format!(
                     "userlist '{name}': no such group '{group}' specified in user '{}'",
-                    user.name
+                    user.name.display()
                 ));
             }
         }

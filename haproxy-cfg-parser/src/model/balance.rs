@@ -2,6 +2,7 @@
 //! (manual 4.2).
 
 use super::{Expr, Mode, Place, Proxy};
+use crate::ByteString;
 use std::borrow::Cow;
 
 /// A `balance` line, which selects the load balancing algorithm (manual 4.2).
@@ -10,7 +11,7 @@ pub struct Balance {
     /// Canonical name of the algorithm without its arguments, e.g. `roundrobin` or `hdr`.
     pub algorithm: &'static str,
     /// Arguments of the algorithm, e.g. `["Host", "use_domain_only"]` for `hdr(Host) use_domain_only`.
-    pub args: Vec<String>,
+    pub args: Vec<ByteString>,
     /// Sample expression of `balance hash EXPR`.
     pub expr: Option<Expr>,
     /// Location of the `balance` line.
@@ -48,7 +49,7 @@ pub struct HashType {
 #[derive(Clone, Debug)]
 pub struct Cookie {
     /// Name of the persistence cookie.
-    pub name: String,
+    pub name: ByteString,
     /// Persistence method: `rewrite`, `insert` or `prefix`.
     pub mode: Option<CookieMode>,
     /// `indirect`: do not resend the cookie to clients that have a valid one.
@@ -64,7 +65,7 @@ pub struct Cookie {
     /// `secure`: add the `Secure` attribute.
     pub secure: bool,
     /// Values of the `domain` options.
-    pub domains: Vec<String>,
+    pub domains: Vec<ByteString>,
     /// `maxidle`: idle time after which the cookie is ignored, in seconds.
     pub maxidle: Option<u64>,
     /// `maxlife`: age after which the cookie is ignored, in seconds.
@@ -72,7 +73,7 @@ pub struct Cookie {
     /// `dynamic`: derive cookie values from server addresses and `dynamic-cookie-key`.
     pub dynamic: bool,
     /// Extra cookie attributes from the `attr` options.
-    pub attrs: Vec<String>,
+    pub attrs: Vec<ByteString>,
     /// Location of the `cookie` line.
     pub place: Place,
 }

@@ -1,6 +1,7 @@
 //! Health checks of a proxy and of its servers (manual 4.2 "http-check", "tcp-check", 5.2 "check").
 
 use super::{Action, Address, Expr, LogFormat, Place};
+use crate::ByteString;
 use std::time::Duration;
 
 /// Health check protocol of a proxy. If several check options are given, the last one wins.
@@ -19,13 +20,13 @@ pub enum CheckKind {
     /// `option ssl-hello-chk`: send an SSLv3 ClientHello.
     SslHello,
     /// `option smtpchk`, with the hello command to send.
-    Smtp(String),
+    Smtp(ByteString),
     /// `option ldap-check`: send an anonymous LDAPv3 bind request.
     Ldap,
     /// `option mysql-check`, with the user name and whether `pre-41` is set.
-    MySql(Option<(String, bool)>),
+    MySql(Option<(ByteString, bool)>),
     /// `option pgsql-check`, with the user name.
-    PgSql(String),
+    PgSql(ByteString),
     /// `option redis-check`: send a Redis `PING`.
     Redis,
     /// `option spop-check`: perform an SPOP HELLO handshake.
@@ -33,7 +34,7 @@ pub enum CheckKind {
     /// `option external-check`: run an external command.
     External,
     /// `option mysql-check` with `post-80`, and the user name.
-    MySql8(String),
+    MySql8(ByteString),
 }
 
 /// Health check settings of a proxy.
@@ -119,13 +120,13 @@ pub struct CheckConnect {
 #[derive(Clone, Debug, Default)]
 pub struct CheckRequest {
     /// `meth`: request method; defaults to `OPTIONS`.
-    pub method: Option<String>,
+    pub method: Option<ByteString>,
     /// `uri` or `uri-lf`: request target; defaults to `/`.
     pub uri: Option<CheckText>,
     /// `ver`: HTTP version; defaults to `HTTP/1.0`.
-    pub version: Option<String>,
+    pub version: Option<ByteString>,
     /// `hdr` options, as (name, value).
-    pub headers: Vec<(String, LogFormat)>,
+    pub headers: Vec<(ByteString, LogFormat)>,
     /// `body` or `body-lf`: request body.
     pub body: Option<CheckText>,
 }
@@ -148,7 +149,7 @@ impl CheckRequest {
 #[derive(Clone, Debug)]
 pub enum CheckText {
     /// A literal string.
-    Plain(String),
+    Plain(ByteString),
     /// A log format, evaluated for each check.
     Format(LogFormat),
 }
@@ -180,21 +181,21 @@ pub struct CheckExpect {
 #[derive(Clone, Debug)]
 pub enum CheckPattern {
     /// `string`: a substring of the response (TCP) or of its body (HTTP).
-    Text(String),
+    Text(ByteString),
     /// `rstring`: a regular expression.
-    Regex(String),
+    Regex(ByteString),
     /// `string-lf`: a substring given as a log format.
     Format(LogFormat),
     /// `binary`: a byte sequence.
     Binary(Vec<u8>),
     /// `rbinary`: a regular expression matched against the hex-encoded response.
-    BinaryRegex(String),
+    BinaryRegex(ByteString),
     /// `binary-lf`: a log format that produces a hex-encoded byte sequence.
     BinaryFormat(LogFormat),
     /// `status`: inclusive ranges of HTTP status codes.
     Status(Vec<(u16, u16)>),
     /// `rstatus`: a regular expression matched against the HTTP status code.
-    StatusRegex(String),
+    StatusRegex(ByteString),
     /// `hdr` or `fhdr`: a response header.
     Header {
         /// True for `fhdr`, which does not split the value at commas.
@@ -264,7 +265,7 @@ pub struct AgentOptions {
     /// `agent-inter`: interval between agent checks.
     pub inter: Option<Duration>,
     /// `agent-send`: string sent to the agent after connecting.
-    pub send: Option<String>,
+    pub send: Option<ByteString>,
 }
 
 /// Layer at which `observe` monitors live traffic for errors.
@@ -325,11 +326,11 @@ pub struct EmailAlert {
     /// Name of the `mailers` section and the location of the line that references it.
     pub mailers: Option<(String, Place)>,
     /// Sender address.
-    pub from: Option<String>,
+    pub from: Option<ByteString>,
     /// Recipient address.
-    pub to: Option<String>,
+    pub to: Option<ByteString>,
     /// `myhostname`: host name announced to the mailer; defaults to the system's.
-    pub myhostname: Option<String>,
+    pub myhostname: Option<ByteString>,
     /// Least severe log level that triggers an email, from 0 (emerg) to 7 (debug); defaults to
     /// alert.
     pub level: Option<u8>,

@@ -1,6 +1,7 @@
 //! Error pages (manual 3.8 and 4.2).
 
 use super::{ActionArg, Place};
+use crate::ByteString;
 
 /// A directive that defines error pages for a proxy.
 #[derive(Clone, Debug)]
@@ -14,7 +15,7 @@ pub enum ErrorPage {
         /// Status code of the redirect response.
         code: u16,
         /// Target URL of the redirect.
-        url: String,
+        url: ByteString,
     },
     /// `http-error status CODE ...`: a response defined inline.
     Reply {

@@ -1,6 +1,7 @@
 //! The `global` section (manual 3).
 
 use super::{Address, Place, StatsSocket, StatusCodes};
+use crate::ByteString;
 use std::time::Duration;
 
 /// Settings of the `global` sections. `None` means that a setting is absent.
@@ -27,7 +28,7 @@ pub struct Global {
     /// `fd-hard-limit`: upper bound on the automatically computed file descriptor limit.
     pub fd_hard_limit: Option<u64>,
     /// `h1-case-adjust`: header names, spelled with the capitalisation to send, e.g. `Content-Length`.
-    pub header_cases: Vec<String>,
+    pub header_cases: Vec<ByteString>,
     /// Path of `h1-case-adjust-file` and the location of that line.
     pub header_case_file: Option<(String, Place)>,
     /// Status codes counted as errors and failures: `http-err-codes` and `http-fail-codes`.
@@ -47,9 +48,9 @@ pub struct Global {
     /// Log targets, which proxies reference with `log global`.
     pub logs: Vec<LogTarget>,
     /// `log-tag`: tag in the syslog header.
-    pub log_tag: Option<String>,
+    pub log_tag: Option<ByteString>,
     /// `log-send-hostname`: host name to put in the syslog header. `Some(None)` selects the system's name.
-    pub log_send_hostname: Option<Option<String>>,
+    pub log_send_hostname: Option<Option<ByteString>>,
     /// `hard-stop-after`: maximum duration of a soft stop.
     pub hard_stop_after: Option<Duration>,
     /// `grace`: delay between the soft-stop signal and the stop itself.

@@ -31,6 +31,7 @@ mod table;
 pub(crate) mod thread_groups;
 mod uses;
 
+use crate::ByteString;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -142,9 +143,9 @@ pub struct Userlist {
 #[derive(Clone, Debug)]
 pub struct User {
     /// Login name.
-    pub name: String,
+    pub name: ByteString,
     /// Password or password hash, as written in the configuration.
-    pub password: String,
+    pub password: ByteString,
     /// True if the password is in clear text (`insecure-password`), false if it is a crypt(3) hash.
     pub insecure: bool,
     /// Groups listed on the `user` line.

@@ -5,6 +5,7 @@ use super::{
     LogFormat, LogTarget, Otel, Place, Rule, ServerLine, Source, StickRule, StickTable, UseBackend,
     UseServer,
 };
+use crate::ByteString;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -155,7 +156,7 @@ pub struct Proxy {
     /// `log` lines.
     pub logs: Vec<LogTarget>,
     /// `log-tag`: tag in the syslog header.
-    pub log_tag: Option<String>,
+    pub log_tag: Option<ByteString>,
     /// `log-format` and the location of that line.
     pub log_format: Option<(LogFormat, Place)>,
     /// `error-log-format` and the location of that line.
@@ -165,7 +166,7 @@ pub struct Proxy {
     /// `unique-id-format` and the location of that line.
     pub unique_id_format: Option<(LogFormat, Place)>,
     /// `unique-id-header`: request header that carries the unique ID.
-    pub unique_id_header: Option<String>,
+    pub unique_id_header: Option<ByteString>,
     /// Slots for captured request data, in configuration order, starting with those from `defaults`. They are
     /// declared by `capture request header`, `declare capture request` and `http-request capture ... len`.
     pub request_slots: Vec<CaptureSlot>,
@@ -176,7 +177,7 @@ pub struct Proxy {
     /// Error pages in configuration order. If several have the same status, the last one wins.
     pub error_pages: Vec<ErrorPage>,
     /// `monitor-uri`: URI that the proxy intercepts to report its own health.
-    pub monitor_uri: Option<String>,
+    pub monitor_uri: Option<ByteString>,
     /// `monitor fail` conditions.
     pub monitor_fail: Vec<super::Condition>,
     /// Statistics page, configured by `stats` lines.
@@ -379,7 +380,7 @@ pub struct ForwardFor {
     /// `except`: networks for which the header is not added, as (address, prefix length).
     pub except: Vec<(IpAddr, u8)>,
     /// `header`: header name; defaults to `X-Forwarded-For` or `X-Original-To`.
-    pub header: String,
+    pub header: ByteString,
     /// `if-none`: add the header only if the request does not already have it.
     pub if_none: bool,
 }
@@ -388,7 +389,7 @@ pub struct ForwardFor {
 #[derive(Clone, Debug)]
 pub struct Capture {
     /// Header or cookie name.
-    pub name: String,
+    pub name: ByteString,
     /// Maximum number of bytes captured.
     pub len: u32,
 }
@@ -397,7 +398,7 @@ pub struct Capture {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CaptureSlot {
     /// Name of the captured header; `None` if the value comes from a rule such as `http-request capture`.
-    pub name: Option<String>,
+    pub name: Option<ByteString>,
     /// Maximum number of bytes captured.
     pub len: u32,
 }
@@ -406,11 +407,11 @@ pub struct CaptureSlot {
 #[derive(Clone, Debug, Default)]
 pub struct StatsPage {
     /// `stats uri`: URI prefix of the page.
-    pub uri: Option<String>,
+    pub uri: Option<ByteString>,
     /// `stats realm`: realm for HTTP basic authentication.
-    pub realm: Option<String>,
+    pub realm: Option<ByteString>,
     /// `stats auth` credentials, as (user, password).
-    pub auth: Vec<(String, String)>,
+    pub auth: Vec<(ByteString, ByteString)>,
     /// `stats refresh`: automatic refresh interval.
     pub refresh: Option<Duration>,
     /// `stats hide-version`: omit the version from the page.

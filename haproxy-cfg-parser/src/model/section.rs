@@ -1,6 +1,7 @@
 //! Auxiliary sections such as `cache`, `ring`, `log-forward` and `acme`.
 
 use super::{Acl, Bind, Condition, LogFormat, LogFraming, LogTarget, Place, ServerLine};
+use crate::ByteString;
 use std::time::Duration;
 
 /// A `cache` section (manual 6.2).
@@ -102,7 +103,7 @@ pub struct LogProfile {
     /// Location of the section header.
     pub place: Place,
     /// `log-tag`: tag in the syslog header.
-    pub log_tag: Option<String>,
+    pub log_tag: Option<ByteString>,
     /// `on` lines. If several have the same step, the last one wins.
     pub steps: Vec<LogStep>,
 }
@@ -149,17 +150,17 @@ pub struct FcgiApp {
     /// `acl` lines.
     pub acls: Vec<Acl>,
     /// `docroot`: document root on the FastCGI server.
-    pub docroot: Option<String>,
+    pub docroot: Option<ByteString>,
     /// `index`: script name appended to URIs that end in a slash.
-    pub index: Option<String>,
+    pub index: Option<ByteString>,
     /// `path-info`: regular expression that splits the path into script name and `PATH_INFO`.
-    pub path_info: Option<String>,
+    pub path_info: Option<ByteString>,
     /// `log-stderr`: log targets for the application's error output.
     pub log_stderr: Vec<LogTarget>,
     /// `pass-header` lines, as (header name, condition).
-    pub pass_headers: Vec<(String, Option<Condition>)>,
+    pub pass_headers: Vec<(ByteString, Option<Condition>)>,
     /// `set-param` lines, as (parameter name, value, condition).
-    pub params: Vec<(String, LogFormat, Option<Condition>)>,
+    pub params: Vec<(ByteString, LogFormat, Option<Condition>)>,
     /// `option get-values`: query the application's limits with `FCGI_GET_VALUES`.
     pub get_values: bool,
     /// `option keep-conn`: keep connections open between requests. `None` means enabled.

@@ -1,6 +1,7 @@
 //! `server` lines (manual 5.2).
 
 use super::{Address, CheckOptions, Expr, Host, LogFormat, Place, ResolveOptions};
+use crate::ByteString;
 use std::time::Duration;
 
 /// A `server` line (manual 5.2).
@@ -23,7 +24,7 @@ pub struct ServerLine {
     /// `disabled`: start in maintenance mode.
     pub disabled: bool,
     /// `cookie`: this server's value of the persistence cookie.
-    pub cookie: Option<String>,
+    pub cookie: Option<ByteString>,
     /// `maxconn`: maximum number of concurrent connections.
     pub maxconn: Option<u32>,
     /// `minconn`: lower bound of the dynamic connection limit.
@@ -44,7 +45,7 @@ pub struct ServerLine {
     /// `source`: local address for connections to this server.
     pub source: Option<Source>,
     /// `redir`: URL prefix to which GET and HEAD requests are redirected.
-    pub redir: Option<String>,
+    pub redir: Option<ByteString>,
     /// `slowstart`: time over which the weight ramps up after the server comes up.
     pub slowstart: Option<Duration>,
     /// Health check and agent check options.

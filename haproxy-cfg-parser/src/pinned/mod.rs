@@ -198,6 +198,11 @@ mod tests {
     }
 
     #[test]
+    fn a_byte_string_has_the_text_of_its_encoded_word() {
+        assert_eq!(text(&crate::ByteString::from(b"a\x80".to_vec())), r#""a\u{10ff80}""#);
+    }
+
+    #[test]
     fn primitives_keep_their_text() {
         let times = [0, 999, 1_000, 1_050_000, 60_000_000_000, 1_000_000_001].map(Duration::from_nanos);
         assert_eq!(text(&times), "[0ns, 999ns, 1µs, 1.05ms, 60s, 1.000000001s]");

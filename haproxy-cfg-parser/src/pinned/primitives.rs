@@ -1,6 +1,7 @@
 //! The encoding of the standard library's types, whose `Debug` output may change with the compiler.
 
 use super::{Encoder, Pinned};
+use crate::{ByteString, raw};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,6 +81,13 @@ impl<T: Pinned> Pinned for Vec<T> {
 impl Pinned for String {
     fn encode(&self, out: &mut Encoder) {
         self.as_str().encode(out);
+    }
+}
+
+/// Stored hashes cover the encoding of [`raw`].
+impl Pinned for ByteString {
+    fn encode(&self, out: &mut Encoder) {
+        str::encode(&raw::text(self), out);
     }
 }
 

@@ -4,6 +4,7 @@ use super::Reader;
 use super::reader::Parsed;
 use crate::context::Args;
 use crate::model::ActionArg;
+use crate::raw;
 
 /// Headers that follow from a reply's payload, so `hdr` cannot set them.
 const COMPUTED_HEADERS: [&str; 3] = ["content-length", "content-type", "transfer-encoding"];
@@ -137,8 +138,7 @@ fn file_payload(reader: &mut Reader<'_, '_, '_>, key: &str) -> Result<ActionArg,
         format!("error opening file '{path}'{}{stop}", crate::file::reason_suffix(&error))
     })?;
     Ok(if key == "lf-file" {
-        let text = String::from_utf8_lossy(&bytes).into_owned();
-        ActionArg::Format(reader.log_format(&text)?)
+        ActionArg::Format(reader.log_format(&raw::text(&bytes))?)
     } else {
         ActionArg::File(path.into(), bytes)
     })

@@ -43,7 +43,7 @@ pub(crate) fn text(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
         return;
     }
 
-    let value = Some(text.to_owned());
+    let value = Some(text.into());
     update_section(cx, |app| match word {
         "docroot" => app.docroot = value,
         "index" => app.index = value,
@@ -75,7 +75,7 @@ pub(crate) fn pass_header(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
         return;
     }
     let Some(condition) = condition(cx, args, 2) else { return };
-    let name = args.get(1).to_owned();
+    let name = args.get(1).into();
     update_section(cx, |app| app.pass_headers.push((name, condition)));
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn set_param(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let Some(condition) = condition(cx, args, 3) else { return };
     match expr::log_format(cx, args.get(2), ExprContext::new(Stage::BackendRequest.bit())) {
         Ok(format) => {
-            let name = args.get(1).to_owned();
+            let name = args.get(1).into();
             update_section(cx, |app| app.params.push((name, format, condition)));
         }
         Err(reason) => cx.error(args, 2, format!("'{}' : {reason}.", args.get(1))),

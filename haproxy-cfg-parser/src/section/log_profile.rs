@@ -36,7 +36,7 @@ pub(crate) fn tag(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     if require_argument(cx, args, "'log-tag' expects a tag for use in syslog.")
         && !cx.reject_extra_args(args, 1)
     {
-        let tag = args.get(1).to_owned();
+        let tag = args.get(1).into();
         if let Some(profile) = cx.config.log_profiles.last_mut() {
             profile.log_tag = Some(tag);
         }

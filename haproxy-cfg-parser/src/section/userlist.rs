@@ -100,7 +100,8 @@ pub(crate) fn user(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         return;
     }
 
-    let mut user = User { name: name.into(), password: String::new(), insecure: true, groups: Vec::new() };
+    let mut user =
+        User { name: name.into(), password: Default::default(), insecure: true, groups: Vec::new() };
     let mut index = 2;
     while args.has(index) {
         let value = args.get(index + 1);

@@ -8,6 +8,7 @@ use crate::request::basic;
 use crate::written::{self, Lines};
 use haproxy_cfg_parser::Source;
 use haproxy_cfg_parser::model::{Config, Statement};
+use haproxy_cfg_parser::raw;
 use lb_proxy::base::sample::{Sample, Type};
 use lb_proxy::model::recorder::{printable, sample_text};
 use serde_json::Value;
@@ -59,10 +60,12 @@ fn used_variables<'a>(lines: &'a Lines, statements: &'a [Statement]) -> BTreeSet
 fn logins(config: &Config) -> Vec<String> {
     let mut logins = Vec::new();
     for user in config.userlists.iter().flat_map(|list| &list.users) {
-        logins.push(format!("{}:{}", user.name, user.password));
+        logins.push(format!("{}:{}", raw::text(&user.name), raw::text(&user.password)));
     }
     for page in config.proxies.iter().filter_map(|proxy| proxy.stats.as_ref()) {
-        logins.extend(page.auth.iter().map(|(user, password)| format!("{user}:{password}")));
+        logins.extend(
+            page.auth.iter().map(|(user, password)| format!("{}:{}", raw::text(user), raw::text(password))),
+        );
     }
     logins
 }

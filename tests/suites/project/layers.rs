@@ -35,6 +35,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "context",
             "directive extension language pinned render setting value",
             "diagnostic lex model",
+            "byte_string",
             "environment file fingerprint raw regex source suggest world",
         ],
     ),

@@ -52,7 +52,7 @@ pub(crate) fn case_adjust(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     } else if !args.get(1).eq_ignore_ascii_case(args.get(2)) {
         cx.error(args, 2, "<from> and <to> must not differ execpt the case");
     } else {
-        cx.config.global.header_cases.push(args.get(2).to_owned());
+        cx.config.global.header_cases.push(args.get(2).into());
     }
 }
 

@@ -17,7 +17,7 @@ pub(crate) fn log_tag(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 
 pub(crate) fn log_send_hostname(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let name = args.get(1);
-    cx.config.global.log_send_hostname = Some((!name.is_empty()).then(|| name.to_owned()));
+    cx.config.global.log_send_hostname = Some((!name.is_empty()).then(|| name.into()));
 }
 
 pub(crate) fn server_state_file(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {

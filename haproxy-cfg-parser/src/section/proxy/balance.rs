@@ -43,7 +43,7 @@ pub(crate) fn balance(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 
     balance.algorithm = algorithm;
     if let Some(argument) = paren {
-        balance.args.push(argument.to_owned());
+        balance.args.push(argument.into());
     }
     let rest = args.rest(2);
     if algorithm == "url_param" {
@@ -55,7 +55,7 @@ pub(crate) fn balance(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         cx.error(args, 1, text);
         return;
     }
-    balance.args.extend(rest.into_iter().map(str::to_owned));
+    balance.args.extend(rest.into_iter().map(Into::into));
     draft.proxy.balance = Some(balance);
 }
 

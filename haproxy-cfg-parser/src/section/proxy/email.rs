@@ -17,7 +17,7 @@ pub(crate) fn email_alert(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 
     let alert = &mut draft.proxy.email_alert;
-    let text = Some(value.to_owned());
+    let text = Some(value.into());
     match word {
         "from" => alert.from = text,
         "to" => alert.to = text,

@@ -95,7 +95,7 @@ pub(crate) fn cookie(
     name: &'static str,
     value: &str,
 ) -> OptionResult {
-    server.cookie = Some(require_value(value, name, "<value>")?);
+    server.cookie = Some(require_value(value, name, "<value>")?.into());
     Ok(())
 }
 
@@ -105,7 +105,7 @@ pub(crate) fn redir(
     name: &'static str,
     value: &str,
 ) -> OptionResult {
-    server.redir = Some(require_value(value, name, "<prefix>")?);
+    server.redir = Some(require_value(value, name, "<prefix>")?.into());
     Ok(())
 }
 

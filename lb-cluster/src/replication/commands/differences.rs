@@ -4,6 +4,7 @@
 //! A runtime API command with the prefix `@local` changes only this node. It is listed as a difference until the
 //! setting has its original value again, a replicated command overrides it, or a reload discards it.
 
+use haproxy_cfg_parser::raw;
 use lb_proxy::change::{Applied, Change, PatternEdit, Value};
 use lb_proxy::compile::{Plan, sections};
 use serde::{Deserialize, Serialize};
@@ -43,8 +44,11 @@ impl Differences {
     /// cover the TLS files and the userlists, because stale ones could grant access wrongly.
     pub(super) fn files(&self, plan: &Plan) -> Vec<(String, u64)> {
         let userlists = plan.config.userlists.iter().map(|list| {
-            let users: Vec<_> =
-                list.users.iter().map(|user| (&user.name, &user.password, &user.groups)).collect();
+            let users: Vec<_> = list
+                .users
+                .iter()
+                .map(|user| (raw::text(&user.name), raw::text(&user.password), &user.groups))
+                .collect();
             let content = postcard::to_allocvec(&(users, &list.groups)).unwrap_or_default();
             (format!("userlist {}", list.name), xxh3_64(&content))
         });

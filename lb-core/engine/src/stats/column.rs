@@ -376,7 +376,7 @@ pub static COLUMNS: &[Column] = &[
         .private()
         .listener(|_, listener| text(&listener.address)),
     column("cookie", b"CNS", "Cookie value of a server, or cookie name of a backend")
-        .backend(|backend| backend.cookie.as_ref().map_or(Value::None, |cookie| text(&cookie.name)))
+        .backend(|backend| backend.cookie.as_ref().map_or(Value::None, |cookie| text(cookie.name.display())))
         .server(|_, server| server.cookie_text().map_or(Value::None, |value| Value::Str(value.into())))
         .private(),
     column("mode", b"CGS", "Proxy mode: tcp or http")

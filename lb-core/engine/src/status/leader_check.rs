@@ -34,7 +34,7 @@ impl LeaderCheck {
                 CheckAction::Request(request) => texts.extend(uri(request)),
                 CheckAction::Expect(expect) => {
                     if let CheckPattern::Text(text) | CheckPattern::Regex(text) = &expect.pattern {
-                        texts.push(text.as_str());
+                        texts.push(text.display());
                     }
                 }
                 _ => {}
@@ -60,7 +60,7 @@ impl LeaderCheck {
 
 fn uri(request: &CheckRequest) -> Option<&str> {
     match request.uri.as_ref()? {
-        CheckText::Plain(text) => Some(text.as_str()),
+        CheckText::Plain(text) => Some(text.display()),
         CheckText::Format(_) => None,
     }
 }

@@ -36,21 +36,17 @@ fn raise_failure(mailer: &Mailer, reason: &str) -> Raised {
 }
 
 /// Returns the SMTP dialogue as pairs of the expected reply code and the command to send next.
-fn dialogue(mail: &Mail, date: &str) -> [(&'static str, String); 7] {
+fn dialogue(mail: &Mail, date: &str) -> [(&'static str, Vec<u8>); 7] {
     let Mail { hello, from, to, text } = mail;
+    let rest = format!("\r\nDate: {date}\r\nSubject: [HAProxy Alert] {text}\r\n\r\n{text}\r\n\r\n.\r\n");
     [
-        ("220 ", format!("HELO {hello}\r\n")),
-        ("250 ", format!("MAIL FROM:<{from}>\r\n")),
-        ("250 ", format!("RCPT TO:<{to}>\r\n")),
+        ("220 ", [b"HELO ", hello.as_bytes(), b"\r\n"].concat()),
+        ("250 ", [b"MAIL FROM:<", from.as_bytes(), b">\r\n"].concat()),
+        ("250 ", [b"RCPT TO:<", to.as_bytes(), b">\r\n"].concat()),
         ("250 ", "DATA\r\n".into()),
-        (
-            "354 ",
-            format!(
-                "From: {from}\r\nTo: {to}\r\nDate: {date}\r\nSubject: [HAProxy Alert] {text}\r\n\r\n{text}\r\n\r\n.\r\n"
-            ),
-        ),
+        ("354 ", [b"From: ", from.as_bytes(), b"\r\nTo: ", to.as_bytes(), rest.as_bytes()].concat()),
         ("250 ", "QUIT\r\n".into()),
-        ("221 ", String::new()),
+        ("221 ", Vec::new()),
     ]
 }
 
@@ -74,7 +70,7 @@ async fn deliver(mailer: &Mailer, mail: &Mail) -> Result<(), &'static str> {
                 return Err("no reply from the mail server");
             }
         }
-        io.write_all(line.as_bytes(), &mut deadline).await.map_err(|_| "the connection was lost")?;
+        io.write_all(&line, &mut deadline).await.map_err(|_| "the connection was lost")?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The filter of a backend with `use-fcgi-app`, which holds the section's rules and refuses unsafe paths.
 
 use crate::params::{Environment, parameter_name};
-use haproxy_cfg_parser::raw;
+use haproxy_cfg_parser::ByteString;
 use lb_proxy::base::sample::{Needs, Place, Sample, Type};
 use lb_proxy::compile::condition;
 use lb_proxy::model::acl::Condition;
@@ -25,8 +25,8 @@ pub(crate) const FETCHES: &[FetchSpec] = &[
 
 /// The compiled lines of an `fcgi-app` section.
 struct Rules {
-    docroot: Option<String>,
-    index: Option<String>,
+    docroot: Option<ByteString>,
+    index: Option<ByteString>,
     passed_headers: Vec<(Vec<u8>, Option<Condition>)>,
     params: Vec<(Vec<u8>, Format, Option<Condition>)>,
     /// The fetches for `REMOTE_USER` and `AUTH_TYPE`.
@@ -42,7 +42,7 @@ struct FastCgi(Arc<Rules>);
 pub(crate) fn build(_: &FilterLine<'_>, context: &mut Context<'_>) -> Option<Box<dyn Filter>> {
     let section = crate::section(context)?;
     let global = &context.config.global;
-    let identity = Identity { tag: section.name.clone(), ..Identity::of(None, global) };
+    let identity = Identity { tag: section.name.as_str().into(), ..Identity::of(None, global) };
     let rules = context.with_acls(&section.acls, |context| {
         let place = Place::HttpRequestBackend;
         let mut rules = Rules {
@@ -63,12 +63,12 @@ pub(crate) fn build(_: &FilterLine<'_>, context: &mut Context<'_>) -> Option<Box
         }
         for (name, guard) in &section.pass_headers {
             let guard = condition(guard.as_ref(), context, place).ok()?;
-            rules.passed_headers.push((raw::bytes(name).to_ascii_lowercase(), guard));
+            rules.passed_headers.push((name.to_ascii_lowercase(), guard));
         }
         for (name, format, guard) in &section.params {
             let format = Format::styled(format, context, place, Style::Plain)?;
             let guard = condition(guard.as_ref(), context, place).ok()?;
-            rules.params.push((parameter_name(&raw::bytes(name)).collect(), format, guard));
+            rules.params.push((parameter_name(name).collect(), format, guard));
         }
         Some(rules)
     })?;

@@ -5,8 +5,8 @@ use crate::connection::Connection;
 use crate::params::Environment;
 use crate::request::Request;
 use crate::{filter, record};
+use haproxy_cfg_parser::SystemWorld;
 use haproxy_cfg_parser::model::HttpReuse;
-use haproxy_cfg_parser::{SystemWorld, raw};
 use lb_proxy::base::pattern::Pattern;
 use lb_proxy::model::connect::Gateway;
 use lb_proxy::model::exchange::Exchange;
@@ -57,12 +57,11 @@ struct SharedConnection {
 
 pub(crate) fn build(context: &Context<'_>) -> Result<Arc<dyn Gateway>, String> {
     let section = crate::section(context).ok_or("'proto fcgi' needs 'use-fcgi-app' in its backend.")?;
-    let bytes = |text: &Option<String>| raw::bytes(text.as_deref().unwrap_or_default()).into_owned();
     let limits = context.message_limits();
     Ok(Arc::new(Application {
-        docroot: bytes(&section.docroot),
-        index: bytes(&section.index),
-        path_info: section.path_info.as_deref().map(|text| Pattern::new(text, false)).transpose()?,
+        docroot: section.docroot.as_deref().unwrap_or_default().to_vec(),
+        index: section.index.as_deref().unwrap_or_default().to_vec(),
+        path_info: section.path_info.as_deref().map(|text| Pattern::from_bytes(text, false)).transpose()?,
         software: format!(
             "HAProxy {}",
             context.read.map_or_else(|| SystemWorld::default().version, |world| world.version())

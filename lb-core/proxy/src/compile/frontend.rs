@@ -12,7 +12,7 @@ use crate::model::plan::Context;
 use crate::model::proxy::{ForwardFor, Frontend, Listener, Logging, Rules, Switch, SwitchTarget};
 use crate::model::rule::{Kind, Replies, Ruleset};
 use haproxy_cfg_parser::model::{self, FormatPart, Mode};
-use haproxy_cfg_parser::{may_serve_http, raw, setting};
+use haproxy_cfg_parser::{may_serve_http, setting};
 use lb_wire::http::HeaderKey;
 use lb_wire::net::Probes;
 use std::sync::{Arc, OnceLock, Weak};
@@ -61,7 +61,7 @@ pub(super) fn frontend(
         // Compile `unique-id-format` like a backend's `http-request` rule, which allows both frontend and
         // backend fetches. The parser has already rejected fetches that this section may not use.
         let place = Place::HttpRequestBackend;
-        let header = proxy.unique_id_header.as_ref().map(|name| HeaderKey::new(&raw::bytes(name)));
+        let header = proxy.unique_id_header.as_ref().map(|name| HeaderKey::new(name));
         Some((Format::styled(format, context, place, Style::Id)?, header))
     });
 
@@ -117,14 +117,15 @@ pub(super) fn frontend(
         default_backend: OnceLock::new(),
         log: logging(proxy, context),
         replies: Arc::new(Replies::compile(proxy, context)),
-        monitor_uri: proxy.monitor_uri.as_ref().map(|uri| raw::bytes(uri).into_owned()),
+        monitor_uri: proxy.monitor_uri.as_ref().map(|uri| uri.to_vec()),
         monitor_fail,
         page: page(proxy, context),
         request_captures: std::mem::take(&mut context.request_captures),
         response_captures: std::mem::take(&mut context.response_captures),
-        cookie_capture: proxy.capture_cookie.as_ref().map(|capture| {
-            (raw::bytes(&capture.name).into_owned(), max_cookie_len.min(capture.len as usize))
-        }),
+        cookie_capture: proxy
+            .capture_cookie
+            .as_ref()
+            .map(|capture| (capture.name.to_vec(), max_cookie_len.min(capture.len as usize))),
         unique_id,
         stats: registry::frontend_stats(options, &proxy.name),
         listeners,
@@ -149,7 +150,7 @@ fn effective_maxconn(configured: Option<u64>, options: &Options<'_>) -> u32 {
 /// Compiles `option forwardfor` or `option originalto`.
 pub(super) fn forward_for(option: &model::ForwardFor) -> ForwardFor {
     ForwardFor {
-        header: HeaderKey::new(&raw::bytes(&option.header)),
+        header: HeaderKey::new(&option.header),
         except: option.except.clone(),
         if_none: option.if_none,
     }

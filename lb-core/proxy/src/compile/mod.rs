@@ -497,14 +497,14 @@ impl Compiler {
 
     /// Collects the header spellings from `h1-case-adjust` and `h1-case-adjust-file`.
     fn load_header_cases(&mut self, config: &Config, options: &Options<'_>) -> Option<Arc<Cases>> {
-        let mut names: Vec<String> = config.global.header_cases.clone();
+        let mut names = config.global.header_cases.clone();
         if let Some((file, place)) = &config.global.header_case_file {
             let mut context = Context::new(config, None);
             match list::read(options.world, file.as_ref()) {
                 Ok(content) => {
                     for (line, entry) in list::entries(&content) {
                         match entry.split_whitespace().nth(1) {
-                            Some(name) => names.push(name.to_owned()),
+                            Some(name) => names.push(name.into()),
                             None => {
                                 let text =
                                     format!("h1-case-adjust-file: line {line} of file '{file}' is ignored");
@@ -520,7 +520,7 @@ impl Compiler {
             }
             self.diagnostics.extend(context.take_diagnostics());
         }
-        let cases = Cases::new(names.iter().map(String::as_bytes));
+        let cases = Cases::new(names.iter().map(|name| name.as_bytes()));
         (!cases.is_empty()).then(|| Arc::new(cases))
     }
 

@@ -31,8 +31,8 @@ pub(super) fn page(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Ar
     // In `stats scope`, `.` means the current proxy.
     let expand_scope = |name: &String| if name == "." { proxy.name.clone() } else { name.clone() };
     Some(Arc::new(Page {
-        uri: lines.uri.clone().unwrap_or_else(|| DEFAULT_URI.to_owned()),
-        realm: lines.realm.clone().unwrap_or_else(|| DEFAULT_REALM.to_owned()),
+        uri: lines.uri.clone().unwrap_or_else(|| DEFAULT_URI.into()),
+        realm: lines.realm.clone().unwrap_or_else(|| DEFAULT_REALM.into()),
         users: lines.auth.clone(),
         rules: Ruleset::compile(&lines.http_request, Kind::HttpRequest, context),
         admin,

@@ -156,7 +156,7 @@ fn health_check_host(kind: &CheckKind, steps: &[CheckStep]) -> Option<String> {
         _ => None,
     });
     let mut headers = sent.into_iter().chain(option).flat_map(|request| &request.headers);
-    let (_, value) = headers.find(|(name, _)| name.eq_ignore_ascii_case("host"))?;
+    let (_, value) = headers.find(|(name, _)| name.eq_ignore_ascii_case(b"host"))?;
     let [FormatPart::Text(host)] = &value.parts[..] else { return None };
     let port = host.rfind(':').filter(|&colon| !host[colon..].contains(']'));
     Some(host[..port.unwrap_or(host.len())].to_ascii_lowercase())

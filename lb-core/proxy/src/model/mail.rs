@@ -2,6 +2,7 @@
 //! control thread.
 
 use crate::model::plan::{Context, server_address};
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::{Severity, model};
 use lb_wire::net::ServerAddress;
 use parking_lot::Mutex;
@@ -20,9 +21,9 @@ const DEFAULT_LEVEL: u8 = 1;
 pub struct Mailbox {
     proxy: String,
     level: u8,
-    from: String,
-    to: String,
-    hostname: String,
+    from: ByteString,
+    to: ByteString,
+    hostname: ByteString,
     queues: Vec<Sender<Mail>>,
     pub mailers: Mutex<Vec<Mailer>>,
 }
@@ -38,9 +39,9 @@ pub struct Mailer {
 /// An email alert: HELO name, envelope addresses and text.
 #[derive(Clone, Debug)]
 pub struct Mail {
-    pub hello: String,
-    pub from: String,
-    pub to: String,
+    pub hello: ByteString,
+    pub from: ByteString,
+    pub to: ByteString,
     pub text: String,
 }
 
@@ -86,7 +87,7 @@ impl Mailbox {
             level: alert.level.unwrap_or(DEFAULT_LEVEL),
             from: from.clone(),
             to: to.clone(),
-            hostname: alert.myhostname.clone().unwrap_or_else(lb_wire::process::hostname),
+            hostname: alert.myhostname.clone().unwrap_or_else(|| lb_wire::process::hostname().into()),
             queues,
             mailers: Mutex::new(mailers),
         })

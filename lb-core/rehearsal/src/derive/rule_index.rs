@@ -264,7 +264,8 @@ impl<'a> RuleIndex<'a> {
         let lists = self.subject.config.userlists.iter().filter(|list| list.name == first_argument(fetch));
         let users: Vec<_> = lists.flat_map(|list| &list.users).collect();
         let with_cleartext = users.iter().filter(|user| user.insecure).take(MAX_PATTERNS);
-        let mut logins: Vec<Edit> = with_cleartext.map(|user| login(&user.name, &user.password)).collect();
+        let mut logins: Vec<Edit> =
+            with_cleartext.map(|user| login(user.name.display(), user.password.display())).collect();
         if logins.is_empty() && !users.is_empty() {
             logins.push((Field::Assumed(key(fetch)), Value::Whole("1".into())));
         }
@@ -446,19 +447,23 @@ impl<'a> RuleIndex<'a> {
         let target = |uri: &str| (Field::Target, Value::Whole(uri.into()));
         let mut edit_sets = Vec::new();
         if let Some(uri) = &proxy.monitor_uri {
-            edit_sets.push(vec![target(uri)]);
+            edit_sets.push(vec![target(uri.display())]);
         }
         if let Some(page) = &proxy.stats {
-            let uri = target(page.uri.as_deref().unwrap_or("/haproxy?stats"));
+            let uri = target(page.uri.as_ref().map_or("/haproxy?stats", |uri| uri.display()));
             edit_sets.push(vec![uri.clone()]);
-            edit_sets
-                .extend(page.auth.iter().map(|(user, password)| vec![uri.clone(), login(user, password)]));
+            edit_sets.extend(
+                page.auth
+                    .iter()
+                    .map(|(user, password)| vec![uri.clone(), login(user.display(), password.display())]),
+            );
         }
 
         if let Some(cookie) = &proxy.cookie {
-            let values = proxy.servers.iter().filter_map(|server| server.cookie.clone()).take(MAX_PATTERNS);
-            edit_sets
-                .extend(values.map(|value| vec![(Field::Cookie(cookie.name.clone()), Value::Whole(value))]));
+            let values = proxy.servers.iter().filter_map(|server| server.cookie.as_ref()).take(MAX_PATTERNS);
+            edit_sets.extend(values.map(|value| {
+                vec![(Field::Cookie(cookie.name.display().into()), Value::Whole(value.display().into()))]
+            }));
         }
 
         if proxy.servers.len() <= MAX_PATTERNS && proxy.servers.iter().any(|server| server.backup) {

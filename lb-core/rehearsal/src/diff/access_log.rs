@@ -190,8 +190,9 @@ fn listeners_by_name(subject: &Subject) -> HashMap<String, LogListener> {
 
 /// Returns the part of a request that each capture slot of `proxy` holds, or `None` where that cannot be determined.
 fn captures(proxy: &Proxy) -> Vec<Option<Field>> {
-    let mut fields =
-        Vec::from_iter(proxy.request_slots.iter().map(|slot| slot.name.as_deref().map(Field::header)));
+    let mut fields = Vec::from_iter(
+        proxy.request_slots.iter().map(|slot| slot.name.as_ref().map(|name| Field::header(name.display()))),
+    );
     for rule in proxy
         .http_request
         .iter()

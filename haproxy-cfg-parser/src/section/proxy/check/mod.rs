@@ -228,7 +228,7 @@ pub(crate) fn protocol_option(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_
 
     let kind = match name {
         "smtpchk" if matches!(first, "HELO" | "EHLO") && !second.is_empty() => {
-            CheckKind::Smtp(format!("{first} {second}"))
+            CheckKind::Smtp(format!("{first} {second}").into())
         }
         "smtpchk" => CheckKind::Smtp("HELO localhost".into()),
         "pgsql-check" if first == "user" && !second.is_empty() => CheckKind::PgSql(second.into()),

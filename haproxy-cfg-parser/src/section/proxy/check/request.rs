@@ -2,6 +2,7 @@
 
 use super::format;
 use super::step::value;
+use crate::ByteString;
 use crate::context::{Args, Cx};
 use crate::model::{CheckAction, CheckRequest, CheckStep, CheckText};
 
@@ -45,7 +46,7 @@ pub(super) fn send(cx: &mut Cx<'_>, args: &Args<'_>) -> Result<CheckStep, String
 fn add_header(cx: &mut Cx<'_>, request: &mut CheckRequest, name: &str, text: &str) -> Result<(), String> {
     let is_host = |name: &str| name.eq_ignore_ascii_case("host");
     if is_host(name)
-        && let Some((_, first)) = request.headers.iter().find(|(name, _)| is_host(name))
+        && let Some((_, first)) = request.headers.iter().find(|(name, _)| is_host(name.display()))
     {
         return Err(format!("'{name}' header already defined (previous value is '{}')", first.text));
     }
@@ -63,7 +64,7 @@ pub(super) fn from_option(cx: &mut Cx<'_>, args: &Args<'_>) -> Result<CheckReque
     let first = args.get(2);
     let second = args.get(3);
     let (method, uri) = if second.is_empty() { ("", first) } else { (first, second) };
-    let non_empty = |word: &str| (!word.is_empty()).then(|| word.to_owned());
+    let non_empty = |word: &str| (!word.is_empty()).then(|| ByteString::from(word));
     request.method = non_empty(method);
     request.uri = non_empty(uri).map(CheckText::Plain);
 

@@ -137,7 +137,7 @@ pub(crate) fn agent_send(
     name: &'static str,
     value: &str,
 ) -> OptionResult {
-    server.check.agent.send = Some(require_value(value, name, "a string")?);
+    server.check.agent.send = Some(require_value(value, name, "a string")?.into());
     Ok(())
 }
 

@@ -215,11 +215,11 @@ impl Html {
 
     /// Writes the scope filter and the links to other views.
     fn links(&self, out: &mut String) {
-        let uri = escaped(&self.page.uri);
+        let uri = escaped(self.page.uri.display());
         out.push_str("<section><h2>Display option</h2><form method=\"get\">");
         // Submitting a GET form replaces the query string, so repeat any query from `stats uri` as
         // hidden fields.
-        let query = self.page.uri.split_once('?').map_or("", |(_, query)| query);
+        let query = self.page.uri.display().split_once('?').map_or("", |(_, query)| query);
         for name in query.split('&').filter(|name| !name.is_empty()) {
             let _ = write!(out, "<input type=\"hidden\" name=\"{}\">", escaped(name));
         }
@@ -254,7 +254,7 @@ impl Html {
             Some(Outcome::Nothing | Outcome::Partial) => "fair",
             _ => "bad",
         };
-        let address = self.page.uri.clone() + &self.view.suffix();
+        let address = self.page.uri.display().to_owned() + &self.view.suffix();
         let _ = writeln!(
             out,
             "<p class=\"notice {class}\"><a href=\"{}\" title=\"Remove this message\">\u{d7}</a> {text}</p>",

@@ -41,7 +41,8 @@ fn parse_view(page: &Page, request: &Request) -> View {
 
 /// Builds the 303 redirect back to the page, with the result of a form submission in the URL.
 fn redirect_to_page(page: &Page, view: &View, outcome: Outcome) -> Message {
-    let location = format!("{};st={}{}", page.uri, outcome.code(), view.suffix());
+    let location =
+        [page.uri.as_bytes(), format!(";st={}{}", outcome.code(), view.suffix()).as_bytes()].concat();
     Message::new(303)
         .header("cache-control", "no-cache")
         .header("content-type", "text/plain")

@@ -173,7 +173,10 @@ fn describe_mailers(config: &Config, proxy: &Proxy) -> Option<Datum> {
         Address::Inet { host: Host::Name(name), ports, .. } => Some(format!("{name}:{}", ports.0)),
         _ => None,
     };
-    let hostname = alert.myhostname.clone().or_else(|| nix::unistd::gethostname().ok()?.into_string().ok());
+    let hostname = alert
+        .myhostname
+        .clone()
+        .or_else(|| Some(nix::unistd::gethostname().ok()?.into_encoded_bytes().into()));
 
     Some(Datum::record([
         ("track_server_health", proxy.checks.log.into()),
@@ -190,7 +193,7 @@ fn describe_mailers(config: &Config, proxy: &Proxy) -> Option<Datum> {
             ),
         ),
         ("mailservers_timeout", Datum::int(section.timeout.map_or(10_000, |timeout| timeout.as_millis()))),
-        ("smtp_hostname", hostname.into()),
+        ("smtp_hostname", hostname.as_deref().into()),
         ("smtp_from", alert.from.as_deref()?.into()),
         ("smtp_to", alert.to.as_deref()?.into()),
     ]))

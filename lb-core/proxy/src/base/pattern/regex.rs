@@ -73,6 +73,11 @@ impl Pattern {
         Ok(Self { source, ignore_case, quick: OnceLock::new(), thorough: OnceLock::new() })
     }
 
+    /// Like [`Self::new`], for a regex that need not be UTF-8.
+    pub fn from_bytes(source: &[u8], ignore_case: bool) -> Result<Self, String> {
+        Self::new(&haproxy_cfg_parser::raw::text(source), ignore_case)
+    }
+
     /// Returns whether the regex matches anywhere in the text.
     #[inline]
     pub(crate) fn is_match(&self, text: &[u8]) -> Result<bool, MatchError> {

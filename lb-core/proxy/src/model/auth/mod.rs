@@ -13,7 +13,6 @@ use crate::model::exchange::Exchange;
 use crate::model::plan::Context;
 use base64::Engine as _;
 use haproxy_cfg_parser::model::Userlist;
-use haproxy_cfg_parser::raw;
 use lb_wire::http::HeaderId;
 use lb_wire::http::header::list_element_end;
 use password::Password;
@@ -91,11 +90,11 @@ impl Users {
             let password = Password::compile(user, context)?;
             let mut groups = user.groups.clone();
             for (group, members) in &list.groups {
-                if members.contains(&user.name) {
+                if members.iter().any(|member| user.name == *member) {
                     groups.push(group.clone());
                 }
             }
-            users.insert((&*raw::bytes(&user.name)).into(), Entry { password, groups });
+            users.insert(user.name.as_bytes().into(), Entry { password, groups });
         }
 
         let list = Arc::new(Self { name: list.name.clone(), users });

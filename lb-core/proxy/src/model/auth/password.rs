@@ -4,7 +4,6 @@ use super::crypt::{Error, Hash, constant_time_eq};
 use super::password_cache;
 use crate::model::plan::Context;
 use haproxy_cfg_parser::model::User;
-use haproxy_cfg_parser::raw;
 use std::sync::Arc;
 
 /// Length of the longest password that is hashed, as in libxcrypt. The cost of SHA-crypt grows with its square.
@@ -22,13 +21,13 @@ pub(super) enum Password {
 impl Password {
     /// Parses a user's password. Fails if lb cannot compute its hash.
     pub(super) fn compile(user: &User, context: &mut Context<'_>) -> Result<Self, String> {
-        let name = &user.name;
-        let text = user.password.as_str();
+        let name = user.name.display();
+        let text = user.password.display();
         if text.is_empty() {
             return Ok(Self::None);
         }
         if user.insecure {
-            return Ok(Self::Clear((&*raw::bytes(text)).into()));
+            return Ok(Self::Clear(user.password.as_bytes().into()));
         }
 
         match Hash::parse(text) {

@@ -3,6 +3,7 @@
 use super::roster::Servers;
 use super::table::Table;
 use crate::model::server::Server;
+use haproxy_cfg_parser::ByteString;
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -12,8 +13,10 @@ use std::sync::atomic::Ordering;
 const DEFAULT_DRAWS: u32 = 2;
 
 /// Parses the argument of `random(DRAWS)`.
-pub(super) fn draws(args: &[String]) -> Result<u32, String> {
-    let Some(word) = args.first().filter(|word| !word.is_empty()) else { return Ok(DEFAULT_DRAWS) };
+pub(super) fn draws(args: &[ByteString]) -> Result<u32, String> {
+    let Some(word) = args.first().map(ByteString::display).filter(|word| !word.is_empty()) else {
+        return Ok(DEFAULT_DRAWS);
+    };
     match word.parse() {
         Ok(draws) if draws >= 1 => Ok(draws),
         _ => Err(format!("'balance random' : the number of draws must be at least 1, not '{word}'.")),

@@ -12,7 +12,7 @@ use std::collections::HashMap;
 fn balance(algorithm: &'static str, args: &[&str]) -> model::Balance {
     model::Balance {
         algorithm,
-        args: args.iter().map(ToString::to_string).collect(),
+        args: args.iter().map(|arg| (*arg).into()).collect(),
         expr: None,
         place: testing::place(),
     }

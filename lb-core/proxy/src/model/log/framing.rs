@@ -29,7 +29,7 @@ pub(super) fn header(framing: LogFraming, facility: u8, level: u8, identity: &Id
             date::push(second, DateFormat::Syslog, out);
             out.push(b' ');
             if framing == LogFraming::Rfc3164 {
-                out.extend_from_slice(identity.hostname.as_deref().unwrap_or("localhost").as_bytes());
+                out.extend_from_slice(identity.hostname.as_deref().unwrap_or(b"localhost"));
                 out.push(b' ');
             }
             out.extend_from_slice(identity.tag.as_bytes());
@@ -41,9 +41,9 @@ pub(super) fn header(framing: LogFraming, facility: u8, level: u8, identity: &Id
             write_priority(priority, out);
             out.extend_from_slice(b"1 ");
             write_precise_date(out);
-            for field in [identity.hostname.as_deref().unwrap_or("-"), &identity.tag] {
+            for field in [identity.hostname.as_deref().unwrap_or(b"-"), identity.tag.as_bytes()] {
                 out.push(b' ');
-                out.extend_from_slice(field.as_bytes());
+                out.extend_from_slice(field);
             }
             out.push(b' ');
             out.extend_from_slice(itoa::Buffer::new().format(process::facts().pid).as_bytes());

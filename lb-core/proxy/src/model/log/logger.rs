@@ -4,6 +4,7 @@ use super::framing;
 use super::step::Profile;
 use super::target::Target;
 use crate::model::plan::{Context, Plan};
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model::{Address, Global, LogFraming, LogTarget, Proxy};
 use lb_wire::process;
@@ -20,9 +21,9 @@ const DEFAULT_LENGTH: usize = 1024;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// Program name, set by `log-tag`.
-    pub tag: String,
+    pub tag: ByteString,
     /// Host name, set by `log-send-hostname`.
-    pub hostname: Option<String>,
+    pub hostname: Option<ByteString>,
 }
 
 impl Identity {
@@ -31,11 +32,11 @@ impl Identity {
     pub fn of(proxy: Option<&Proxy>, global: &Global) -> Self {
         let proxy_tag = proxy.and_then(|proxy| proxy.log_tag.clone());
         Self {
-            tag: proxy_tag.or_else(|| global.log_tag.clone()).unwrap_or_else(|| "haproxy".to_owned()),
+            tag: proxy_tag.or_else(|| global.log_tag.clone()).unwrap_or_else(|| "haproxy".into()),
             hostname: global
                 .log_send_hostname
                 .as_ref()
-                .map(|name| name.clone().unwrap_or_else(process::hostname)),
+                .map(|name| name.clone().unwrap_or_else(|| process::hostname().into())),
         }
     }
 

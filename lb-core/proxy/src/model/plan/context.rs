@@ -11,7 +11,7 @@ use crate::model::filter::FilterEntry;
 use crate::model::module;
 use crate::model::resolve::Resolvers;
 use crate::model::server::Server;
-use haproxy_cfg_parser::{Diagnostic, DiagnosticKind, Severity, SystemWorld, World, model, raw};
+use haproxy_cfg_parser::{Diagnostic, DiagnosticKind, Severity, SystemWorld, World, model};
 use lb_tls::Store;
 use lb_wire::http::HeaderKey;
 use std::collections::HashMap;
@@ -315,6 +315,6 @@ impl<'a> Context<'a> {
 fn compile_capture_slots(slots: &[model::CaptureSlot]) -> Vec<(Option<HeaderKey>, usize)> {
     slots
         .iter()
-        .map(|slot| (slot.name.as_ref().map(|name| HeaderKey::new(&raw::bytes(name))), slot.len as usize))
+        .map(|slot| (slot.name.as_ref().map(|name| HeaderKey::new(name)), slot.len as usize))
         .collect()
 }

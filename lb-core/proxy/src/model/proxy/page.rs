@@ -4,7 +4,7 @@ use crate::model::acl::Condition;
 use crate::model::auth::{self, constant_time_eq};
 use crate::model::exchange::{Cause, Exchange, Phase};
 use crate::model::rule::{Reply, Ruleset, error_reply};
-use haproxy_cfg_parser::raw;
+use haproxy_cfg_parser::ByteString;
 use lb_wire::http::{Method, Request};
 use std::sync::Arc;
 
@@ -17,11 +17,11 @@ pub(crate) const DEFAULT_REALM: &str = "HAProxy Statistics";
 #[derive(Debug)]
 pub struct Page {
     /// Request target prefix that selects the page (`stats uri`).
-    pub uri: String,
+    pub uri: ByteString,
     /// Realm for HTTP basic authentication (`stats realm`).
-    pub realm: String,
+    pub realm: ByteString,
     /// User names and passwords from `stats auth`. If empty, no authentication is required.
-    pub(crate) users: Vec<(String, String)>,
+    pub(crate) users: Vec<(ByteString, ByteString)>,
     /// Access rules from `stats http-request`.
     pub(crate) rules: Ruleset,
     /// `stats admin` conditions. If any is true, the request may modify servers.
@@ -57,7 +57,7 @@ impl Page {
     /// Returns the part of the request target that is compared with `stats uri`. That is the path and query
     /// if `stats uri` starts with `/`, and the whole target otherwise.
     pub fn target<'a>(&self, request: &'a Request) -> &'a [u8] {
-        if self.uri.starts_with('/') { request.path_and_query() } else { request.target() }
+        if self.uri.starts_with(b"/") { request.path_and_query() } else { request.target() }
     }
 
     /// Returns a 401 response if authentication is required and the request lacks valid
@@ -69,7 +69,8 @@ impl Page {
 
         exchange.count_tracked(&[(crate::base::table::Event::Error, 1)]);
         let message = error_reply(exchange, 401).as_ref().clone();
-        let message = message.header("www-authenticate", format!("Basic realm=\"{}\"", self.realm));
+        let message =
+            message.header("www-authenticate", [b"Basic realm=\"", self.realm.as_bytes(), b"\""].concat());
         Some(Reply { message: Arc::new(message), denied: false, cause: Cause::Local, phase: Phase::Request })
     }
 
@@ -79,7 +80,7 @@ impl Page {
         // Check every user, so that timing does not reveal a partial match.
         let mut is_valid = false;
         for (name, secret) in &self.users {
-            is_valid |= *raw::bytes(name) == *user && constant_time_eq(&raw::bytes(secret), &password);
+            is_valid |= name.as_bytes() == user && constant_time_eq(secret, &password);
         }
         is_valid
     }

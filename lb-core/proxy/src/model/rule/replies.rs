@@ -37,7 +37,7 @@ impl Replies {
                     let message = Message::new(*code)
                         .header("cache-control", "no-cache")
                         .header("content-length", "0")
-                        .header("location", url.as_str());
+                        .header("location", url.as_bytes());
                     custom.insert(*status, Payload::Fixed(Arc::new(message)));
                 }
                 ErrorPage::Section { name, statuses, .. } => {

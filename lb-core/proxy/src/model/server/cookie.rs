@@ -4,6 +4,7 @@
 use super::Server;
 use super::pool_state::ServerPool;
 use haproxy_cfg_parser::model::Proxy;
+use haproxy_cfg_parser::raw;
 use haproxy_cfg_parser::setting;
 use lb_wire::net::ServerAddress;
 use serde::{Deserialize, Serialize};
@@ -17,7 +18,7 @@ use xxhash_rust::xxh64::xxh64;
 pub struct DynamicCookie {
     /// Whether servers without a `cookie` get a value.
     pub is_enabled: bool,
-    /// The secret from which the values are derived.
+    /// The secret from which the values are derived, in the encoding of [`raw`].
     pub key: Option<String>,
 }
 
@@ -62,7 +63,7 @@ impl Server {
 /// Computes a dynamic cookie value exactly as HAProxy does, so that both send a client to the same
 /// server.
 fn dynamic_value(key: &str, address: SocketAddr) -> String {
-    let mut bytes = key.as_bytes().to_vec();
+    let mut bytes = raw::bytes(key).into_owned();
     match address.ip() {
         IpAddr::V4(ip) => bytes.extend(ip.octets()),
         IpAddr::V6(ip) => bytes.extend(ip.octets()),

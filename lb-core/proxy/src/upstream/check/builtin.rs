@@ -10,7 +10,6 @@ use crate::model::check::script::{
     Action, Code, Connect, Expect, ExpectPattern, ResponseParser, Send, Step, Text,
 };
 use haproxy_cfg_parser::model::CheckKind;
-use haproxy_cfg_parser::raw;
 
 /// Returns the steps of a built-in protocol check, or `None` for other kinds of check.
 pub(super) fn steps(kind: &CheckKind) -> Option<Vec<Step>> {
@@ -84,10 +83,10 @@ pub(super) fn steps(kind: &CheckKind) -> Option<Vec<Step>> {
 }
 
 /// Returns the steps of an agent check: send `agent-send` if set, then read the reply.
-pub(super) fn agent(agent_send: Option<&str>) -> Vec<Step> {
+pub(super) fn agent(agent_send: Option<&[u8]>) -> Vec<Step> {
     let mut actions = Vec::new();
     if let Some(text) = agent_send {
-        actions.push(send(&raw::bytes(text)));
+        actions.push(send(text));
     }
     actions.push(expect_parsed(protocol::agent, None));
 
@@ -140,7 +139,7 @@ pub(super) fn default_expect(pattern: ExpectPattern) -> Expect {
 }
 
 /// Returns the SMTP check (RFC 5321): read the greeting, send the hello, then QUIT.
-fn smtp(hello: &str) -> Option<Vec<Action>> {
+fn smtp(hello: &[u8]) -> Option<Vec<Action>> {
     let code = || Some(Code::Digits(3));
     let expect_2xx = |pattern: &str, min_recv, on_success| {
         Some(Action::Expect(Box::new(Expect {
@@ -161,7 +160,7 @@ fn smtp(hello: &str) -> Option<Vec<Action>> {
             ..default_expect(regex("^[0-9]{3}[ \r]", false)?)
         })),
         expect_2xx("^2[0-9]{2}[ \r]", Some(4), None)?,
-        send(format!("{hello}\r\n").as_bytes()),
+        send(&[hello, b"\r\n"].concat()),
         expect_2xx("^(2[0-9]{2}-[^\r]*\r\n)*2[0-9]{2}[ \r]", None, Some(Text::Line(4)))?,
         send(b"QUIT\r\n"),
         expect_2xx("^2[0-9]{2}[- \r]", Some(4), Some(Text::Line(4)))?,
@@ -169,23 +168,23 @@ fn smtp(hello: &str) -> Option<Vec<Action>> {
 }
 
 /// Builds a PostgreSQL protocol 3 startup message for `user`.
-fn pgsql_hello(user: &str) -> Vec<u8> {
+fn pgsql_hello(user: &[u8]) -> Vec<u8> {
     let length = u32::try_from(user.len() + 15).unwrap_or(u32::MAX);
-    [&length.to_be_bytes()[..], b"\x00\x03\x00\x00user\0", user.as_bytes(), b"\0\0"].concat()
+    [&length.to_be_bytes()[..], b"\x00\x03\x00\x00user\0", user, b"\0\0"].concat()
 }
 
 /// Builds a MySQL login packet without a password, followed by `COM_QUIT`. `is_pre_41` selects the
 /// pre-4.1 format.
-fn mysql_hello(user: &str, is_pre_41: bool) -> Vec<u8> {
+fn mysql_hello(user: &[u8], is_pre_41: bool) -> Vec<u8> {
     const PRE_41_HEAD: &[u8] = b"\x00\x80\x00\x00\x01";
-    mysql_packets(&[if is_pre_41 { PRE_41_HEAD } else { &MYSQL_41_HEAD }, user.as_bytes(), b"\0\0"].concat())
+    mysql_packets(&[if is_pre_41 { PRE_41_HEAD } else { &MYSQL_41_HEAD }, user, b"\0\0"].concat())
 }
 
 /// Builds a login packet that names its authentication plugin, because MySQL 8 has a different default.
-fn mysql8_hello(user: &str) -> Vec<u8> {
+fn mysql8_hello(user: &[u8]) -> Vec<u8> {
     let mut head = MYSQL_41_HEAD;
     head[2] = 0x08; // CLIENT_PLUGIN_AUTH
-    mysql_packets(&[&head, user.as_bytes(), b"\0\0mysql_native_password\0"].concat())
+    mysql_packets(&[&head, user, b"\0\0mysql_native_password\0"].concat())
 }
 
 /// Capability flags, maximum packet size, UTF-8 character set and 23 reserved bytes.
@@ -242,7 +241,7 @@ mod tests {
     /// Built-in checks must honour the `server` line's PROXY protocol and SOCKS settings.
     #[test]
     fn builtin_checks_use_the_server_connection_settings() {
-        let user = || "u".to_owned();
+        let user = || haproxy_cfg_parser::ByteString::from("u");
         for kind in [
             CheckKind::Smtp("EHLO a".into()),
             CheckKind::PgSql(user()),

@@ -17,7 +17,6 @@ use haproxy_cfg_parser::model::{
     self, CheckAction, CheckConnect, CheckExpect, CheckKind, CheckMatch, CheckPattern, CheckRequest,
     CheckStep, CheckText, Refusal,
 };
-use haproxy_cfg_parser::raw;
 use haproxy_cfg_parser::setting;
 use lb_tls::Protocols;
 use lb_wire::net::ServerAddress;
@@ -108,7 +107,7 @@ fn reject_tcp_only_options(lines: &[CheckStep], context: &mut Context<'_>) {
 }
 
 /// Compiles the agent check script, which sends `agent_send` first if given.
-pub(crate) fn agent(agent_send: Option<&str>) -> Script {
+pub(crate) fn agent(agent_send: Option<&[u8]>) -> Script {
     script_from_steps(builtin::agent(agent_send))
 }
 
@@ -263,7 +262,7 @@ fn compile_format(text: &model::LogFormat, context: &mut Context<'_>) -> Option<
 
 fn compile_template(text: &CheckText, context: &mut Context<'_>) -> Option<Template> {
     Some(match text {
-        CheckText::Plain(text) => Template::Bytes(raw::bytes(text).into_owned()),
+        CheckText::Plain(text) => Template::Bytes(text.to_vec()),
         CheckText::Format(text) => Template::Format(compile_format(text, context)?),
     })
 }
@@ -341,12 +340,12 @@ fn compile_request(config: &CheckRequest, send_state: bool, context: &mut Contex
     };
     let mut headers = Vec::with_capacity(config.headers.len());
     for (name, value) in &config.headers {
-        headers.push((name.to_ascii_lowercase().into_bytes(), compile_format(value, context)?));
+        headers.push((name.to_ascii_lowercase(), compile_format(value, context)?));
     }
     Some(Request {
-        method: config.method.as_deref().unwrap_or("OPTIONS").as_bytes().to_vec(),
+        method: config.method.as_deref().unwrap_or(b"OPTIONS").to_vec(),
         uri: template_or_empty(&config.uri, context)?,
-        version: config.version.as_deref().unwrap_or("HTTP/1.0").as_bytes().to_vec(),
+        version: config.version.as_deref().unwrap_or(b"HTTP/1.0").to_vec(),
         headers,
         body: template_or_empty(&config.body, context)?,
         send_state,
@@ -354,14 +353,16 @@ fn compile_request(config: &CheckRequest, send_state: bool, context: &mut Contex
 }
 
 fn compile_expect(config: &CheckExpect, line: &CheckStep, context: &mut Context<'_>) -> Option<Expect> {
-    let regex =
-        |text: &str, ignore_case: bool, context: &mut Context<'_>| match Pattern::new(text, ignore_case) {
-            Ok(regex) => Some(regex),
-            Err(reason) => {
-                context.error(&line.place, format!("'expect' : {reason}."));
-                None
-            }
-        };
+    let regex = |text: &[u8], ignore_case: bool, context: &mut Context<'_>| match Pattern::from_bytes(
+        text,
+        ignore_case,
+    ) {
+        Ok(regex) => Some(regex),
+        Err(reason) => {
+            context.error(&line.place, format!("'expect' : {reason}."));
+            None
+        }
+    };
     let matcher = |matcher: &CheckMatch, ignore_case: bool, context: &mut Context<'_>| {
         Some(match (matcher.method, &matcher.text) {
             ("reg", CheckText::Plain(text)) => Match::Regex(regex(text, ignore_case, context)?),
@@ -373,7 +374,7 @@ fn compile_expect(config: &CheckExpect, line: &CheckStep, context: &mut Context<
     };
 
     let pattern = match &config.pattern {
-        CheckPattern::Text(text) => ExpectPattern::Text(raw::bytes(text).into_owned()),
+        CheckPattern::Text(text) => ExpectPattern::Text(text.to_vec()),
         CheckPattern::Binary(bytes) => ExpectPattern::Binary(bytes.clone()),
         CheckPattern::Regex(text) => ExpectPattern::Regex(regex(text, false, context)?),
         CheckPattern::BinaryRegex(text) => ExpectPattern::BinaryRegex(regex(text, false, context)?),

@@ -3,6 +3,7 @@
 use super::compile::agent as agent_script;
 use crate::model::check::{CheckSpec, CheckTarget, Method};
 use crate::model::proxy::Backend;
+use haproxy_cfg_parser::raw;
 use lb_wire::net::ServerAddress;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ fn retarget(check: &Arc<CheckSpec>) -> Arc<CheckSpec> {
     }
     check.port = target.port.or(check.port);
     if let Some(text) = &target.send {
-        check.method = Method::Script(Arc::new(agent_script(Some(text))));
+        check.method = Method::Script(Arc::new(agent_script(Some(&raw::bytes(text)))));
     }
     Arc::new(check)
 }

@@ -46,7 +46,7 @@ fn cookie(line: &str) -> Cookie {
 
 fn servers() -> Vec<Arc<Server>> {
     testing::servers(&[1, 1, 0], |line| {
-        line.cookie = Some(line.name.replace('s', "c"));
+        line.cookie = Some(line.name.replace('s', "c").into());
         line.disabled = line.name == "s2";
     })
 }

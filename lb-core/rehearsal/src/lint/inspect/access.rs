@@ -138,7 +138,7 @@ impl Inspector<'_> {
             || !proxy.use_backend.is_empty()
             || self.layout.line(proxy, "default_backend").is_some();
         if has_routes
-            && page.uri.as_deref() == Some("/")
+            && page.uri.as_ref().is_some_and(|uri| uri == "/")
             && let Some(line) = self.layout.line(proxy, "stats uri")
         {
             self.report(

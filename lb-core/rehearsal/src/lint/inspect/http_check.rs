@@ -26,9 +26,11 @@ impl Inspector<'_> {
                 }
             };
 
-            let method = requests.iter().rev().find_map(|request| request.method.as_deref());
+            let method = requests.iter().rev().find_map(|request| request.method.as_ref());
             match &expect.pattern {
-                CheckPattern::Text(_) | CheckPattern::Regex(_) if method == Some("HEAD") => {
+                CheckPattern::Text(_) | CheckPattern::Regex(_)
+                    if method.is_some_and(|method| method == "HEAD") =>
+                {
                     self.report(
                         checks::FAILING_CHECK,
                         &step.place,
@@ -59,11 +61,13 @@ impl Inspector<'_> {
         let line =
             self.layout.line(proxy, "http-check send").or_else(|| self.layout.line(proxy, "option httpchk"));
         let Some(line) = line else { return };
-        let needs_host = requests.iter().any(|request| request.version.as_deref() == Some("HTTP/1.1"));
+        let needs_host = requests
+            .iter()
+            .any(|request| request.version.as_ref().is_some_and(|version| version == "HTTP/1.1"));
         let has_host = requests
             .iter()
             .flat_map(|request| &request.headers)
-            .any(|(name, _)| name.eq_ignore_ascii_case("host"));
+            .any(|(name, _)| name.eq_ignore_ascii_case(b"host"));
         if needs_host && !has_host {
             let reason = "An HTTP/1.1 request without a Host header gets status 400 (RFC 9112, 3.2). Add \
                           'http-check send hdr Host NAME'.";

@@ -216,8 +216,9 @@ fn wrong_header(line: &RuleLine<'_>) -> Option<&'static str> {
 
 fn is_forwarded_twice(line: &RuleLine<'_>, name: &str) -> bool {
     let Some(option) = &line.proxy.options.forwardfor else { return false };
-    let is_added =
-        line.proxy.mode == Mode::Http && !option.if_none && option.header.eq_ignore_ascii_case(name);
+    let is_added = line.proxy.mode == Mode::Http
+        && !option.if_none
+        && option.header.eq_ignore_ascii_case(name.as_bytes());
     is_added
         && line.condition.is_none()
         && written_value(line).is_some_and(|(_, format)| matches!(format.text.as_str(), "%[src]" | "%ci"))

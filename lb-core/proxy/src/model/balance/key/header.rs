@@ -1,18 +1,15 @@
 //! `balance hdr(NAME) [use_domain_only]`: hashes a header's first value.
 
 use super::Key;
-use haproxy_cfg_parser::raw;
 use lb_wire::http::header::list_elements;
 use lb_wire::http::{HeaderKey, Headers};
 
 /// Parses the header name and the optional `use_domain_only` modifier.
-pub(super) fn parse(args: &[&str]) -> Result<Key, String> {
+pub(super) fn parse(args: &[&[u8]]) -> Result<Key, String> {
     match args {
-        [] | [""] => Err("'balance hdr(name)' requires an http header field name.".to_owned()),
-        [name] => Ok(Key::Header { key: HeaderKey::new(&raw::bytes(name)), domain_only: false }),
-        [name, "use_domain_only"] => {
-            Ok(Key::Header { key: HeaderKey::new(&raw::bytes(name)), domain_only: true })
-        }
+        [] | [b""] => Err("'balance hdr(name)' requires an http header field name.".to_owned()),
+        [name] => Ok(Key::Header { key: HeaderKey::new(name), domain_only: false }),
+        [name, b"use_domain_only"] => Ok(Key::Header { key: HeaderKey::new(name), domain_only: true }),
         _ => Err("'balance hdr(name)' only accepts 'use_domain_only' modifier.".to_owned()),
     }
 }

@@ -11,6 +11,7 @@ pub(crate) use expression::log_key_of;
 
 use crate::base::hash::Function;
 use crate::model::exchange::Exchange;
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model;
 use lb_wire::http::{HeaderKey, Request};
 use lb_wire::rdp;
@@ -48,15 +49,16 @@ pub(super) enum Key {
 impl Key {
     /// Parses a hash-based `balance` directive to determine what it hashes, such as the URI or a header.
     pub(super) fn parse(line: &model::Balance, expr: Option<KeyFn>) -> Result<Self, String> {
-        let args: Vec<&str> = line.args.iter().map(String::as_str).collect();
+        let args: Vec<&[u8]> = line.args.iter().map(ByteString::as_bytes).collect();
         match line.algorithm {
             "source" => Ok(Self::Source),
-            "uri" => uri::UriOptions::parse(&args).map(Self::Uri),
+            "uri" => uri::UriOptions::parse(&Vec::from_iter(line.args.iter().map(ByteString::display)))
+                .map(Self::Uri),
             "url_param" => url_param::parse(&args).map(Self::UrlParam),
             "hdr" => header::parse(&args),
             "rdp-cookie" => {
-                let name = args.first().copied().filter(|name| !name.is_empty()).unwrap_or("mstshash");
-                Ok(Self::RdpCookie(name.as_bytes().to_vec()))
+                let name = args.first().copied().filter(|name| !name.is_empty()).unwrap_or(b"mstshash");
+                Ok(Self::RdpCookie(name.to_vec()))
             }
             "hash" | "log-hash" => expr
                 .map(Self::Expression)

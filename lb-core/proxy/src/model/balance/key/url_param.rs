@@ -1,13 +1,11 @@
 //! `balance url_param NAME`: hashes a parameter of the query string or of a posted form.
 
-use haproxy_cfg_parser::raw;
-
 /// Parses the parameter name from the arguments of `balance url_param`.
-pub(super) fn parse(args: &[&str]) -> Result<Vec<u8>, String> {
+pub(super) fn parse(args: &[&[u8]]) -> Result<Vec<u8>, String> {
     match args {
         [] => Err("'balance url_param' requires an URL parameter name.".to_owned()),
         // As in HAProxy, the body is searched with or without `check_post`.
-        [name] | [name, "check_post", ..] => Ok(raw::bytes(name).into_owned()),
+        [name] | [name, b"check_post", ..] => Ok(name.to_vec()),
         _ => Err("'balance url_param' only accepts check_post modifier.".to_owned()),
     }
 }

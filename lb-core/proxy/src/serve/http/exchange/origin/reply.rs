@@ -6,7 +6,6 @@ use crate::model::exchange::{Cause, Phase};
 use crate::model::rule::{Reply, error_reply};
 use crate::serve::http::exchange::{Run, Stop};
 use crate::upstream::selection::NoConnection;
-use haproxy_cfg_parser::raw;
 use std::sync::Arc;
 
 impl Run<'_> {
@@ -60,11 +59,11 @@ impl Run<'_> {
     /// Redirects the client to the selected server's `redir` prefix.
     pub(super) fn redirect_to_server(&mut self) -> Stop {
         let prefix = self.exchange.server.as_ref().and_then(|server| server.config.redir.as_deref());
-        let prefix = raw::bytes(prefix.filter(|prefix| *prefix != "/").unwrap_or_default());
+        let prefix = prefix.filter(|prefix| *prefix != b"/").unwrap_or_default();
         let message = Message::new(302)
             .header("cache-control", "no-cache")
             .body("")
-            .header("location", [&prefix, self.exchange.request.path_and_query()].concat());
+            .header("location", [prefix, self.exchange.request.path_and_query()].concat());
         let (cause, phase) = NoConnection::Redirected.termination();
         self.terminate(cause, phase);
         Stop::Reply(Arc::new(message))
