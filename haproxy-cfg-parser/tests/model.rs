@@ -165,7 +165,7 @@ fn log_formats_are_split_into_parts() {
         .parts
         .iter()
         .map(|part| match part {
-            FormatPart::Text(text) => format!("text {text}"),
+            FormatPart::Text(text) => format!("text {}", text.display()),
             FormatPart::Alias { name, flags, .. } => format!("alias {name} {}", flags.quote),
             FormatPart::Expr { expr, flags } => format!("expr {} {}", expr.text, flags.quote),
         })

@@ -88,7 +88,7 @@ fn constant_text(format: &LogFormat) -> Option<String> {
     let mut text = String::new();
     for part in &format.parts {
         let FormatPart::Text(literal) = part else { return None };
-        text.push_str(literal);
+        text.push_str(literal.display());
     }
     Some(text)
 }
@@ -176,6 +176,7 @@ fn check_upgrade_without_backend(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic
 fn check_use_server(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     for rule in &proxy.use_server {
         let [FormatPart::Text(name)] = &rule.target.parts[..] else { continue };
+        let name = name.display();
         if !has_server(proxy, name) {
             let title = format!("{} '{}'", proxy.kind.title(), proxy.name);
             diagnostics.push(alert(
@@ -220,7 +221,8 @@ fn check_rule_resolvers(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagno
     let rules = proxy.tcp_request_content.iter().chain(&proxy.http_request);
     for rule in rules.filter(|rule| rule.action.name == "do-resolve") {
         let Some(ActionArg::Str(name)) = rule.action.args.get(1) else { continue };
-        if name != "default" && !cx.named.contains(&("resolvers", name.clone())) {
+        let name = name.display();
+        if name != "default" && !cx.named.contains(&("resolvers", name.to_owned())) {
             let owner = &proxy.name;
             let text =
                 format!("Proxy '{owner}': Can't find resolvers section '{name}' for do-resolve action.");
@@ -288,7 +290,7 @@ fn check_tables(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     for rule in lists.into_iter().flatten().filter(|rule| rule.action.name == "track-sc") {
         let Some(ActionArg::Int(number)) = rule.action.args.first() else { continue };
         let table = match keyed_arg(rule, "table") {
-            Some(ActionArg::Str(table)) => table,
+            Some(ActionArg::Str(table)) => table.display(),
             _ => owner,
         };
         if !exists(table) {
@@ -367,6 +369,7 @@ pub(super) fn check_error_pages(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Ve
     let rules = proxy.http_request.iter().chain(&proxy.http_response).chain(&proxy.http_after_response);
     for rule in rules {
         let Some(ActionArg::Str(name)) = keyed_arg(rule, "errorfiles") else { continue };
+        let name = name.display();
         let Some(section) = find_section(name) else {
             let text = format!(
                 "Proxy '{owner}': unknown http-errors section '{name}' referenced by an http reply ."
@@ -410,7 +413,7 @@ pub(super) fn check_caches(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Dia
         if matches!(rule.action.name, "cache-use" | "cache-store")
             && let Some(ActionArg::Str(name)) = rule.action.args.first()
         {
-            check_cache(name, &rule.place);
+            check_cache(name.display(), &rule.place);
         }
     }
     for (words, place) in proxy.lines_of(setting::FILTER_CACHE) {

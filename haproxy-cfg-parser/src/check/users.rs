@@ -43,7 +43,7 @@ fn check_acl_groups(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic
             return;
         }
         let Some(Arg::Str(list)) = test.expr.fetch.args.first() else { return };
-        let Some(list) = cx.config.userlists.iter().find(|known| known.name == *list) else { return };
+        let Some(list) = cx.config.userlists.iter().find(|known| *list == known.name) else { return };
 
         if test.patterns.is_empty() && test.files.is_empty() {
             let message = format!("proxy {}: acl {name} http_auth_group(): no groups specified.", proxy.name);

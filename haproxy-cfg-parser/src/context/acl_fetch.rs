@@ -56,7 +56,7 @@ impl NamedAcls {
 fn names(fetch: &Call) -> impl Iterator<Item = &str> {
     let args = if fetch.name == "acl" { fetch.args.as_slice() } else { &[] };
     args.iter().filter_map(|arg| match arg {
-        Arg::Str(text) => Some(text.strip_prefix('!').unwrap_or(text)),
+        Arg::Str(text) => Some(text.display().strip_prefix('!').unwrap_or(text.display())),
         _ => None,
     })
 }

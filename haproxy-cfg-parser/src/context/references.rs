@@ -88,7 +88,7 @@ pub(crate) fn record(
         }
 
         let name = match args.get(index) {
-            Some(Arg::Str(name)) => name.clone(),
+            Some(Arg::Str(name)) => name.display().to_owned(),
             // An omitted optional argument is not a reference: for example, `sc0_conn_cnt()` uses whichever
             // table `track-sc0` selects.
             _ if index >= signature.required => continue,

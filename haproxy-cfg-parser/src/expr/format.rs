@@ -5,6 +5,7 @@ use super::sample::{check_availability, sample};
 use crate::context::Cx;
 use crate::language::format;
 use crate::model::{Class, FormatFlags, FormatPart, LogFormat};
+use crate::raw;
 
 /// Parses a log-format string.
 pub(crate) fn log_format(cx: &mut Cx<'_>, text: &str, site: ExprContext) -> Result<LogFormat, String> {
@@ -32,7 +33,7 @@ pub(crate) fn log_format(cx: &mut Cx<'_>, text: &str, site: ExprContext) -> Resu
             })?;
             check_availability(&typed, site)?;
             if arg.is_some() && (flags.json || flags.cbor) {
-                parts.push(FormatPart::Alias { name: "o".into(), flags, arg });
+                parts.push(FormatPart::Alias { name: "o".into(), flags, arg: arg.map(Into::into) });
             }
             parts.push(FormatPart::Expr { expr: typed.expr, flags });
             rest = tail;
@@ -77,7 +78,7 @@ pub(crate) fn log_format(cx: &mut Cx<'_>, text: &str, site: ExprContext) -> Resu
             }
         } else {
             flush(&mut literal, &mut parts, site);
-            parts.push(FormatPart::Alias { name: name.into(), flags, arg });
+            parts.push(FormatPart::Alias { name: name.into(), flags, arg: arg.map(Into::into) });
         }
         rest = tail;
     }
@@ -143,8 +144,8 @@ fn flush(literal: &mut String, parts: &mut Vec<FormatPart>, site: ExprContext) {
     }
 
     match parts.last_mut() {
-        Some(FormatPart::Text(last)) => last.push_str(&text),
-        _ => parts.push(FormatPart::Text(text)),
+        Some(FormatPart::Text(last)) => *last = [last.as_bytes(), &raw::bytes(&text)].concat().into(),
+        _ => parts.push(FormatPart::Text(text.into())),
     }
 }
 

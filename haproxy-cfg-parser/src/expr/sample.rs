@@ -5,6 +5,7 @@ use super::args::{self, ArgError};
 use crate::context::{Cx, references};
 use crate::language::{Signature, Type, converter, fetch};
 use crate::model::{Arg, Call, Class, Expr, VarName};
+use crate::raw;
 
 /// Conditions that may follow the variable name in `set-var`.
 pub(crate) const SET_VAR_CONDITIONS: [&str; 8] =
@@ -104,7 +105,7 @@ pub(super) fn sample_with_alias(
     })?;
     if call.name == "bool"
         && let Some(Arg::Str(text)) = call.args.first()
-        && !matches!(text.as_str(), "true" | "false" | "0" | "1")
+        && !matches!(text.display(), "true" | "false" | "0" | "1")
     {
         return Err(ExprError::InvalidValue(name.into(), "Expects 'true', 'false', '0' or '1'".into()));
     }
@@ -198,9 +199,10 @@ fn check_concat_variable(call: &Call) -> Result<(), String> {
         return Ok(());
     }
     let Some(Arg::Str(text)) = call.args.get(1) else { return Ok(()) };
+    let text = text.display();
     match VarName::parse(text) {
         Err(reason) if !text.is_empty() => {
-            Err(converter_arg_error("concat", ArgError::Variable(text.clone(), reason)))
+            Err(converter_arg_error("concat", ArgError::Variable(text.to_owned(), reason)))
         }
         _ => Ok(()),
     }
@@ -213,9 +215,12 @@ fn check_set_var_conditions(call: &Call) -> Result<(), String> {
     }
     for condition in call.args.iter().skip(1) {
         if let Arg::Str(text) = condition
-            && !SET_VAR_CONDITIONS.contains(&text.as_str())
+            && !SET_VAR_CONDITIONS.contains(&text.display())
         {
-            return Err(format!("invalid args in converter 'set-var' : unknown condition \"{text}\""));
+            return Err(format!(
+                "invalid args in converter 'set-var' : unknown condition \"{}\"",
+                text.display()
+            ));
         }
     }
     Ok(())
@@ -227,7 +232,7 @@ fn check_regsub_flags(call: &Call) -> Result<(), String> {
         return Ok(());
     }
     let Some(Arg::Str(flags)) = call.args.get(2) else { return Ok(()) };
-    match flags.chars().find(|flag| !matches!(flag, 'i' | 'g')) {
+    match flags.display().chars().find(|flag| !matches!(flag, 'i' | 'g')) {
         Some(flag) => Err(format!(
             "invalid args in converter 'regsub' : invalid regex flag '{flag}', only 'i' and 'g' are supported"
         )),
@@ -243,6 +248,7 @@ fn check_map_file(cx: &Cx<'_>, call: &Call) -> Result<(), String> {
     }
 
     let Some(Arg::Str(file)) = call.args.first() else { return Ok(()) };
+    let file = &*raw::text(file);
     let path = match file.split_once('@') {
         Some(("virt" | "opt", _)) => return Ok(()),
         Some(("file", path)) => path,

@@ -1,6 +1,7 @@
 //! Syntax trees of sample expressions, ACLs, conditions and log formats.
 
 use super::Place;
+use crate::ByteString;
 
 /// A sample expression: `fetch(args),converter(args),...` (manual 7.2, 7.3).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +31,7 @@ pub struct Call {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Arg {
     /// A string.
-    Str(String),
+    Str(ByteString),
     /// A signed integer.
     Int(i64),
     /// A time, in milliseconds.
@@ -44,7 +45,7 @@ pub enum Arg {
     /// A variable with its scope: `txn.name`.
     Var(VarName),
     /// A regular expression and whether it ignores case.
-    Regex(String, bool),
+    Regex(ByteString, bool),
     /// An argument left empty, like the second one in `f(1,,3)`.
     Absent,
 }
@@ -192,7 +193,7 @@ pub struct LogFormat {
 #[derive(Clone, Debug)]
 pub enum FormatPart {
     /// Literal text.
-    Text(String),
+    Text(ByteString),
     /// A log format alias with its flags, e.g. `%ci` or `%{+Q}r`.
     Alias {
         /// Name of the log format alias without `%`, e.g. `ci`.
@@ -201,7 +202,7 @@ pub enum FormatPart {
         flags: FormatFlags,
         /// The item's custom name, e.g. `client` in `%(client)ci`. If it has no custom name, this holds any
         /// words in `%{...}` that are not flags.
-        arg: Option<String>,
+        arg: Option<ByteString>,
     },
     /// A sample expression: `%[expr]`.
     Expr {

@@ -102,7 +102,7 @@ impl ServerLine {
     pub fn constant_sni(&self) -> Option<String> {
         let name = self.sni.as_ref()?;
         match (name.fetch.name, &name.fetch.args[..], &name.converters[..]) {
-            ("str", [super::Arg::Str(name)], []) => Some(name.clone()),
+            ("str", [super::Arg::Str(name)], []) => Some(name.display().to_owned()),
             _ => None,
         }
     }

@@ -1,6 +1,7 @@
 //! Rules, each consisting of an action, its arguments and an optional condition.
 
 use super::{Condition, Expr, LogFormat, Place, Proxy, VarName};
+use crate::ByteString;
 
 /// Type of a ruleset, which determines when its rules run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -117,7 +118,7 @@ pub struct Action {
 #[derive(Clone, Debug)]
 pub enum ActionArg {
     /// A literal string, such as a header name, realm or ID.
-    Str(String),
+    Str(ByteString),
     /// An integer.
     Int(i64),
     /// A time in milliseconds.
@@ -127,7 +128,7 @@ pub enum ActionArg {
     /// A sample expression.
     Expr(Expr),
     /// A regular expression.
-    Regex(String),
+    Regex(ByteString),
     /// A variable name.
     Var(VarName),
     /// A named argument with an optional value, e.g. `code 302` or `drop-query`.
@@ -135,7 +136,7 @@ pub enum ActionArg {
     /// Path and content of a file that the parser has read.
     File(String, Vec<u8>),
     /// A `hdr NAME FORMAT` argument of `return` or `deny`.
-    Header(String, LogFormat),
+    Header(ByteString, LogFormat),
 }
 
 impl ActionArg {

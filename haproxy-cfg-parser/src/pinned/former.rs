@@ -2,6 +2,7 @@
 
 use super::{hash, text_without};
 use crate::model::{FormatPart, LogFormat, ServerLine};
+use crate::raw;
 use crate::setting;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -37,7 +38,7 @@ fn revert_to_0_1(format: &mut LogFormat) {
     for part in &mut format.parts {
         if let FormatPart::Alias { name, arg, .. } = part
             && let Some(custom_name) = arg
-            && format.text.contains(&format!("%({custom_name}){name}"))
+            && format.text.contains(&format!("%({}){name}", raw::text(custom_name)))
         {
             *arg = None;
         }

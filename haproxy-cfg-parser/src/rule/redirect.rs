@@ -53,15 +53,14 @@ fn parse(reader: &mut Reader<'_, '_, '_>, parse_target: TargetParser) -> Parsed 
                 options.push(keyed("code", ActionArg::Int(code)));
             }
             "set-cookie" => {
-                options.push(keyed("set-cookie", ActionArg::Str(next_value(reader, "set-cookie")?)))
+                options.push(keyed("set-cookie", ActionArg::Str(next_value(reader, "set-cookie")?.into())))
             }
             "set-cookie-fmt" => {
                 let text = next_value(reader, "set-cookie-fmt")?;
                 options.push(keyed("set-cookie-fmt", ActionArg::Format(reader.log_format(&text)?)));
             }
-            "clear-cookie" => {
-                options.push(keyed("clear-cookie", ActionArg::Str(next_value(reader, "clear-cookie")?)))
-            }
+            "clear-cookie" => options
+                .push(keyed("clear-cookie", ActionArg::Str(next_value(reader, "clear-cookie")?.into()))),
             "drop-query" => options.push(ActionArg::Keyed("drop-query", None)),
             "append-slash" => options.push(ActionArg::Keyed("append-slash", None)),
             "keep-query" => options.push(ActionArg::Keyed("keep-query", None)),

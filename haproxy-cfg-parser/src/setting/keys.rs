@@ -7,7 +7,10 @@ use crate::model::{BindOptions, Global, Options, Proxy, ServerLine};
 /// Declares the keys of `$owner`, each with the kind of its argument and the effect of a repetition.
 macro_rules! keys {
     ($owner:ident in $scope:ident; $($name:ident: $kind:ty, $repetition:ident = $keyword:literal,)*) => {
-        $(pub const $name: Key<$scope, $kind, $repetition> = Key::new($keyword);)*
+        $(
+            #[doc = concat!("The keyword `", $keyword, "`.")]
+            pub const $name: Key<$scope, $kind, $repetition> = Key::new($keyword);
+        )*
 
         impl Keywords for $owner {
             const KEYWORDS: &[(&str, bool)] = &[$(($keyword, $repetition::ADDS)),*];

@@ -59,9 +59,9 @@ fn is_in_url(field: &Field) -> bool {
 }
 
 /// Returns the cache that `line` names, if its action is `action`.
-fn cache_name<'a>(line: &RuleLine<'a>, action: &str) -> Option<&'a String> {
+fn cache_name<'a>(line: &RuleLine<'a>, action: &str) -> Option<&'a str> {
     match line.args.first() {
-        Some(ActionArg::Str(name)) if line.subject == action => Some(name),
+        Some(ActionArg::Str(name)) if line.subject == action => Some(name.display()),
         _ => None,
     }
 }

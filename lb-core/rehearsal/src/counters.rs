@@ -113,10 +113,10 @@ pub(crate) fn record_preset(
 /// Returns whether `line` is a `track-sc` rule for `table`.
 fn tracks_in(line: &RuleLine<'_>, table: &Table) -> bool {
     let name = match line.args.iter().find_map(|arg| arg.keyed("table")) {
-        Some(ActionArg::Str(name)) => name,
+        Some(ActionArg::Str(name)) => name.display(),
         _ => &line.proxy.name,
     };
-    line.subject == "track-sc" && *name == table.spec.name
+    line.subject == "track-sc" && name == table.spec.name
 }
 
 /// Returns whether the key of a `track-sc` rule is new for every request or connection.

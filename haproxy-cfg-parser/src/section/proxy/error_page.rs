@@ -117,7 +117,7 @@ pub(crate) fn http_error(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 
     let place = cx.place.clone();
     let page = if let Some(ActionArg::Str(name)) = keyed("errorfiles") {
-        ErrorPage::Section { name: name.clone(), statuses: vec![status], place }
+        ErrorPage::Section { name: name.display().to_owned(), statuses: vec![status], place }
     } else if let Some(ActionArg::File(path, content)) = keyed("errorfile") {
         ErrorPage::File(ErrorFile { status, path: path.clone(), content: content.clone(), place })
     } else {

@@ -26,7 +26,7 @@ enum Search<'a> {
 }
 
 fn build(args: &Args<'_>, extract: Extract) -> Built {
-    let token = args.required(0)?.as_bytes().to_vec();
+    let token = args.required_bytes(0)?.to_vec();
     let occurrence = args.int(1)?.unwrap_or(0);
     with(token, move |token, exchange| {
         let peeked = exchange.peeked.as_deref()?;

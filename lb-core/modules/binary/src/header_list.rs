@@ -109,10 +109,10 @@ pub(crate) fn decode(mut rest: &[u8]) -> Option<Vec<(&[u8], &[u8])>> {
     }
 }
 
-fn keyed_text<'b>(build: &ActionBuilder<'b, '_>, key: &str) -> &'b str {
+fn keyed_bytes<'b>(build: &ActionBuilder<'b, '_>, key: &str) -> &'b [u8] {
     match build.keyed(key) {
         Some(ActionArg::Str(text)) => text,
-        _ => "",
+        _ => b"",
     }
 }
 
@@ -126,7 +126,7 @@ fn headers(kind: Kind, exchange: &mut Exchange) -> &mut Headers {
 
 /// Compiles `add-headers-bin` or `set-headers-bin`. `put` adds one header.
 fn insert(build: &mut ActionBuilder<'_, '_>, put: fn(&mut Headers, &HeaderKey, &[u8])) -> BuildResult {
-    let prefix = keyed_text(build, "prefix").as_bytes().to_vec();
+    let prefix = keyed_bytes(build, "prefix").to_vec();
     let kind = build.kind;
     let max_headers = build.context.config.global.tune.http_maxhdr.unwrap_or(DEFAULT_MAX_HEADERS);
 
@@ -158,10 +158,10 @@ fn insert(build: &mut ActionBuilder<'_, '_>, put: fn(&mut Headers, &HeaderKey, &
 
 /// Compiles `del-headers-bin`. Its list holds only names, and ends with an empty one.
 fn delete(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
-    let matches: fn(&[u8], &[u8]) -> bool = match keyed_text(build, "-m") {
-        "beg" => <[u8]>::starts_with,
-        "end" => <[u8]>::ends_with,
-        "sub" => |name, part| name.windows(part.len()).any(|window| window == part),
+    let matches: fn(&[u8], &[u8]) -> bool = match keyed_bytes(build, "-m") {
+        b"beg" => <[u8]>::starts_with,
+        b"end" => <[u8]>::ends_with,
+        b"sub" => |name, part| name.windows(part.len()).any(|window| window == part),
         _ => |name, pattern| name == pattern,
     };
     let kind = build.kind;

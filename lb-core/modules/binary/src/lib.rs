@@ -32,7 +32,7 @@ pub static MODULE: Module = Module {
         header_list::RESPONSE,
     ],
     converters: &[
-        convert("has_ctl", Bin, Bool, |args, _| control::build(args.text(0).unwrap_or_default())),
+        convert("has_ctl", Bin, Bool, |args, _| control::build(args.text(0)?.unwrap_or_default())),
         convert("eth.data", Bin, Bin, |_, _| part(|frame| frame.get(ethernet::header(frame)?.len()..))),
         convert("eth.dst", Bin, Bin, |_, _| part(|frame| frame.get(..6))),
         convert("eth.hdr", Bin, Bin, |_, _| part(ethernet::header)),

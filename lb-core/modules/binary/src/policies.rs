@@ -17,7 +17,7 @@ const CERTIFICATE_POLICIES: &[u8] = &[0x55, 0x1d, 0x20];
 /// Compiles `ssl_c_policies([OID])`. Without an argument it lists all policies. With one, it returns that policy if
 /// the certificate has it.
 pub(crate) fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
-    let requested = args.text(0).filter(|oid| !oid.is_empty()).map(str::to_owned);
+    let requested = args.text(0)?.filter(|oid| !oid.is_empty()).map(str::to_owned);
     if let Some(oid) = &requested
         && oid.split('.').any(|arc| arc.parse::<u128>().is_err())
     {

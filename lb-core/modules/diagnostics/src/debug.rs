@@ -13,8 +13,8 @@ const LEVEL_DEBUG: u8 = 7;
 
 /// Compiles `debug([PREFIX][,SINK])`.
 pub(crate) fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
-    let prefix = args.text(0).unwrap_or_default().to_owned();
-    let address = match args.text(1).filter(|name| !name.is_empty()).unwrap_or("buf0") {
+    let prefix = args.owned_bytes(0);
+    let address = match args.text(1)?.filter(|name| !name.is_empty()).unwrap_or("buf0") {
         "stdout" => Address::Standard(StandardStream::Stdout),
         "stderr" => Address::Standard(StandardStream::Stderr),
         name if context.rings.iter().any(|ring| ring.name == name) => Address::Ring(name.to_owned()),
@@ -35,10 +35,8 @@ pub(crate) fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     let logger = Logger::compile(&[target], identity, context).ok_or("cannot open the sink")?;
 
     with((prefix, logger), |(prefix, logger), input, _| {
-        logger.send(
-            LEVEL_DEBUG,
-            format!("[debug] {prefix}: type={} <{}>", type_name(&input), printable(&input)).as_bytes(),
-        );
+        let value = format!(": type={} <{}>", type_name(&input), printable(&input));
+        logger.send(LEVEL_DEBUG, &[b"[debug] ", prefix.as_slice(), value.as_bytes()].concat());
         Some(input)
     })
 }

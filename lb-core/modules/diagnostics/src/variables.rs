@@ -19,7 +19,8 @@ const DEFAULT_MAX_LEN: usize = 16_384;
 
 /// Compiles `dump_all_vars([SCOPE][,PREFIX][,DELIMITER])`.
 pub(crate) fn dump(args: &Args<'_>, context: &mut Context<'_>) -> Built {
-    let text = |index: usize| args.text(index).filter(|text| !text.is_empty());
+    let word = |index: usize| args.bytes(index).filter(|word| !word.is_empty());
+    let text = |index: usize| Some(word(index)?.display());
     let scopes: Vec<_> =
         SCOPES.into_iter().filter(|(name, _)| text(0).is_none_or(|expected| expected == *name)).collect();
     if scopes.is_empty()
@@ -28,7 +29,7 @@ pub(crate) fn dump(args: &Args<'_>, context: &mut Context<'_>) -> Built {
         return Err(format!("invalid scope '{name}', must be one of: sess, txn, req, res, proc"));
     }
     let prefix = text(1).unwrap_or_default().to_owned();
-    let delimiter = text(2).unwrap_or(", ").to_owned();
+    let delimiter = word(2).cloned().unwrap_or_else(|| ", ".into());
     let max_len = context.config.global.tune.bufsize.unwrap_or(DEFAULT_MAX_LEN);
 
     with((scopes, prefix, delimiter), move |(scopes, prefix, delimiter), exchange| {

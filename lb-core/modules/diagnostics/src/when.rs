@@ -32,16 +32,16 @@ pub(crate) fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
         }
     };
 
-    if args.text(1).is_some() {
+    if args.bytes(1).is_some() {
         return Err(format!("'{name}' takes no argument"));
     }
     with((), move |(), input, exchange| (holds(exchange) == expected).then_some(input))
 }
 
 fn on_acl(args: &Args<'_>, expected: bool, context: &mut Context<'_>) -> Built {
-    let name = args.text(1).ok_or("'acl' requires the name of an ACL")?;
+    let name = args.text(1)?.ok_or("'acl' requires the name of an ACL")?;
     let call = model::Expr {
-        fetch: Call { name: "acl", args: vec![Arg::Str(name.to_owned())] },
+        fetch: Call { name: "acl", args: vec![Arg::Str(name.into())] },
         converters: Vec::new(),
         text: format!("acl({name})"),
         place: context.here.clone(),

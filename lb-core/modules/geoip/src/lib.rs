@@ -13,7 +13,7 @@ mod verify;
 mod watch;
 
 use field::Field;
-use haproxy_cfg_parser::{SystemWorld, World, raw};
+use haproxy_cfg_parser::{SystemWorld, World};
 use lb_proxy::base::privileged::{Grants, Operation};
 use lb_proxy::base::sample::{Sample, Type};
 use lb_proxy::model::module::{Module, TaskSpec};
@@ -41,13 +41,13 @@ pub static MODULE: Module = Module {
 /// Compiles `geoip(FILE,FIELD[,DEFAULT])`.
 fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     let usage = "expects a file, a field such as 'country.iso_code', and optionally a default value";
-    let file = args.text(0).ok_or(usage)?;
-    let field = args.text(1).ok_or(usage)?;
-    if args.text(3).is_some() {
+    let file = args.text(0)?.ok_or(usage)?;
+    let field = args.text(1)?.ok_or(usage)?;
+    if args.bytes(3).is_some() {
         return Err(usage.into());
     }
     let field = Field::parse(field)?;
-    let default = args.text(2).map(|text| raw::bytes(text).to_vec());
+    let default = args.bytes(2).map(|text| text.to_vec());
 
     let registry = context.modules.get::<Registry>().ok_or("only a proxy's lines can use this converter")?;
     let place = context.here.clone();

@@ -28,15 +28,17 @@ impl Variables {
 }
 
 fn error(args: &Args<'_>, _: &mut Context<'_>) -> Built {
-    if args.text(0).is_some_and(|text| !text.is_empty()) {
+    if args.bytes(0).is_some_and(|text| !text.is_empty()) {
         return Err("takes no arguments".into());
     }
     with(Variables::declare()?.error, |variable, exchange| exchange.var(*variable))
 }
 
 fn claim(args: &Args<'_>, _: &mut Context<'_>) -> Built {
-    let path: Vec<String> =
-        (0..args.list.len()).filter_map(|index| args.text(index)).map(str::to_owned).collect();
+    let path: Vec<String> = (0..args.list.len())
+        .filter_map(|index| args.bytes(index))
+        .map(|name| name.display().to_owned())
+        .collect();
     if path.is_empty() || path.iter().any(String::is_empty) {
         return Err("expects the name of a claim, as in 'jwt.claim(sub)'".into());
     }

@@ -106,5 +106,5 @@ fn refers_to(expr: &Expr, acls: &HashSet<&str>) -> bool {
             .fetch
             .args
             .iter()
-            .any(|arg| matches!(arg, Arg::Str(name) if acls.contains(name.trim_start_matches('!'))))
+            .any(|arg| matches!(arg, Arg::Str(name) if acls.contains(name.display().trim_start_matches('!'))))
 }

@@ -43,7 +43,7 @@ struct Definition {
 
 pub(crate) fn build(line: &FilterLine<'_>, context: &mut Context<'_>) -> Option<Box<dyn Filter>> {
     let (name, args) = line.args.split_first()?;
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let args: Vec<_> = args.iter().map(|arg| arg.as_str().into()).collect();
     let constructor = match Callback::bind(context, "filter", name, "", &args) {
         Ok(constructor) => constructor,
         Err(reason) => {

@@ -67,8 +67,8 @@ pub(crate) fn session_timeout(context: &Context<'_>) -> Option<Duration> {
 
 impl ScriptFunction {
     fn for_sample(kind: &'static str, args: &Args<'_>, context: &Context<'_>) -> Result<Self, String> {
-        let words: Vec<&str> =
-            (1..args.list.len()).map(|index| args.text(index).unwrap_or_default()).collect();
+        let words: Vec<_> =
+            (1..args.list.len()).map(|index| args.bytes(index).cloned().unwrap_or_default()).collect();
         let callback = Callback::bind(context, kind, args.required(0)?, "", &words)?;
         Ok(Self {
             callback,
@@ -117,7 +117,8 @@ fn build_action(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
         Kind::HttpResponse => "http-res",
         _ => "http-after-res",
     };
-    let words: Vec<&str> = (1..build.args.len()).map(|index| build.text(index).unwrap_or_default()).collect();
+    let words: Vec<_> =
+        (1..build.args.len()).map(|index| build.bytes(index).cloned().unwrap_or_default()).collect();
     let callback = Callback::bind(build.context, "action", build.text(0)?, ruleset, &words)?;
     let call = Call::new(
         build.context,

@@ -13,6 +13,7 @@ use crate::shared::Shared;
 use crate::status::Results;
 use crate::sys::{self, PRELUDE_PREFIX};
 use crate::value::Datum;
+use haproxy_cfg_parser::ByteString;
 use lb_proxy::model::module::scripted::ScriptNeeds;
 use lb_proxy::model::plan::Context;
 use lb_wire::thread::{self, Label};
@@ -147,7 +148,7 @@ impl Callback {
         kind: &str,
         name: &str,
         usage: &str,
-        args: &[&str],
+        args: &[ByteString],
     ) -> Result<Self, String> {
         let unknown = || format!("unknown Lua {kind} '{name}'");
         let scripts = context.modules.get::<Scripts>().ok_or_else(unknown)?;
@@ -156,7 +157,7 @@ impl Callback {
 
         let mut functions = Vec::new();
         for vm in &scripts.vms {
-            let args = Datum::list(args.iter().map(|arg| Datum::from(*arg)));
+            let args = Datum::list(args.iter().map(|arg| Datum::from(arg.as_bytes())));
             let results =
                 vm.call("bind", vec![kind.into(), short_name.into(), usage.into(), is_http.into(), args])?;
             match results.front() {

@@ -76,7 +76,7 @@ fn build(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
 
     for index in (1..build.args.len()).step_by(2) {
         let option = build.text(index)?;
-        rule.set(option, build.text(index + 1).unwrap_or_default())?;
+        rule.set(option, build.bytes(index + 1).map_or("", |value| value.display()))?;
     }
     // Record that the backend is in use. The empty string means that no particular server is referenced.
     build.context.referred.push((rule.backend.clone(), String::new()));

@@ -561,12 +561,12 @@ fn use_server(
 ) -> Option<UseServer> {
     let condition = condition(rule.condition.as_ref(), context, Place::HttpRequestBackend).ok()?;
     let target = match &rule.target.parts[..] {
-        [FormatPart::Text(name)] => match servers.iter().find(|server| server.name == *name) {
+        [FormatPart::Text(name)] => match servers.iter().find(|server| *name == server.name) {
             Some(server) => Ok(Arc::clone(server)),
             None => {
                 context.error(
                     &rule.place,
-                    format!("unable to find server '{name}' referenced in a 'use-server' rule."),
+                    format!("unable to find server '{}' referenced in a 'use-server' rule.", name.display()),
                 );
                 return None;
             }

@@ -196,7 +196,7 @@ fn compile_use_backend(rule: &model::UseBackend, context: &mut Context<'_>) -> O
     let condition = condition(rule.condition.as_ref(), context, Place::HttpRequestFrontend).ok()?;
     let target = match &rule.target.parts[..] {
         [] => SwitchTarget::Fixed(OnceLock::new(), String::new()),
-        [FormatPart::Text(name)] => SwitchTarget::Fixed(OnceLock::new(), name.clone()),
+        [FormatPart::Text(name)] => SwitchTarget::Fixed(OnceLock::new(), name.display().to_owned()),
         _ => SwitchTarget::Computed(Format::compile(&rule.target, context, Place::HttpRequestFrontend)?),
     };
     Some(Switch { condition, target })

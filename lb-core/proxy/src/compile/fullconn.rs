@@ -24,7 +24,7 @@ pub(super) fn targets(proxy: &Proxy) -> HashSet<&str> {
     let itself = proxy.kind.is_backend().then_some(proxy.name.as_str());
     let default = proxy.default_backend.as_ref().map(|(name, _)| name.as_str()).or(itself);
     let rule_targets = proxy.use_backend.iter().filter_map(|rule| match &rule.target.parts[..] {
-        [FormatPart::Text(name)] => Some(name.as_str()),
+        [FormatPart::Text(name)] => Some(name.display()),
         _ => None,
     });
     rule_targets.chain(default).collect()

@@ -111,6 +111,7 @@ pub(super) fn referred_by_acls(config: &Config) -> Vec<(String, String)> {
             if fetch.name.starts_with("srv_")
                 && let Some(model::Arg::Str(text)) = fetch.args.first()
             {
+                let text = text.display();
                 let (backend, server) = text.split_once('/').unwrap_or((&proxy.name, text));
                 servers.push((backend.to_owned(), server.to_owned()));
             }

@@ -158,6 +158,7 @@ fn health_check_host(kind: &CheckKind, steps: &[CheckStep]) -> Option<String> {
     let mut headers = sent.into_iter().chain(option).flat_map(|request| &request.headers);
     let (_, value) = headers.find(|(name, _)| name.eq_ignore_ascii_case(b"host"))?;
     let [FormatPart::Text(host)] = &value.parts[..] else { return None };
+    let host = host.display();
     let port = host.rfind(':').filter(|&colon| !host[colon..].contains(']'));
     Some(host[..port.unwrap_or(host.len())].to_ascii_lowercase())
 }

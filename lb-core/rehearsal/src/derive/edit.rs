@@ -54,7 +54,7 @@ pub(crate) enum Value {
 pub(crate) type Edit = (Field, Value);
 
 pub(crate) fn first_argument(call: &Call) -> String {
-    if let Some(Arg::Str(text)) = call.args.first() { text.clone() } else { String::new() }
+    if let Some(Arg::Str(text)) = call.args.first() { text.display().to_owned() } else { String::new() }
 }
 
 impl Field {

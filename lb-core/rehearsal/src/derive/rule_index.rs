@@ -93,7 +93,7 @@ fn embed_for_converters(expr: &Expr, value: Value) -> Value {
     };
     let [Arg::Int(index @ 2..=32), Arg::Str(separators), ..] = &call.args[..] else { return value };
     let (Value::Whole(text) | Value::Prefix(text) | Value::Suffix(text)) = &value else { return value };
-    let separator = separators.get(..1).unwrap_or_default();
+    let separator = separators.display().get(..1).unwrap_or_default();
     // The first field of a path is empty.
     let empty_fields = if call.name == "field" && separator == "/" { 1 } else { 0 };
     let count = *index as usize - 1 - empty_fields;
@@ -409,9 +409,9 @@ impl<'a> RuleIndex<'a> {
                 if action.ends_with("-header") || action == "replace-value" =>
             {
                 if line.keyword == "http-request" {
-                    Field::header(name)
+                    Field::header(name.display())
                 } else {
-                    Field::ResponseHeader(name.clone())
+                    Field::ResponseHeader(name.display().to_owned())
                 }
             }
             _ => return edits,
@@ -420,7 +420,7 @@ impl<'a> RuleIndex<'a> {
         let pattern = line
             .args
             .iter()
-            .find_map(|arg| if let ActionArg::Regex(text) = arg { Some(text.as_str()) } else { None });
+            .find_map(|arg| if let ActionArg::Regex(text) = arg { Some(text.display()) } else { None });
         edits.extend(
             values_around("reg", pattern.unwrap_or("x"))
                 .into_iter()

@@ -34,7 +34,7 @@ pub(super) fn passing(args: &[ActionArg]) -> Vec<Edit> {
 fn values<'a>(args: &'a [ActionArg], option: &str) -> Vec<&'a str> {
     args.chunks(2)
         .filter_map(|pair| match pair {
-            [ActionArg::Str(name), ActionArg::Str(value)] if name == option => Some(value.as_str()),
+            [ActionArg::Str(name), ActionArg::Str(value)] if name == option => Some(value.display()),
             _ => None,
         })
         .collect()

@@ -71,7 +71,7 @@ impl<'a> Linter<'a> {
             return true;
         }
         let is_host =
-            matches!(rule.args.first(), Some(ActionArg::Str(name)) if name.eq_ignore_ascii_case("host"));
+            matches!(rule.args.first(), Some(ActionArg::Str(name)) if name.eq_ignore_ascii_case(b"host"));
         let is_addition =
             matches!(rule.subject, "add-header" | "set-header" | "set-var" | "capture" | "track-sc");
         let reads_additions = self.reads(reader, |expr| {

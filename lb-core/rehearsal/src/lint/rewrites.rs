@@ -19,7 +19,7 @@ const MAX_REDIRECTS: usize = 10;
 fn changes_sample(line: &RuleLine<'_>, expr: &Expr) -> bool {
     match (Field::from_fetch(&expr.fetch), line.args.first()) {
         (Some(Field::Path | Field::Target | Field::Base), _) => is_url_rewrite(line),
-        (Some(Field::Host), Some(ActionArg::Str(name))) => name.eq_ignore_ascii_case("host"),
+        (Some(Field::Host), Some(ActionArg::Str(name))) => name.eq_ignore_ascii_case(b"host"),
         _ => false,
     }
 }
@@ -222,7 +222,7 @@ impl<'a> Linter<'a> {
 /// Returns the directory with which the regular expression of a rewrite starts.
 fn literal_prefix<'a>(line: &RuleLine<'a>) -> Option<&'a str> {
     let ActionArg::Regex(regex) = line.args.first()? else { return None };
-    Some(leading_directory(regex))
+    Some(leading_directory(regex.display()))
 }
 
 fn leading_directory(regex: &str) -> &str {

@@ -102,6 +102,7 @@ impl<'a> Linter<'a> {
         let Some(ActionArg::Str(name)) = line.args.first() else {
             return None;
         };
+        let name = name.display();
         if !is_identity_header(name) || base.request.source.is_some() {
             return None;
         }

@@ -51,8 +51,11 @@ pub(crate) fn is_guard(name: &str, args: &[ActionArg]) -> bool {
 fn stand_in_action(rule: &Rule, kind: Kind, real: &mut dyn FnMut() -> BuildResult) -> BuildResult {
     let name = rule.action.name;
     let place = rule.place.clone();
-    let first_argument =
-        if let Some(ActionArg::Str(word)) = rule.action.args.first() { word.clone() } else { String::new() };
+    let first_argument = if let Some(ActionArg::Str(word)) = rule.action.args.first() {
+        word.display().to_owned()
+    } else {
+        String::new()
+    };
     match name {
         _ if SKIPPED_ACTIONS.contains(&name) => act((), |(), _| Verdict::Continue),
         "track-sc" => tracking_action(rule, real()?),

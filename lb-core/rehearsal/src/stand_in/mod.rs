@@ -41,7 +41,7 @@ pub(crate) fn key(call: &Call) -> String {
         .iter()
         .filter_map(|arg| {
             Some(match arg {
-                Arg::Str(text) | Arg::Regex(text, _) => text.clone(),
+                Arg::Str(text) | Arg::Regex(text, _) => text.display().to_owned(),
                 Arg::Int(number) => number.to_string(),
                 Arg::Time(number) | Arg::Size(number) => number.to_string(),
                 Arg::Ip(ip) | Arg::Mask(ip) => ip.to_string(),

@@ -194,7 +194,7 @@ fn authenticates_locally(config: &Config, proxy: &Proxy) -> bool {
     let mut rules = proxy.http_request.iter().filter(|rule| rule.action.name == "forward-auth");
     rules.any(|rule| {
         let Some(ActionArg::Str(name)) = rule.action.args.first() else { return true };
-        let mut backends = config.proxies.iter().filter(|backend| backend.name == *name);
+        let mut backends = config.proxies.iter().filter(|backend| *name == backend.name);
         backends.any(|backend| config.proxies.iter().any(|frontend| may_connect(backend, frontend)))
     })
 }

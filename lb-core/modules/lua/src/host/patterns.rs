@@ -38,10 +38,7 @@ impl MapHandle {
             .ok_or("'new' doesn't support this match mode.")?;
         // The converter reads the file and registers it, so that the runtime API can edit it.
         let row = converter::row(&format!("map_{matcher}")).ok_or("unknown match mode")?;
-        (row.build)(
-            &fetch::Args { list: &[Arg::Str(file.to_owned())], place: Place::Configuration },
-            context,
-        )?;
+        (row.build)(&fetch::Args { list: &[Arg::Str(file.into())], place: Place::Configuration }, context)?;
 
         let reference =
             context.references.find(file).ok_or_else(|| format!("cannot load the map '{file}'"))?;

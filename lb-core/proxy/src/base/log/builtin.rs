@@ -59,7 +59,7 @@ fn parts(text: &'static str) -> Vec<FormatPart> {
     let mut default_quote = false;
     for (index, piece) in text.split('%').enumerate() {
         if index == 0 {
-            parts.push(FormatPart::Text(piece.to_owned()));
+            parts.push(FormatPart::Text(piece.into()));
             continue;
         }
 
@@ -71,7 +71,7 @@ fn parts(text: &'static str) -> Vec<FormatPart> {
 
         if let Some((expr, literal)) = rest.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             parts.push(FormatPart::Expr { expr: expression(expr), flags });
-            parts.push(FormatPart::Text(literal.to_owned()));
+            parts.push(FormatPart::Text(literal.into()));
             continue;
         }
 
@@ -82,7 +82,7 @@ fn parts(text: &'static str) -> Vec<FormatPart> {
         } else {
             parts.push(FormatPart::Alias { name: name.to_owned(), flags, arg: None });
         }
-        parts.push(FormatPart::Text(literal.to_owned()));
+        parts.push(FormatPart::Text(literal.into()));
     }
     parts
 }

@@ -5,15 +5,14 @@ use crate::base::table::Event;
 use crate::model::rule::action::{ActionSpec, act, action};
 use crate::model::rule::{Reply, Verdict, error_reply};
 use haproxy_cfg_parser::model::ActionArg;
-use haproxy_cfg_parser::raw;
 use std::sync::Arc;
 
 pub(super) const ROWS: &[ActionSpec] = &[action("auth", REQUEST, |build| {
     let realm = match build.keyed("realm") {
-        Some(ActionArg::Str(realm)) => realm.clone(),
-        _ => build.context.proxy.map(|proxy| proxy.name.clone()).unwrap_or_default(),
+        Some(ActionArg::Str(realm)) => realm.as_bytes(),
+        _ => build.context.proxy.map(|proxy| proxy.name.as_bytes()).unwrap_or_default(),
     };
-    let challenge = raw::bytes(&format!("Basic realm=\"{realm}\"")).into_owned();
+    let challenge = [b"Basic realm=\"", realm, b"\""].concat();
 
     act((challenge, build.kind), |(challenge, kind), exchange| {
         // With `option http-use-proxy-header`, a request addressed to a forward proxy (its target is

@@ -122,7 +122,7 @@ fn track(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let counter = usize::try_from(*number).map_err(|_| Error::from("invalid track-sc number"))?;
     let proxy_name = build.context.proxy.map(|proxy| proxy.name.clone()).unwrap_or_default();
     let name = match build.keyed("table") {
-        Some(ActionArg::Str(name)) => name.clone(),
+        Some(ActionArg::Str(name)) => name.display().to_owned(),
         _ => proxy_name.clone(),
     };
 

@@ -4,12 +4,11 @@ use super::REQUEST;
 use crate::model::plan::MessageLimits;
 use crate::model::rule::action::{ActionSpec, act, action, with_text};
 use crate::model::rule::{Kind, Verdict, Wait};
-use haproxy_cfg_parser::raw;
 use lb_wire::http::{HeaderKey, Version, header};
 
 pub(super) const ROWS: &[ActionSpec] = &[action("early-hint", REQUEST, |build| {
-    let name = raw::bytes(build.text(0)?);
-    if !header::is_token(&name) {
+    let name = build.bytes(0)?;
+    if !header::is_token(name) {
         return Err("the header name contains an invalid character".into());
     }
 
@@ -19,7 +18,7 @@ pub(super) const ROWS: &[ActionSpec] = &[action("early-hint", REQUEST, |build| {
     let is_last = !next.is_some_and(|rule| rule.action.name == "early-hint" && rule.condition.is_none());
     let max_size = MessageLimits::new(&build.context.config.global.tune).bufsize as u64;
 
-    act((HeaderKey::new(&name), build.format(1)?), move |(name, format), exchange| {
+    act((HeaderKey::new(name), build.format(1)?), move |(name, format), exchange| {
         with_text(format, exchange, |value, exchange| {
             let response = &mut exchange.response;
             if response.status != 103 {

@@ -48,10 +48,10 @@ pub(super) const ROWS: &[ActionSpec] = &[
         let Some(ActionArg::Int(status)) = build.args.first() else { return Err("missing status".into()) };
         let status = u16::try_from(*status).map_err(|_| Error::from("the status is out of range"))?;
         let reason = match build.keyed("reason") {
-            Some(ActionArg::Str(text)) => text.clone(),
-            _ => lb_wire::http::reason::reason(status).to_owned(),
+            Some(ActionArg::Str(text)) => text.as_bytes(),
+            _ => lb_wire::http::reason::reason(status).as_bytes(),
         };
-        act((status, raw::bytes(&reason).into_owned()), |(status, reason), exchange| {
+        act((status, reason.to_vec()), |(status, reason), exchange| {
             exchange.response.set_status(*status, reason);
             Verdict::Continue
         })
@@ -59,12 +59,8 @@ pub(super) const ROWS: &[ActionSpec] = &[
 ];
 
 fn key(build: &ActionBuilder<'_, '_>) -> Result<HeaderKey, Error> {
-    let name = build.text(0)?;
-    if name.is_empty() {
-        Err("the header name is empty".into())
-    } else {
-        Ok(HeaderKey::new(&raw::bytes(name)))
-    }
+    let name = build.bytes(0)?;
+    if name.is_empty() { Err("the header name is empty".into()) } else { Ok(HeaderKey::new(name)) }
 }
 
 /// Makes a `set-header` action that passes a claim to the server remove the client's other spellings of the name, and
@@ -93,9 +89,9 @@ fn is_same_for_cgi(name: &[u8], key: &HeaderKey) -> bool {
 
 /// Compiles `del-header NAME [-m METHOD]`.
 fn del_header(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
-    let name = build.text(0)?;
+    let name = &*raw::text(build.bytes(0)?);
     let method = match build.keyed("-m") {
-        Some(ActionArg::Str(method)) if method != "str" => method.as_str(),
+        Some(ActionArg::Str(method)) if method != "str" => method.display(),
         _ => {
             return act((key(build)?, build.kind), |(key, kind), exchange| {
                 headers(*kind, exchange).remove(key);
@@ -126,7 +122,7 @@ fn del_header(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
 /// each header line, and `replace-value` against each comma-separated element. A matching line or element is
 /// replaced entirely by FORMAT, which may refer to capture groups.
 fn replace(build: &mut ActionBuilder<'_, '_>, per_element: bool) -> BuildResult {
-    let pattern = Pattern::new(build.text(1)?, false)?;
+    let pattern = Pattern::from_bytes(build.bytes(1)?, false)?;
     let data = (key(build)?, pattern, build.format(2)?, build.kind, per_element);
     act(data, |(key, pattern, format, kind, per_element), exchange| {
         let kind: Kind = *kind;

@@ -4,6 +4,7 @@ use crate::model::log::{LEVELS, Profile, Step, emit_for_rule};
 use crate::model::rule::action::{ActionBuilder, ActionSpec, BuildResult, act, action};
 use crate::model::rule::{Kind, Verdict};
 use haproxy_cfg_parser::model::ActionArg;
+use haproxy_cfg_parser::raw;
 
 const KINDS: &[Kind] =
     &[Kind::TcpContent, Kind::TcpResponse, Kind::HttpRequest, Kind::HttpResponse, Kind::HttpAfterResponse];
@@ -23,7 +24,8 @@ fn do_log(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     });
     let profile = match build.keyed("profile") {
         Some(ActionArg::Str(name)) => Some(
-            Profile::compile(name, build.context).ok_or_else(|| format!("profile '{name}' is invalid"))?,
+            Profile::compile(&raw::text(name), build.context)
+                .ok_or_else(|| format!("profile '{}' is invalid", name.display()))?,
         ),
         _ => None,
     };

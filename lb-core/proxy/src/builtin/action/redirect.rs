@@ -7,7 +7,6 @@ use crate::model::log::Format;
 use crate::model::rule::action::{ActionBuilder, ActionSpec, BuildResult, Error, act, action, with_text};
 use crate::model::rule::{Kind, Reply, Verdict};
 use haproxy_cfg_parser::model::ActionArg;
-use haproxy_cfg_parser::raw;
 use std::sync::Arc;
 
 pub(super) const ROWS: &[ActionSpec] = &[action("redirect", REQUEST_RESPONSE, redirect)];
@@ -50,7 +49,7 @@ fn redirect(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
         Some((_, ActionArg::Format(format))) => Some(Cookie::Computed(build.compile_format(format)?)),
         Some((name, ActionArg::Str(text))) => {
             let end = if name == "clear-cookie" { "; path=/; Max-Age=0;" } else { "; path=/;" };
-            Some(Cookie::Fixed(raw::bytes(&format!("{text}{end}")).into_owned()))
+            Some(Cookie::Fixed([text.as_bytes(), end.as_bytes()].concat()))
         }
         _ => None,
     };

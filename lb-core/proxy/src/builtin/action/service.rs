@@ -12,7 +12,7 @@ pub(super) const ROWS: &[ActionSpec] =
 
 fn find(build: &mut ActionBuilder<'_, '_>) -> Result<Choice, Error> {
     let name = build.text(0)?;
-    build.context.service_userlist = build.text(1).ok().map(str::to_owned);
+    build.context.service_userlist = build.bytes(1).ok().map(|name| name.display().to_owned());
 
     let mut scripted = module::all().iter().filter_map(|module| module.scripted.as_ref());
     if let Some(service) = scripted.find_map(|hooks| (hooks.service)(name, build.kind, build.context)) {

@@ -56,7 +56,7 @@ fn replace(
     part: fn(&Request) -> &[u8],
     apply: fn(&mut Request, &[u8]),
 ) -> BuildResult {
-    let pattern = Pattern::new(build.text(0)?, false)?;
+    let pattern = Pattern::from_bytes(build.bytes(0)?, false)?;
     act((pattern, build.format(1)?, part, apply), |(pattern, format, part, apply), exchange| {
         with_text(format, exchange, |template, exchange: &mut Exchange| {
             match pattern.compose(part(&exchange.request), template) {

@@ -49,7 +49,7 @@ impl AesArgs {
         if matches!(&key, Secret::Fixed(bytes) if bytes.len() < cipher.key_len()) {
             return Err(format!("the key must have {} bytes", cipher.key_len()));
         }
-        let has_aad = args.text(4).is_some_and(|text| !text.is_empty());
+        let has_aad = args.bytes(4).is_some_and(|text| !text.is_empty());
         Ok(Self {
             cipher,
             nonce: Secret::read(args, 1, "nonce")?,
@@ -112,7 +112,7 @@ type CipherFn = fn(Cipher, &[u8], Option<&[u8]>, &[u8]) -> Result<Vec<u8>, opens
 
 /// Compiles `aes_cbc_enc(bits,nonce,key)` or `aes_cbc_dec`.
 fn cbc(args: &Args<'_>, crypt: CipherFn) -> Built {
-    if args.text(3).is_some_and(|text| !text.is_empty()) {
+    if args.bytes(3).is_some_and(|text| !text.is_empty()) {
         return Err(Refusal::CbcWithAad.to_string());
     }
     let aes = AesArgs::read(args, [Cipher::aes_128_cbc(), Cipher::aes_192_cbc(), Cipher::aes_256_cbc()])?;

@@ -5,7 +5,6 @@ use crate::base::sample::{Sample, Type};
 use crate::model::sample::converter::{Built, ConverterSpec, convert, plain, with};
 use crate::model::sample::fetch::Args;
 use base64::engine::Engine as _;
-use haproxy_cfg_parser::raw;
 
 pub(super) const ROWS: &[ConverterSpec] = &[
     convert("base64", Type::Bin, Type::Str, |_, _| {
@@ -63,7 +62,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[
 /// Compiles a converter like `be2dec(separator[,size[,truncate]])`, which prints fixed-size chunks
 /// joined by a separator.
 fn chunks(args: &Args<'_>, max_size: usize, print: fn(&[u8], &mut Vec<u8>)) -> Built {
-    let separator = raw::bytes(args.text(0).unwrap_or_default()).into_owned();
+    let separator = args.owned_bytes(0);
     // Choose the default chunk size. `be2hex` passes an unlimited `max_size` and defaults to a single chunk.
     // `be2dec` has no default, so it gets 0, which is rejected below.
     let default_size = if max_size == usize::MAX { i64::MAX } else { 0 };

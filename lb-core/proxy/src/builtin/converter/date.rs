@@ -5,6 +5,8 @@ use crate::base::log::date::zone;
 use crate::base::sample::{Sample, Type};
 use crate::model::sample::converter::{Built, ConverterSpec, convert, with};
 use crate::model::sample::fetch::Args;
+use haproxy_cfg_parser::ByteString;
+use haproxy_cfg_parser::raw;
 use jiff::Timestamp;
 use jiff::fmt::strtime;
 use jiff::tz::TimeZone;
@@ -29,7 +31,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[
 /// input and the offset. With `ms` or `us`, the seconds are printed with 3 or 6 decimal places.
 fn http_date(args: &Args<'_>, _: &mut crate::model::plan::Context<'_>) -> Built {
     let offset = args.int(0)?.unwrap_or(0);
-    let (unit, digits) = match args.text(1) {
+    let (unit, digits) = match args.text(1)? {
         None | Some("" | "s") => (1, 0),
         Some("ms") => (1_000, 3),
         Some("us") => (1_000_000, 6),
@@ -60,7 +62,7 @@ enum Segment {
 /// the C locale. The millisecond and microsecond variants also accept `%N` for fractional seconds. The offset
 /// has the same unit as the input.
 fn formatted(args: &Args<'_>, unit: i64, local: bool) -> Built {
-    let segments = parse_format(args.required(0)?, unit > 1, local);
+    let segments = parse_format(&raw::text(args.required_bytes(0)?), unit > 1, local);
     let offset = args.int(1)?.unwrap_or(0);
     let zone = if local { zone().clone() } else { TimeZone::UTC };
 
@@ -84,7 +86,7 @@ fn formatted(args: &Args<'_>, unit: i64, local: bool) -> Built {
                 }
             }
         }
-        Some(Sample::owned(out.into_bytes()))
+        Some(Sample::owned(ByteString::from(out).into_bytes()))
     })
 }
 

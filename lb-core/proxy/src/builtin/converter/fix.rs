@@ -13,7 +13,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[
         })
     }),
     convert("fix_tag_value", Type::Bin, Type::Bin, |args, _| {
-        let name = args.text(0).unwrap_or_default();
+        let name = args.text(0)?.unwrap_or_default();
         let tag = tag(name).ok_or_else(|| format!("Unknown FIX tag name '{name}'"))?;
         with(tag, |tag, input, exchange| match value(&input.into_bytes(), *tag) {
             Ok(value) => value.map(|value| Sample::Bin(value.to_vec().into())),

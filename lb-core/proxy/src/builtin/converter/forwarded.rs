@@ -12,7 +12,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[
         plain(|input| Some(Sample::Bool(element(&input.into_bytes()).is_some())))
     }),
     convert("rfc7239_field", Type::Str, Type::Str, |args, _| {
-        let field: for<'a> fn(Element<'a>) -> Option<&'a [u8]> = match args.text(0).unwrap_or_default() {
+        let field: for<'a> fn(Element<'a>) -> Option<&'a [u8]> = match args.text(0)?.unwrap_or_default() {
             "proto" => |element| element.proto,
             "host" => |element| element.host,
             "for" => |element| element.client,

@@ -4,7 +4,6 @@ use crate::base::sample::{Sample, Type};
 use crate::model::sample::VarKey;
 use crate::model::sample::converter::{Built, ConverterSpec, convert, plain, with};
 use crate::model::sample::fetch::Args;
-use haproxy_cfg_parser::raw;
 
 pub(super) const ROWS: &[ConverterSpec] = &[
     arithmetic("add", |args, _| operation(args, i64::saturating_add)),
@@ -25,8 +24,8 @@ pub(super) const ROWS: &[ConverterSpec] = &[
         plain(|input| Some(Sample::Bin((input.to_int()? as u32).to_be_bytes().to_vec().into())))
     }),
     convert("iif", Type::Bool, Type::Str, |args, _| {
-        let yes = raw::bytes(args.text(0).unwrap_or_default()).into_owned();
-        let no = raw::bytes(args.text(1).unwrap_or_default()).into_owned();
+        let yes = args.owned_bytes(0);
+        let no = args.owned_bytes(1);
         with((yes, no), |(yes, no), input, _| Some(Sample::str(if input.to_bool()? { yes } else { no })))
     }),
 ];

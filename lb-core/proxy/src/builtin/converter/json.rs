@@ -4,7 +4,7 @@ use crate::base::sample::{Sample, Type};
 use crate::model::sample::converter::{ConverterSpec, convert, with};
 
 pub(super) const ROWS: &[ConverterSpec] = &[convert("json", Type::Str, Type::Str, |args, _| {
-    let encoding = match args.text(0) {
+    let encoding = match args.text(0)? {
         None | Some("" | "ascii") => InputEncoding::Latin1,
         Some(name @ ("utf8" | "utf8s" | "utf8p" | "utf8ps")) => {
             InputEncoding::Utf8 { skips_invalid: name.ends_with('s'), repairs_overlong: name.contains('p') }

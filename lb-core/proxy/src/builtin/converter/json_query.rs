@@ -27,8 +27,8 @@ impl Query {
     /// Parses the arguments `path[,int]` starting at index `first`. Returns `None` if the path is
     /// absent.
     pub(super) fn new(args: &Args<'_>, first: usize) -> Result<Option<Self>, String> {
-        let Some(path) = args.text(first).filter(|path| !path.is_empty()) else { return Ok(None) };
-        let integer = match args.text(first + 1) {
+        let Some(path) = args.text(first)?.filter(|path| !path.is_empty()) else { return Ok(None) };
+        let integer = match args.text(first + 1)? {
             None | Some("") => false,
             Some("int") => true,
             Some(other) => return Err(format!("invalid output type '{other}'; only 'int' is supported")),

@@ -182,16 +182,15 @@ fn verify_by_certificate(args: &Args<'_>, context: &mut Context<'_>) -> Built {
 /// Compiles `jwt_verify(alg,key)`. Key files are read at load time, never while serving traffic.
 fn verify(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     let algorithm = algorithm(args)?;
-    let text = args.required(1)?;
+    let word = args.required_bytes(1)?;
+    let text = word.display();
     let key = match (VarKey::parse(text), &algorithm) {
         (Some(key), _) => Operand::Variable(key),
-        (None, Operand::Fixed(algorithm)) if !algorithm.needs_file() => {
-            Operand::Fixed(Key::secret(text.as_bytes()))
-        }
+        (None, Operand::Fixed(algorithm)) if !algorithm.needs_file() => Operand::Fixed(Key::secret(word)),
         (None, Operand::Fixed(_)) => Operand::Fixed(Key::read(text, context)?),
         // The algorithm is only known at run time, so the key argument may be an HMAC secret or the name of
         // a public key file.
-        (None, Operand::Variable(_)) => Operand::Fixed(Key::secret_or_file(text, context)),
+        (None, Operand::Variable(_)) => Operand::Fixed(Key::secret_or_file(word, context)),
     };
 
     // An algorithm in a variable usually comes from the token itself, whose sender must not be able to choose `none`.

@@ -5,8 +5,9 @@ use crate::base::sample::{Sample, Type};
 use crate::model::sample::converter::{ConverterSpec, convert, with};
 
 pub(super) const ROWS: &[ConverterSpec] = &[convert("language", Type::Str, Type::Str, |args, _| {
-    let supported: Vec<Vec<u8>> = args.required(0)?.split(';').map(|tag| tag.as_bytes().to_vec()).collect();
-    let default = args.text(1).filter(|text| !text.is_empty()).map(|text| text.as_bytes().to_vec());
+    let supported: Vec<Vec<u8>> =
+        args.required_bytes(0)?.split(|byte| *byte == b';').map(<[u8]>::to_vec).collect();
+    let default = args.bytes(1).filter(|text| !text.is_empty()).map(|text| text.to_vec());
     with((supported, default), |(supported, default), input, _| {
         best(supported, &input.into_bytes()).or(default.as_deref()).map(Sample::str)
     })

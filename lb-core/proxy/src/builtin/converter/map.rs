@@ -81,8 +81,8 @@ fn build(args: &Args<'_>, context: &mut Context<'_>, matcher: &'static str, outp
         acl::file::locate(file, &reason, context, check).unwrap_or_else(|| format!("'{file}': {reason}"))
     })?;
 
-    let default = match args.text(1) {
-        Some(text) => Some(Map::read(&raw::bytes(text), output)?),
+    let default = match args.bytes(1) {
+        Some(text) => Some(Map::read(text, output)?),
         None => args.int(1)?.map(Sample::Int),
     };
     with((view, default, place), |(view, default, place), input, exchange| match view.value(&input) {

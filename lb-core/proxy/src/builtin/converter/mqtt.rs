@@ -19,7 +19,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[
     }),
     convert("mqtt_field_value", Type::Bin, Type::Str, |args, context| {
         let kind_name = args.required(0)?;
-        let name = args.text(1).unwrap_or_default();
+        let name = args.text(1)?.unwrap_or_default();
         let kind = parse_packet_type(kind_name).ok_or_else(|| format!("Unknown MQTT type '{kind_name}'"))?;
         let field = parse_field(kind, name)
             .ok_or_else(|| format!("Unknown MQTT field name '{name}' for packet type '{kind_name}'"))?;

@@ -77,7 +77,7 @@ const FIXED32: u64 = 5;
 
 impl Field {
     fn new(args: &Args<'_>) -> Result<Self, String> {
-        let text = match (args.text(0), args.int(0)) {
+        let text = match (args.text(0)?, args.int(0)) {
             (Some(text), _) => text.to_owned(),
             (None, Ok(Some(number))) => number.to_string(),
             _ => return Err("missing field number".into()),
@@ -86,7 +86,7 @@ impl Field {
         let path = path
             .map_err(|_| format!("'{text}' is not a valid field number; use a form such as '1' or '1.2'"))?;
 
-        let kind = match args.text(1).filter(|name| !name.is_empty()) {
+        let kind = match args.text(1)?.filter(|name| !name.is_empty()) {
             None => None,
             Some(name) => {
                 Some(ScalarType::from_name(name).ok_or(format!("Wrong protocol buffer type '{name}'"))?)

@@ -11,7 +11,6 @@ use crate::model::plan::Context;
 use crate::model::sample::VarKey;
 use crate::model::sample::converter::{Built, Converter, ConverterSpec, convert, plain, with};
 use crate::model::sample::fetch::Args;
-use haproxy_cfg_parser::raw;
 use std::borrow::Cow;
 
 pub(super) const ROWS: &[ConverterSpec] = &[
@@ -68,7 +67,7 @@ fn reverse_dom(_: &Args<'_>, _: &mut Context<'_>) -> Built {
 
 /// Compiles `ltrim(chars)`, which removes any of those characters from the start.
 fn ltrim(args: &Args<'_>, _: &mut Context<'_>) -> Built {
-    with(raw::bytes(args.required(0)?).into_owned(), |set, input, _| {
+    with(args.required_bytes(0)?.to_vec(), |set, input, _| {
         let text = input.into_bytes();
         let start = text.iter().position(|byte| !set.contains(byte)).unwrap_or(text.len());
         Some(Sample::Str(slice(text, start, usize::MAX)))
@@ -77,7 +76,7 @@ fn ltrim(args: &Args<'_>, _: &mut Context<'_>) -> Built {
 
 /// Compiles `rtrim(chars)`, which removes any of those characters from the end.
 fn rtrim(args: &Args<'_>, _: &mut Context<'_>) -> Built {
-    with(raw::bytes(args.required(0)?).into_owned(), |set, input, _| {
+    with(args.required_bytes(0)?.to_vec(), |set, input, _| {
         let text = input.into_bytes();
         let end = text.iter().rposition(|byte| !set.contains(byte)).map_or(0, |last| last + 1);
         Some(Sample::Str(slice(text, 0, end)))
@@ -116,8 +115,8 @@ fn secure_memcmp(args: &Args<'_>, _: &mut Context<'_>) -> Built {
 
 /// Compiles `concat([start[,var[,end]]])`, which appends all three. An unset variable counts as empty.
 fn concat(args: &Args<'_>, _: &mut Context<'_>) -> Built {
-    let start = raw::bytes(args.text(0).unwrap_or_default()).into_owned();
-    let end = raw::bytes(args.text(2).unwrap_or_default()).into_owned();
+    let start = args.owned_bytes(0);
+    let end = args.owned_bytes(2);
     with((start, args.var(1)?, end), |(start, key, end), input, exchange| {
         let mut out = input.into_bytes().into_owned();
         out.extend_from_slice(start);
@@ -131,8 +130,8 @@ fn concat(args: &Args<'_>, _: &mut Context<'_>) -> Built {
 
 /// Compiles `add_item(delimiter[,var[,suffix]])`, which appends the variable and the suffix to a list as one item.
 fn add_item(args: &Args<'_>, _: &mut Context<'_>) -> Built {
-    let delimiter = raw::bytes(args.required(0)?).into_owned();
-    let suffix = raw::bytes(args.text(2).unwrap_or_default()).into_owned();
+    let delimiter = args.required_bytes(0)?.to_vec();
+    let suffix = args.owned_bytes(2);
     with((delimiter, args.var(1)?, suffix), |(delimiter, key, suffix), input, exchange| {
         let mut out = input.into_bytes().into_owned();
         let value = key.and_then(|key| exchange.var(key)?.cast(Type::Str));
@@ -176,12 +175,12 @@ fn port_only(_: &Args<'_>, _: &mut Context<'_>) -> Built {
 /// Compiles `regsub(regex,substitute[,flags])`. `\1` to `\9` refer to capture groups; the flags are
 /// `g` (replace all) and `i` (ignore case).
 fn regsub(args: &Args<'_>, context: &mut Context<'_>) -> Built {
-    let flags = args.text(2).unwrap_or_default();
+    let flags = args.text(2)?.unwrap_or_default();
     if let Some(flag) = flags.chars().find(|flag| !"gi".contains(*flag)) {
         return Err(format!("invalid regex flag '{flag}', only 'i' and 'g' are supported"));
     }
-    let pattern = Pattern::new(args.required(0)?, flags.contains('i'))?;
-    let template = raw::bytes(args.text(1).unwrap_or_default()).into_owned();
+    let pattern = Pattern::from_bytes(args.required_bytes(0)?, flags.contains('i'))?;
+    let template = args.owned_bytes(1);
     let data = (pattern, template, flags.contains('g'), context.here.clone());
     with(data, |(pattern, template, all, place), input, exchange| {
         let text = input.into_bytes();
@@ -258,7 +257,7 @@ impl FieldSelector {
         let index = args.int(0)?.filter(|index| *index != 0).ok_or("the index must not be 0")?;
         let count = args.int(2)?.unwrap_or(1);
         let count = usize::try_from(count).map_err(|_| "the count must not be negative".to_owned())?;
-        Ok(Self { index, delimiters: raw::bytes(args.required(1)?).into_owned(), count, skip_empty })
+        Ok(Self { index, delimiters: args.required_bytes(1)?.to_vec(), count, skip_empty })
     }
 
     /// Returns the byte range of the selected fields, or `None` if the index is out of range. If fewer than

@@ -2,7 +2,7 @@
 
 use crate::base::sample::{Sample, Type};
 use crate::model::sample::converter::{ConverterSpec, convert, with};
-use haproxy_cfg_parser::raw;
+use haproxy_cfg_parser::ByteString;
 use std::borrow::Cow;
 
 pub(super) const ROWS: &[ConverterSpec] = &[
@@ -12,13 +12,13 @@ pub(super) const ROWS: &[ConverterSpec] = &[
             decode(input.into_bytes(), *form).map(Sample::Str)
         })
     }),
-    convert("url_enc", Type::Str, Type::Str, |args, _| match args.text(0) {
+    convert("url_enc", Type::Str, Type::Str, |args, _| match args.text(0)? {
         None | Some("" | "query") => with((), |(), input, _| Some(Sample::Str(encode(input.into_bytes())))),
         Some(other) => Err(format!("Unexpected encode type: '{other}'; use 'query'")),
     }),
     convert("param", Type::Str, Type::Str, |args, _| {
-        let separator = args.text(1).filter(|text| !text.is_empty()).map_or(Ok(b'&'), delimiter)?;
-        with((raw::bytes(args.required(0)?).into_owned(), separator), |(name, separator), input, _| {
+        let separator = args.bytes(1).filter(|text| !text.is_empty()).map_or(Ok(b'&'), delimiter)?;
+        with((args.required_bytes(0)?.to_vec(), separator), |(name, separator), input, _| {
             let text = input.into_bytes();
             let value = text.split(|byte| byte == separator).find_map(|pair| {
                 let rest = pair.strip_prefix(name.as_slice())?;
@@ -30,9 +30,9 @@ pub(super) const ROWS: &[ConverterSpec] = &[
 ];
 
 /// Parses a delimiter given as one character or as `0x` and a hexadecimal byte.
-fn delimiter(text: &str) -> Result<u8, String> {
-    let number = text.strip_prefix("0x").and_then(|digits| u8::from_str_radix(digits, 16).ok());
-    match (&*raw::bytes(text), number) {
+fn delimiter(text: &ByteString) -> Result<u8, String> {
+    let number = text.display().strip_prefix("0x").and_then(|digits| u8::from_str_radix(digits, 16).ok());
+    match (text.as_bytes(), number) {
         ([byte], _) => Ok(*byte),
         (_, Some(byte)) => Ok(byte),
         _ => Err("Delimiter must be exactly 1 character.".into()),

@@ -11,7 +11,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[
         output: Output::Same,
         build: |args, _| {
             let key = args.var(0)?.ok_or("missing variable name")?;
-            let names = (1..args.list.len()).filter_map(|index| args.text(index));
+            let names = (1..args.list.len()).filter_map(|index| Some(args.bytes(index)?.display()));
             let conditions = Conditions::new(names.filter(|name| !name.is_empty()), key)?;
             // `set-var` yields no value if it does not set the variable. That happens if a condition is false
             // or the variable's scope is unavailable, such as `res` in a request rule.

@@ -105,7 +105,7 @@ fn string_field(select: SelectCertificate, read: fn(&X509) -> Option<String>) ->
 
 /// Compiles a fetch for a distinguished name or one of its attributes, as in `ssl_c_s_dn(cn)`.
 fn name(args: &Args<'_>, select: SelectCertificate, side: certificate::Side) -> Built {
-    let selector = certificate::DnSelector::new(args.text(0), args.int(1)?, args.text(2))?;
+    let selector = certificate::DnSelector::new(args.text(0)?, args.int(1)?, args.text(2)?)?;
     with(selector, move |selector, exchange| {
         let bytes = selector.sample(select(exchange)?, side)?;
         Some(Sample::Str(bytes.into()))

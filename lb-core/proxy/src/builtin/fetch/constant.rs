@@ -11,9 +11,7 @@ use std::sync::atomic::Ordering;
 pub(super) const ROWS: &[FetchSpec] = &[
     fetch("always_true", Type::Bool, Nothing, |_, _| constant(Sample::Bool(true))),
     fetch("always_false", Type::Bool, Nothing, |_, _| constant(Sample::Bool(false))),
-    fetch("str", Type::Str, Nothing, |args, _| {
-        constant(Sample::owned(raw::bytes(args.required(0)?).into_owned()))
-    }),
+    fetch("str", Type::Str, Nothing, |args, _| constant(Sample::owned(args.required_bytes(0)?.to_vec()))),
     fetch("int", Type::Int, Nothing, |args, _| match args.int(0)? {
         Some(value) => constant(Sample::Int(value)),
         None => Err("missing integer".into()),
@@ -38,7 +36,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
         constant(Sample::Bin(bytes.into()))
     }),
     fetch("meth", Type::Method, Nothing, |args, _| {
-        constant(Sample::method(raw::bytes(args.required(0)?).into_owned().into()))
+        constant(Sample::method(args.required_bytes(0)?.to_vec().into()))
     }),
     fetch("env", Type::Str, Nothing, |args, context| {
         let name = args.required(0)?;

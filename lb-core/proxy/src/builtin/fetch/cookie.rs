@@ -6,7 +6,6 @@ use crate::base::sample::{Sample, Type, parse_int};
 use crate::model::exchange::Exchange;
 use crate::model::sample::fetch::header_values::Side;
 use crate::model::sample::fetch::{Args, Built, Fetch, FetchSpec, fetch, with};
-use haproxy_cfg_parser::raw;
 use lb_wire::http::HeaderId;
 
 pub(super) const ROWS: &[FetchSpec] = &[
@@ -46,7 +45,7 @@ struct Values {
 
 impl Values {
     fn new(args: &Args<'_>, side: Side, convert: for<'a> fn(&'a [u8]) -> Sample<'a>) -> Self {
-        let name = args.text(0).filter(|name| !name.is_empty()).map(|name| (&*raw::bytes(name)).into());
+        let name = args.bytes(0).filter(|name| !name.is_empty()).map(|name| name.as_bytes().into());
         Self { name, side, convert }
     }
 
@@ -90,7 +89,7 @@ fn count(args: &Args<'_>, side: Side) -> Built {
 }
 
 fn names(args: &Args<'_>, side: Side) -> Built {
-    let delimiter = args.text(0).and_then(|text| raw::bytes(text).first().copied()).unwrap_or(b',');
+    let delimiter = args.bytes(0).and_then(|text| text.first().copied()).unwrap_or(b',');
     with((side, delimiter), |(side, delimiter), exchange| {
         let mut out = Vec::new();
         // Only the first pair of a `Set-Cookie` header is a cookie.

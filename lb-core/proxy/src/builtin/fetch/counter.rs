@@ -237,7 +237,7 @@ pub(crate) fn table(
     index: usize,
     context: &Context<'_>,
 ) -> Result<Option<Arc<Table>>, String> {
-    match args.text(index).filter(|name| !name.is_empty()) {
+    match args.text(index)?.filter(|name| !name.is_empty()) {
         None => Ok(None),
         Some(name) => context
             .tables

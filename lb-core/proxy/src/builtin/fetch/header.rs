@@ -4,7 +4,6 @@ use crate::base::sample::Needs::{Message, Request, Response};
 use crate::base::sample::{Place, Sample, Type, parse_int};
 use crate::model::sample::fetch::header_values::{Convert, Side, Split, Values, address};
 use crate::model::sample::fetch::{Args, Built, FetchSpec, fetch, never, with};
-use haproxy_cfg_parser::raw;
 
 pub(super) const ROWS: &[FetchSpec] = &[
     fetch("hdr", Type::Str, Message, |args, _| values(args, side(args), Split::Elements, text)),
@@ -73,7 +72,7 @@ fn count(args: &Args<'_>, side: Side, split: Split) -> Built {
 }
 
 fn names(args: &Args<'_>, side: Side) -> Built {
-    let delimiter = args.text(0).and_then(|text| raw::bytes(text).first().copied()).unwrap_or(b',');
+    let delimiter = args.bytes(0).and_then(|text| text.first().copied()).unwrap_or(b',');
     with((side, delimiter), |(side, delimiter), exchange| {
         let mut out = Vec::new();
         for (name, _) in side.headers(exchange).iter() {

@@ -31,7 +31,7 @@ fn info(exchange: &Exchange) -> Option<libc::tcp_info> {
 
 /// Returns the microseconds per unit of a time fetch, whose result is in milliseconds unless the argument is `us`.
 pub(super) fn micros_per_unit(args: &Args<'_>) -> Result<u32, String> {
-    match args.text(0) {
+    match args.text(0)? {
         None | Some("" | "ms") => Ok(1000),
         Some("us") => Ok(1),
         Some(unit) => Err(format!("expects 'us' or 'ms', got '{unit}'")),

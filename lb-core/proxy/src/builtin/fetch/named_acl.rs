@@ -56,7 +56,9 @@ fn references(expr: &model::Expr) -> impl Iterator<Item = &str> {
 /// Iterates over the ACL names in the arguments, each with whether it is negated by `!`.
 fn names(args: &[Arg]) -> impl Iterator<Item = (bool, &str)> {
     args.iter().filter_map(|arg| match arg {
-        Arg::Str(text) => Some(text.strip_prefix('!').map_or((false, text.as_str()), |name| (true, name))),
+        Arg::Str(text) => {
+            Some(text.display().strip_prefix('!').map_or((false, text.display()), |name| (true, name)))
+        }
         _ => None,
     })
 }

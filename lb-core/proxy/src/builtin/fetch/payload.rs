@@ -78,7 +78,7 @@ fn length_prefixed(args: &Args<'_>, response: bool) -> Built {
     }
 
     let prefix_end = offset + size;
-    let start = match args.text(2).filter(|text| !text.is_empty()) {
+    let start = match args.text(2)?.filter(|text| !text.is_empty()) {
         None => prefix_end,
         Some(text) => {
             let value: i64 = text.parse().map_err(|_| format!("'{text}' is not an integer"))?;

@@ -164,7 +164,7 @@ fn name(
     has_kind: fn(&haproxy_cfg_parser::model::Proxy) -> bool,
 ) -> Result<String, String> {
     let section_name = || context.proxy.map(|proxy| proxy.name.as_str());
-    let name = args.text(0).filter(|name| !name.is_empty()).or_else(section_name).unwrap_or_default();
+    let name = args.text(0)?.filter(|name| !name.is_empty()).or_else(section_name).unwrap_or_default();
     if !context.has_proxy(name, has_kind) {
         return Err(format!("unable to find {kind} '{name}' referenced in arg 1"));
     }
@@ -178,7 +178,7 @@ fn is_misplaced(
     context: &Context<'_>,
     has_kind: fn(&haproxy_cfg_parser::model::Proxy) -> bool,
 ) -> bool {
-    args.text(0).is_none_or(str::is_empty) && context.proxy.is_some_and(|proxy| !has_kind(proxy))
+    args.bytes(0).is_none_or(|name| name.is_empty()) && context.proxy.is_some_and(|proxy| !has_kind(proxy))
 }
 
 fn backend(args: &Args<'_>, context: &mut Context<'_>, read: fn(&Backend) -> i64) -> Built {

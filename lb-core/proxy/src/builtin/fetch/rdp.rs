@@ -43,5 +43,5 @@ fn count(args: &Args<'_>) -> Built {
 }
 
 fn name(args: &Args<'_>) -> Vec<u8> {
-    args.text(0).unwrap_or_default().as_bytes().to_vec()
+    args.owned_bytes(0)
 }

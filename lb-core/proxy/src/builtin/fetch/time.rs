@@ -44,7 +44,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
 
 /// Parses a time unit argument and returns its length in microseconds.
 fn unit(args: &Args<'_>, index: usize) -> Result<i64, String> {
-    match args.text(index) {
+    match args.text(index)? {
         None | Some("" | "s") => Ok(1_000_000),
         Some("ms") => Ok(1_000),
         Some("us") => Ok(1),

@@ -7,7 +7,6 @@ use crate::base::sample::number::cast_address;
 use crate::base::sample::{Sample, Type, parse_int};
 use crate::model::exchange::Exchange;
 use crate::model::sample::fetch::{Built, Fetch, FetchSpec, fetch, plain};
-use haproxy_cfg_parser::raw;
 use std::borrow::Cow;
 use std::net::IpAddr;
 
@@ -17,7 +16,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
         plain(|exchange| non_empty(exchange.request.path_and_query()).map(Sample::str))
     }),
     fetch("url", Type::Str, Request, |_, _| plain(|exchange| Some(Sample::str(exchange.request.target())))),
-    fetch("query", Type::Str, Request, |args, context| match args.text(0) {
+    fetch("query", Type::Str, Request, |args, context| match args.text(0)? {
         Some("with_qm") => plain(|exchange| {
             let query = exchange.request.query()?;
             Some(if query.is_empty() {
@@ -133,9 +132,9 @@ struct Param {
 }
 
 fn param(args: &crate::model::sample::fetch::Args<'_>, integer: bool) -> Built {
-    let name = args.text(0).filter(|name| !name.is_empty()).map(|name| (&*raw::bytes(name)).into());
-    let delimiter = args.text(1).and_then(|text| raw::bytes(text).first().copied()).unwrap_or(b'?');
-    let ignore_case = match args.text(2) {
+    let name = args.bytes(0).filter(|name| !name.is_empty()).map(|name| name.as_bytes().into());
+    let delimiter = args.bytes(1).and_then(|text| text.first().copied()).unwrap_or(b'?');
+    let ignore_case = match args.text(2)? {
         None | Some("") => false,
         Some("i") => true,
         Some(other) => return Err(format!("unknown flag '{other}'; use 'i'")),
@@ -145,11 +144,11 @@ fn param(args: &crate::model::sample::fetch::Args<'_>, integer: bool) -> Built {
 
 /// Compiles `req.body_param([NAME[,i]])`. As in a query, an ACL tests every parameter of that name.
 pub(super) fn body_param(args: &crate::model::sample::fetch::Args<'_>, integer: bool) -> Built {
-    let name = args.text(0).filter(|name| !name.is_empty()).map(|name| (&*raw::bytes(name)).into());
+    let name = args.bytes(0).filter(|name| !name.is_empty()).map(|name| name.as_bytes().into());
     Ok(Box::new(Param {
         name,
         delimiter: b'&',
-        ignore_case: args.text(1) == Some("i"),
+        ignore_case: args.text(1)? == Some("i"),
         integer,
         is_in_body: true,
     }))

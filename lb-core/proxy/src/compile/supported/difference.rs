@@ -154,7 +154,7 @@ pub(super) const DIFFERENCES: &[Difference] = &[
                 ["http_auth", "jwt", "forward-auth", "ssl_c_"].iter().any(|prefix| name.starts_with(prefix))
             };
             let edits_header = |rule: &Rule| match rule.action.args.first() {
-                Some(ActionArg::Str(name)) => name.eq_ignore_ascii_case("authorization"),
+                Some(ActionArg::Str(name)) => name.eq_ignore_ascii_case(b"authorization"),
                 _ => false,
             };
             let authenticates = config.uses.first(|word| is_credential(word.name)).is_some()

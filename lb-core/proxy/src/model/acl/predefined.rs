@@ -57,7 +57,7 @@ impl PredefinedAcl {
 pub fn acl(name: &str, place: &Place) -> Option<AclTest> {
     let PredefinedAcl { fetch, argument, matcher, patterns } = PredefinedAcl::from_name(name)?;
     let args = match argument {
-        Some(text) => vec![Arg::Str(text.to_owned())],
+        Some(text) => vec![Arg::Str(text.into())],
         None => Vec::new(),
     };
 

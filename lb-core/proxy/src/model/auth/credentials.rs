@@ -11,7 +11,7 @@ fn edits_authorization(rule: &Rule) -> bool {
         "set-header" | "add-header" | "del-header" | "replace-header" | "replace-value"
     );
     let Some(ActionArg::Str(header)) = rule.action.args.first() else { return false };
-    edits_header && header.eq_ignore_ascii_case("authorization")
+    edits_header && header.eq_ignore_ascii_case(b"authorization")
 }
 
 /// Returns whether `part` is certain to have the same value for all clients.

@@ -12,7 +12,6 @@ use crate::model::exchange::Exchange;
 use crate::model::plan::Context;
 use crate::model::sample::Expr;
 use haproxy_cfg_parser::model::{self, FormatFlags, FormatPart};
-use haproxy_cfg_parser::raw;
 use std::fmt;
 use std::time::Instant;
 
@@ -72,7 +71,7 @@ impl Item {
     fn from_alias(
         spec: &'static AliasSpec,
         flags: FormatFlags,
-        name: Option<&str>,
+        name: Option<&[u8]>,
         object: Option<Encoding>,
     ) -> Self {
         match object.or_else(|| Encoding::of(flags)) {
@@ -82,7 +81,7 @@ impl Item {
     }
 
     /// Like [`Self::from_alias`], for a sample expression.
-    fn from_expr(expr: Expr, flags: FormatFlags, name: Option<&str>, object: Option<Encoding>) -> Self {
+    fn from_expr(expr: Expr, flags: FormatFlags, name: Option<&[u8]>, object: Option<Encoding>) -> Self {
         match object.or_else(|| Encoding::of(flags)) {
             Some(encoding) => Self::Encoded(Box::new(EncodedItem::from_expr(expr, flags, name, encoding))),
             None => Self::Expr(expr, flags),
@@ -134,12 +133,12 @@ impl Format {
         }
         for part in &format.parts {
             match part {
-                FormatPart::Text(text) if style.merges_spaces() => push_words(&raw::bytes(text), &mut items),
-                FormatPart::Text(text) => items.push(Item::Text((&*raw::bytes(text)).into())),
+                FormatPart::Text(text) if style.merges_spaces() => push_words(text, &mut items),
+                FormatPart::Text(text) => items.push(Item::Text(text.as_bytes().into())),
                 // The parser emits the name in `%(name)[expr]` as a separate `%o` part. Keep the name for
                 // the expression that follows.
                 FormatPart::Alias { name: alias, arg: Some(arg), .. } if alias == "o" => {
-                    expr_name = Some(arg.as_str());
+                    expr_name = Some(arg.as_bytes());
                 }
                 // `%o` sets default flags, which the parser has already applied to later items.
                 FormatPart::Alias { name: alias, flags, .. } if alias == "o" => {

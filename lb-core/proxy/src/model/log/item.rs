@@ -6,7 +6,6 @@ use crate::base::log::encode::{Encoding, Value};
 use crate::base::sample::{Sample, Type, parse_int};
 use crate::model::sample::Expr;
 use haproxy_cfg_parser::model::FormatFlags;
-use haproxy_cfg_parser::raw;
 use std::fmt;
 
 /// An alias or expression that is encoded as JSON or CBOR.
@@ -48,28 +47,28 @@ impl EncodedItem {
     pub(super) fn from_alias(
         spec: &'static AliasSpec,
         flags: FormatFlags,
-        arg: Option<&str>,
+        arg: Option<&[u8]>,
         encoding: Encoding,
     ) -> Self {
         Self::new(Source::Alias(spec), flags, arg, encoding)
     }
 
-    pub(super) fn from_expr(expr: Expr, flags: FormatFlags, arg: Option<&str>, encoding: Encoding) -> Self {
+    pub(super) fn from_expr(expr: Expr, flags: FormatFlags, arg: Option<&[u8]>, encoding: Encoding) -> Self {
         Self::new(Source::Expr(expr), flags, arg, encoding)
     }
 
     /// Creates an item. `arg` has the form `name`, `name:type` or `:type`.
-    fn new(source: Source, flags: FormatFlags, arg: Option<&str>, encoding: Encoding) -> Self {
-        let arg = arg.unwrap_or_default();
-        let (name, kind) = arg.split_once(':').unwrap_or((arg, ""));
-        let output_type = match kind {
-            "str" => OutputType::Text,
-            "sint" => OutputType::Int,
-            "bool" => OutputType::Bool,
-            "raw" => OutputType::Raw,
+    fn new(source: Source, flags: FormatFlags, arg: Option<&[u8]>, encoding: Encoding) -> Self {
+        let mut parts = arg.unwrap_or_default().splitn(2, |byte| *byte == b':');
+        let name = parts.next().unwrap_or_default();
+        let output_type = match parts.next().unwrap_or_default() {
+            b"str" => OutputType::Text,
+            b"sint" => OutputType::Int,
+            b"bool" => OutputType::Bool,
+            b"raw" => OutputType::Raw,
             _ => OutputType::Native,
         };
-        let name = (!name.is_empty()).then(|| (&*raw::bytes(name)).into());
+        let name = (!name.is_empty()).then(|| name.into());
         // Drop the flags for quoting, escaping and missing values, because JSON and CBOR have their own rules
         // for those.
         let flags = FormatFlags { hex: flags.hex, bin: flags.bin, ..FormatFlags::default() };

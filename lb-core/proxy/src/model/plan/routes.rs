@@ -23,8 +23,8 @@ impl<'a> Routes<'a> {
         let mut prefixes: BTreeSet<&str> = BTreeSet::new();
         for rule in &frontend.use_backend {
             match &rule.target.parts[..] {
-                [FormatPart::Text(name)] => names.insert(name),
-                [FormatPart::Text(prefix), ..] => prefixes.insert(prefix),
+                [FormatPart::Text(name)] => names.insert(name.display()),
+                [FormatPart::Text(prefix), ..] => prefixes.insert(prefix.display()),
                 _ => prefixes.insert(""),
             };
         }
@@ -41,7 +41,7 @@ impl<'a> Routes<'a> {
 pub fn can_select(frontend: &Proxy, backend: &Proxy) -> bool {
     let can_name = |rule: &UseBackend| match &rule.target.parts[..] {
         [FormatPart::Text(name)] => *name == backend.name,
-        [FormatPart::Text(prefix), ..] => backend.name.starts_with(prefix),
+        [FormatPart::Text(prefix), ..] => backend.name.starts_with(prefix.display()),
         _ => true,
     };
     frontend.kind.is_frontend()

@@ -72,7 +72,7 @@ impl<'a> TableAccess<'a> {
             _ => operation,
         };
         let table = call.args.iter().find_map(|arg| match arg {
-            Arg::Str(name) if !name.is_empty() => Some(name.as_str()),
+            Arg::Str(name) if !name.is_empty() => Some(name.display()),
             _ => None,
         });
         Some(Self { counter, table, data })
@@ -132,7 +132,7 @@ impl<'a> Inspector<'a> {
                 continue;
             };
             let name = match rest.first().and_then(|arg| arg.keyed("table")) {
-                Some(ActionArg::Str(name)) => Some(name.as_str()),
+                Some(ActionArg::Str(name)) => Some(name.display()),
                 _ => None,
             };
             if let Some(table) = tables.find(name, line.proxy) {

@@ -17,7 +17,7 @@ pub(super) fn header_name(line: &RuleLine<'_>) -> Option<String> {
         (
             "add-header" | "set-header" | "del-header" | "replace-header" | "replace-value",
             ActionArg::Str(name),
-        ) => Some(name.to_lowercase()),
+        ) => Some(name.display().to_lowercase()),
         _ => None,
     }
 }
@@ -201,7 +201,7 @@ impl Inspector<'_> {
             if matches!(line.subject, "cache-use" | "cache-store")
                 && let Some(ActionArg::Str(cache)) = line.args.first()
             {
-                rules.push((line, cache));
+                rules.push((line, cache.display()));
             }
         }
 

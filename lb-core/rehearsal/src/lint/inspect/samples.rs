@@ -135,7 +135,7 @@ impl Inspector<'_> {
             {
                 Some("names a response capture that the frontend lacks; the first is 0")
             }
-            ("nbsrv" | "srv_is_up", Some(Arg::Str(name))) if self.is_never_down(name) => {
+            ("nbsrv" | "srv_is_up", Some(Arg::Str(name))) if self.is_never_down(name.display()) => {
                 Some("never shows a failure, because no server of the backend has 'check'")
             }
             ("unique-id", _) if all(&|frontend| frontend.unique_id_format.is_none()) => {

@@ -96,7 +96,9 @@ impl Inspector<'_> {
 }
 
 fn regex<'a>(line: &RuleLine<'a>) -> Option<&'a str> {
-    line.args.iter().find_map(|arg| if let ActionArg::Regex(text) = arg { Some(text.as_str()) } else { None })
+    line.args
+        .iter()
+        .find_map(|arg| if let ActionArg::Regex(text) = arg { Some(text.display()) } else { None })
 }
 
 /// Returns the name of a rule's action (or its kind of redirect), and the format of the value that it writes.
@@ -116,7 +118,7 @@ fn literal_text(format: &LogFormat) -> String {
     format
         .parts
         .iter()
-        .map(|part| if let FormatPart::Text(text) = part { text.as_str() } else { " " })
+        .map(|part| if let FormatPart::Text(text) = part { text.display() } else { " " })
         .collect()
 }
 

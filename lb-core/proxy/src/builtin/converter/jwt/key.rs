@@ -1,6 +1,7 @@
 //! JWT keys and signature verification (RFC 7518 3.1).
 
 use crate::model::plan::Context;
+use haproxy_cfg_parser::ByteString;
 use openssl::bn::BigNum;
 use openssl::ecdsa::EcdsaSig;
 use openssl::hash::MessageDigest;
@@ -103,13 +104,14 @@ impl Key {
     ///
     /// The name of a key file is never a secret, even if the file is missing. It is easy to guess, and a token's sender
     /// can usually select the algorithm.
-    pub(super) fn secret_or_file(text: &str, context: &Context<'_>) -> Self {
+    pub(super) fn secret_or_file(word: &ByteString, context: &Context<'_>) -> Self {
+        let text = word.display();
         match Self::read(text, context) {
             Ok(key) => key,
             Err(_) if KEY_FILE_SUFFIXES.iter().any(|suffix| text.ends_with(suffix)) => {
                 Self { secret: None, public: None }
             }
-            Err(_) => Self::secret(text.as_bytes()),
+            Err(_) => Self::secret(word),
         }
     }
 

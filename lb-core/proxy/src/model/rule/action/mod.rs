@@ -8,6 +8,7 @@ use crate::model::exchange::Exchange;
 use crate::model::log::{Format, Style};
 use crate::model::plan::Context;
 use crate::model::sample::{Expr, VarKey};
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model::{self, ActionArg};
 pub(crate) use payload::Payload;
 use std::cell::Cell;
@@ -105,8 +106,16 @@ impl<'b> ActionBuilder<'b, '_> {
     /// Returns the argument at `index` as text.
     ///
     /// # Errors
-    /// Fails if the argument is missing or is not text.
+    /// Fails if the argument is missing, is not a word, or is not UTF-8.
     pub fn text(&self, index: usize) -> Result<&'b str, Error> {
+        self.bytes(index)?.to_str().ok_or_else(|| Error::Text(format!("argument {} is not UTF-8", index + 1)))
+    }
+
+    /// Returns the argument at `index`, which may contain any byte.
+    ///
+    /// # Errors
+    /// Fails if the argument is missing or is not a word.
+    pub fn bytes(&self, index: usize) -> Result<&'b ByteString, Error> {
         match self.args.get(index) {
             Some(ActionArg::Str(text) | ActionArg::Regex(text)) => Ok(text),
             _ => Err(Error::Text(format!("argument {} must be text", index + 1))),
@@ -166,7 +175,7 @@ impl<'b> ActionBuilder<'b, '_> {
         match self.keyed(key)? {
             ActionArg::Int(value) => Some(*value),
             ActionArg::Time(value) => i64::try_from(*value).ok(),
-            ActionArg::Str(text) => text.parse().ok(),
+            ActionArg::Str(text) => text.display().parse().ok(),
             _ => None,
         }
     }

@@ -6,7 +6,7 @@ use crate::model::exchange::{Cause, Exchange, Phase};
 use crate::model::log::Format;
 use crate::model::rule::replies::{Replies, error_reply, section};
 use haproxy_cfg_parser::model::ActionArg;
-use haproxy_cfg_parser::raw;
+use lb_wire::http::HeaderKey;
 use std::sync::Arc;
 
 /// The response that a `return`, `deny` or `tarpit` rule sends. Constant responses are built at load time.
@@ -25,7 +25,7 @@ pub(crate) enum Payload {
 #[derive(Debug)]
 pub(crate) struct Computed {
     status: u16,
-    headers: Vec<(String, Format)>,
+    headers: Vec<(HeaderKey, Format)>,
     content_type: Option<Vec<u8>>,
     body: Body,
 }
@@ -64,7 +64,7 @@ impl Payload {
         let status = u16::try_from(status).map_err(|_| Error::from("the status is out of range"))?;
         if let Some(ActionArg::Str(name)) = build.keyed("errorfiles") {
             // If the `http-errors` section has no page for this status, use the proxy's error page.
-            let page = section(name, build.context).remove(&status);
+            let page = section(name.display(), build.context).remove(&status);
             return Ok(page.map_or(Self::Page(status), |message| Self::File { status, message }));
         }
         if let Some(ActionArg::File(path, bytes)) = build.keyed("errorfile") {
@@ -119,11 +119,11 @@ impl Computed {
         let mut headers = Vec::new();
         for arg in build.args {
             if let ActionArg::Header(name, format) = arg {
-                headers.push((name.clone(), build.compile_format(format)?));
+                headers.push((HeaderKey::new(name), build.compile_format(format)?));
             }
         }
         let content_type = match build.keyed("content-type") {
-            Some(ActionArg::Str(text)) => Some(raw::bytes(text).into_owned()),
+            Some(ActionArg::Str(text)) => Some(text.to_vec()),
             _ => None,
         };
 
@@ -131,7 +131,7 @@ impl Computed {
         let body = if let Some(ActionArg::Format(format)) = formatted {
             Body::Format(build.compile_body(format)?)
         } else if let Some(ActionArg::Str(text)) = build.keyed("string") {
-            Body::Fixed(raw::bytes(text).into_owned().into())
+            Body::Fixed(text.to_vec().into())
         } else if let Some(ActionArg::File(_, bytes)) = build.keyed("file") {
             Body::Fixed(bytes.clone().into())
         } else {
@@ -148,7 +148,7 @@ impl Computed {
             // Omit a header whose value is empty, as HAProxy 2.6.12 does for `http-request return ... hdr`.
             let value = text(value);
             if !value.is_empty() {
-                message = message.header(name, value);
+                message.headers.push((name.clone(), value));
             }
         }
 

@@ -3,8 +3,8 @@
 use crate::base::sample::Place;
 use crate::model::plan::Context;
 use crate::model::sample::vars::VarKey;
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model::{Arg, Userlist, VarName};
-use haproxy_cfg_parser::raw;
 use lb_wire::http::HeaderKey;
 use std::net::IpAddr;
 
@@ -26,16 +26,31 @@ impl<'a> Args<'a> {
     }
 
     /// Returns a string argument, if present.
-    pub fn text(&self, index: usize) -> Option<&'a str> {
+    pub fn bytes(&self, index: usize) -> Option<&'a ByteString> {
         match self.get(index)? {
-            Arg::Str(text) | Arg::Regex(text, _) => Some(text),
+            Arg::Str(word) | Arg::Regex(word, _) => Some(word),
             _ => None,
         }
     }
 
+    /// Returns a copy of a string argument, which is empty if the argument is absent.
+    pub fn owned_bytes(&self, index: usize) -> Vec<u8> {
+        self.bytes(index).map(|word| word.to_vec()).unwrap_or_default()
+    }
+
     /// Returns a mandatory string argument.
+    pub fn required_bytes(&self, index: usize) -> Result<&'a ByteString, String> {
+        self.bytes(index).ok_or_else(|| format!("missing argument {}", index + 1))
+    }
+
+    /// Returns a keyword or a name, or `Ok(None)` if the argument is absent. Fails if it is not UTF-8.
+    pub fn text(&self, index: usize) -> Result<Option<&'a str>, String> {
+        self.bytes(index).map(|_| self.required(index)).transpose()
+    }
+
+    /// Returns a mandatory keyword or name. Fails if the argument is not UTF-8.
     pub fn required(&self, index: usize) -> Result<&'a str, String> {
-        self.text(index).ok_or_else(|| format!("missing argument {}", index + 1))
+        self.required_bytes(index)?.to_str().ok_or_else(|| format!("argument {} is not UTF-8", index + 1))
     }
 
     /// Returns an integer argument, or `Ok(None)` if it is absent.
@@ -44,10 +59,10 @@ impl<'a> Args<'a> {
             None => Ok(None),
             Some(Arg::Int(value)) => Ok(Some(*value)),
             Some(Arg::Time(value) | Arg::Size(value)) => Ok(Some(i64::try_from(*value).unwrap_or(i64::MAX))),
-            Some(Arg::Str(text)) => match text.parse() {
+            Some(Arg::Str(text)) => match text.display().parse() {
                 Ok(value) => Ok(Some(value)),
                 Err(_) if text.is_empty() => Ok(None),
-                Err(_) => Err(format!("'{text}' is not an integer")),
+                Err(_) => Err(format!("'{}' is not an integer", text.display())),
             },
             Some(_) => Err(format!("argument {} is not an integer", index + 1)),
         }
@@ -55,7 +70,7 @@ impl<'a> Args<'a> {
 
     /// Returns a header name argument as a lookup key.
     pub fn header(&self, index: usize) -> Option<HeaderKey> {
-        self.text(index).filter(|name| !name.is_empty()).map(|name| HeaderKey::new(&raw::bytes(name)))
+        self.bytes(index).filter(|name| !name.is_empty()).map(|name| HeaderKey::new(name))
     }
 
     /// Returns an IP address argument, or `Ok(None)` if it is absent.
@@ -64,6 +79,7 @@ impl<'a> Args<'a> {
             None => Ok(None),
             Some(Arg::Ip(address) | Arg::Mask(address)) => Ok(Some(*address)),
             Some(Arg::Str(text)) => {
+                let text = text.display();
                 text.parse().map(Some).map_err(|_| format!("'{text}' is not an IPv4 or IPv6 address"))
             }
             Some(_) => Err(format!("argument {} is not an address", index + 1)),
@@ -76,7 +92,7 @@ impl<'a> Args<'a> {
             None => Ok(None),
             Some(Arg::Var(name)) => Ok(Some(VarKey::new(name))),
             Some(Arg::Str(text)) if text.is_empty() => Ok(None),
-            Some(Arg::Str(text)) => VarName::parse(text).map(|name| Some(VarKey::new(&name))),
+            Some(Arg::Str(text)) => VarName::parse(text.display()).map(|name| Some(VarKey::new(&name))),
             Some(_) => Err(format!("argument {} is not a variable", index + 1)),
         }
     }
