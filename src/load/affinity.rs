@@ -19,7 +19,7 @@ pub(super) fn allowed_cpus() -> Vec<u32> {
 
 /// Restricts the process to the CPUs that the `cpu-set` lines leave.
 pub(super) fn restrict(global: &Global) -> nix::Result<()> {
-    let mut words = global.all(setting::CPU_SET).flatten().peekable();
+    let mut words = global.all(setting::CPU_SET).flatten().map(|word| word.display()).peekable();
     if words.peek().is_none() {
         return Ok(());
     }
@@ -32,7 +32,7 @@ pub(super) fn restrict(global: &Global) -> nix::Result<()> {
     // Directives come in pairs such as `only-core 0-3` or `drop-node 1`.
     while let Some(word) = words.next() {
         let Some((verb, level)) = word.split_once('-') else { continue };
-        let listed = parse_ranges(words.next().map_or("", String::as_str));
+        let listed = parse_ranges(words.next().unwrap_or_default());
         let keeps_listed = verb == "only";
         let ids = topology(level);
         cpus.retain(|cpu| ids.get(*cpu).is_some_and(|id| listed.contains(id) == keeps_listed));

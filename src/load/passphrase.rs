@@ -4,6 +4,8 @@
 //! replays its output in the worker, like the content of any file, which also works after `chroot`.
 
 use super::{Fact, Machine};
+use haproxy_cfg_parser::ByteString;
+use haproxy_cfg_parser::raw;
 use haproxy_cfg_parser::{World, WorldWrapper};
 use lb_tls as tls;
 use lb_wire::process::child::ChildGuard;
@@ -23,8 +25,11 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the command, and returns its first line.
 pub(super) fn run(program: &str, args: &[String]) -> io::Result<Vec<u8>> {
-    let mut command = lb_wire::process::program(program);
-    command.args(args).stdout(Stdio::piped());
+    let mut command = lb_wire::process::program(ByteString::from(program).as_path());
+    for argument in args {
+        command.arg(ByteString::from(argument.as_str()).as_path());
+    }
+    command.stdout(Stdio::piped());
     crate::sys::isolate_child(&mut command);
     let mut child = ChildGuard::spawn(&mut command)?;
     first_line(&mut child)
@@ -58,13 +63,13 @@ fn first_line(child: &mut Child) -> io::Result<Vec<u8>> {
 pub(super) struct Decrypting<'a> {
     world: &'a dyn Machine,
     /// The program and its arguments. Empty without `ssl-passphrase-cmd`.
-    command: &'a [String],
+    command: &'a [ByteString],
     /// Passphrases that have worked so far. They are tried before the command runs again.
     known: Mutex<Vec<Vec<u8>>>,
 }
 
 impl<'a> Decrypting<'a> {
-    pub(super) fn new(world: &'a dyn Machine, command: &'a [String]) -> Self {
+    pub(super) fn new(world: &'a dyn Machine, command: &'a [ByteString]) -> Self {
         Self { world, command, known: Mutex::default() }
     }
 }
@@ -86,11 +91,13 @@ impl WorldWrapper for Decrypting<'_> {
             return Ok(decrypted);
         }
 
-        let args = [&[path.to_string_lossy().into_owned()], args].concat();
+        let words =
+            std::iter::once(path.as_os_str().as_encoded_bytes()).chain(args.iter().map(ByteString::as_bytes));
+        let args = words.map(|word| raw::text(word).into_owned()).collect();
         let failed = |cause: &dyn std::fmt::Display| {
-            io::Error::other(format!("ssl-passphrase-cmd '{program}': {cause}"))
+            io::Error::other(format!("ssl-passphrase-cmd '{}': {cause}", program.display()))
         };
-        let fact = Fact::Passphrase { program: program.clone(), args };
+        let fact = Fact::Passphrase { program: raw::text(program).into_owned(), args };
         let passphrase = self.world.fact(&fact).map_err(|error| failed(&error))?;
         let decrypted = tls::decrypt_key(&content, &passphrase).ok_or_else(|| failed(&"wrong passphrase"))?;
         known.push(passphrase);

@@ -1,6 +1,7 @@
 //! Checks that the backends, servers, stick tables and resolvers referenced by rules and servers
 //! exist.
 
+use crate::ByteString;
 use crate::context::Cx;
 use crate::model::{
     ActionArg, ErrorPage, FormatPart, HttpErrors, LogFormat, Mode, Place, Proxy, Rule, ServerLine,
@@ -310,9 +311,9 @@ fn check_tables(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
 }
 
 /// Returns the word that follows `key`.
-fn word_after<'w>(words: &'w [String], key: &str) -> Option<&'w str> {
+fn word_after<'w>(words: &'w [ByteString], key: &str) -> Option<&'w str> {
     let at = words.iter().position(|word| word == key)?;
-    words.get(at + 1).map(String::as_str)
+    words.get(at + 1).map(ByteString::display)
 }
 
 /// Returns the value of the rule's argument `key`, e.g. 0 for `id` in `capture ... id 0`.
@@ -418,7 +419,7 @@ pub(super) fn check_caches(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Dia
     }
     for (words, place) in proxy.lines_of(setting::FILTER_CACHE) {
         if let Some(name) = words.first() {
-            check_cache(name, place);
+            check_cache(name.display(), place);
         }
     }
 }

@@ -15,6 +15,7 @@ pub(crate) use edit::Edit;
 pub(crate) use report_phase::{FORMATS, ReportPhase};
 pub(crate) use words::Args;
 
+use crate::ByteString;
 use crate::diagnostic::{Diagnostic, DiagnosticKind, PARSING_PREFIX, Severity};
 use crate::environment::Environment;
 use crate::model::{Address, Class, Config, Host, Place, ProxyKind, Refusal, Word};
@@ -487,12 +488,13 @@ impl<'w> Cx<'w> {
 
     /// Reads a pattern list. Unlike [`Self::read`], this leaves the content out of the section's digest.
     pub(crate) fn read_list(&self, path: &str) -> std::io::Result<Vec<u8>> {
-        self.world.read(&self.config.global.default_directory(&self.place).join(path))
+        self.world
+            .read(&self.config.global.default_directory(&self.place).join(ByteString::from(path).as_path()))
     }
 
     /// Checks that a file can be read. It is read only once, because thousands of rules may share a map.
     pub(crate) fn check_readable(&self, path: &str) -> std::io::Result<()> {
-        let path = self.config.global.default_directory(&self.place).join(path);
+        let path = self.config.global.default_directory(&self.place).join(ByteString::from(path).as_path());
         if !self.readable_files.borrow().contains(&path) {
             self.world.read(&path)?;
             self.readable_files.borrow_mut().insert(path);

@@ -1,5 +1,6 @@
 //! Access to the words of one line. As in HAProxy, words past the end are empty strings.
 
+use crate::ByteString;
 use crate::lex::Word;
 
 /// The words of a line; [`Args::get`] returns an empty string past the last word.
@@ -46,6 +47,11 @@ impl<'a> Args<'a> {
     /// Returns owned copies of the words from `index` onwards.
     pub(crate) fn owned(&self, index: usize) -> Vec<String> {
         self.words.iter().skip(index).map(|word| word.text.to_string()).collect()
+    }
+
+    /// Returns the bytes of the words from `index` onwards.
+    pub(crate) fn bytes(&self, index: usize) -> Vec<ByteString> {
+        self.rest(index).into_iter().map(ByteString::from).collect()
     }
 
     /// Returns a view of the line without its first `count` words.

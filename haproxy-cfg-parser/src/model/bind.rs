@@ -1,6 +1,7 @@
 //! `bind` lines and stats sockets (manual 5.1).
 
 use super::{Address, Place};
+use crate::ByteString;
 
 /// A `bind` line: one or more addresses with common options (manual 5.1).
 #[derive(Clone, Debug)]
@@ -73,7 +74,7 @@ pub struct BindOptions {
     /// `nbconn`: number of connections that an `rhttp@` listener keeps open.
     pub nbconn: Option<u32>,
     /// Options without a field of their own, as (keyword, unparsed arguments).
-    pub(crate) others: Vec<(&'static str, Vec<String>)>,
+    pub(crate) others: Vec<(&'static str, Vec<ByteString>)>,
 }
 
 /// A `stats socket` line.

@@ -56,9 +56,9 @@ pub struct Global {
     /// `grace`: delay between the soft-stop signal and the stop itself.
     pub grace: Option<Duration>,
     /// `server-state-base`: directory of the server state files.
-    pub server_state_base: Option<String>,
+    pub server_state_base: Option<ByteString>,
     /// `server-state-file`: file from which server states are loaded.
-    pub server_state_file: Option<String>,
+    pub server_state_file: Option<ByteString>,
     /// `stats-file`: file from which counters are preloaded.
     pub stats_file: Option<String>,
     /// `stats socket` lines.
@@ -108,7 +108,7 @@ pub struct Global {
     /// The options of `unix-bind`, as pairs of name and value.
     pub unix_bind: Vec<(String, String)>,
     /// Every line of the section as its keyword and arguments, for the settings that have no field.
-    pub(crate) lines: Vec<(&'static str, Vec<String>)>,
+    pub(crate) lines: Vec<(&'static str, Vec<ByteString>)>,
 }
 
 impl Global {

@@ -1,6 +1,7 @@
 //! The settings of lb's modules that apply to the whole configuration.
 
 use super::{Condition, Expr, LogForward, Mode, Place, Proxy, ProxyKind, ServerLine};
+use crate::ByteString;
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -38,9 +39,9 @@ pub struct LuaScript {
     /// Location of the line.
     pub place: Place,
     /// Path of the script.
-    pub file: String,
+    pub file: ByteString,
     /// The words after the path, which the script receives as `...`.
-    pub args: Vec<String>,
+    pub args: Vec<ByteString>,
     /// Whether each thread loads its own copy.
     pub is_per_thread: bool,
     /// Number of `lua-prepend-path` lines before this line.

@@ -200,7 +200,7 @@ pub struct Proxy {
     pub otel: Vec<Otel>,
     /// Directives without a field of their own, such as `guid`, as (keyword, unparsed arguments,
     /// location).
-    pub(crate) others: Vec<(&'static str, Vec<String>, Place)>,
+    pub(crate) others: Vec<(&'static str, Vec<ByteString>, Place)>,
     /// Locations of the lines in `others` that come from `defaults`, and have no effect there.
     pub(crate) ignored_defaults: Vec<Place>,
 }
@@ -330,7 +330,7 @@ pub struct Options {
     pub unusual_names: UnusualNames,
     /// Enabled options without a field of their own, such as `option contstats` and
     /// `option checkcache`, as (keyword, arguments).
-    pub(crate) others: Vec<(&'static str, Vec<String>)>,
+    pub(crate) others: Vec<(&'static str, Vec<ByteString>)>,
 }
 
 /// Policy for request headers whose names contain characters other than letters, digits and hyphens

@@ -81,9 +81,9 @@ pub struct ServerLine {
     /// `init-addr`: comma-separated resolution methods, unparsed.
     pub init_addr: Option<String>,
     /// Options without a field of their own, as (keyword, unparsed arguments).
-    pub(crate) others: Vec<(&'static str, Vec<String>)>,
+    pub(crate) others: Vec<(&'static str, Vec<ByteString>)>,
     /// The uses of an option that precede its use in `others`, if a repetition adds to them.
-    pub(crate) earlier_uses: Vec<(&'static str, Vec<String>)>,
+    pub(crate) earlier_uses: Vec<(&'static str, Vec<ByteString>)>,
     /// Location of the line.
     pub place: Place,
 }

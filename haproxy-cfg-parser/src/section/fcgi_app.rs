@@ -164,7 +164,7 @@ pub(crate) fn check_app_reference(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut 
         return;
     }
     if let Some((words, place)) = proxy.line_of(setting::USE_FCGI_APP) {
-        let app = words.first().map(String::as_str).unwrap_or_default();
+        let app = words.first().map_or("", |word| word.display());
         if !cx.named.contains(&("fcgi-app", app.to_owned())) {
             let message = format!("proxy '{}' : fcgi-app '{app}' not found.", proxy.name);
             let place = Some(place.clone());

@@ -3,6 +3,7 @@
 use super::draft::Draft;
 use super::proxy::verbatim;
 use super::server::set;
+use crate::ByteString;
 use crate::context::{Args, Cx};
 use crate::model::ServerLine;
 use crate::setting::{self, Kind, Percent, Zone};
@@ -20,13 +21,13 @@ pub(crate) fn node_zone(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         return;
     }
 
-    if let Some(conflict) = zone_conflict(cx, &args.owned(3)) {
+    if let Some(conflict) = zone_conflict(cx, &args.bytes(3)) {
         cx.error(args, 0, format!("'zone' : {conflict}."));
     }
 }
 
 /// Returns the reason why a `zone` line for `nodes` contradicts an earlier one, if it does.
-fn zone_conflict(cx: &Cx<'_>, nodes: &[String]) -> Option<String> {
+fn zone_conflict(cx: &Cx<'_>, nodes: &[ByteString]) -> Option<String> {
     // The last stored line is the current one.
     for earlier in cx.config.global.all(setting::NODE_ZONE).rev().skip(1) {
         let listed = earlier.get(2..).unwrap_or_default();
@@ -34,7 +35,7 @@ fn zone_conflict(cx: &Cx<'_>, nodes: &[String]) -> Option<String> {
             return Some("only one line may omit 'nodes'".to_owned());
         }
         if let Some(node) = nodes.iter().find(|node| listed.contains(node)) {
-            return Some(format!("node '{node}' already has a zone"));
+            return Some(format!("node '{}' already has a zone", node.display()));
         }
     }
     None

@@ -111,7 +111,7 @@ pub(crate) fn dgram_bind(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         cx.error(args, 1, "'dgram-bind' expects an IPv4 or IPv6 address in 'udp-lb' sections.");
         return;
     }
-    line.options.others.push((setting::DGRAM.name, vec!["udp".to_owned()]));
+    line.options.others.push((setting::DGRAM.name, vec!["udp".into()]));
     draft.proxy.binds.push(line);
 }
 
@@ -125,7 +125,7 @@ pub(crate) fn number(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if !args.get(1).parse().is_ok_and(|number| range.contains(&number)) {
         cx.error(args, 1, format!("'{name}' expects a number from {} to {}.", range.start(), range.end()));
     } else if !cx.reject_extra_args(args, 1) {
-        draft.proxy.others.push((name, args.owned(1), cx.place.clone()));
+        draft.proxy.others.push((name, args.bytes(1), cx.place.clone()));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Properties of a configuration that are derived from one or more settings.
 
+use crate::ByteString;
 use crate::model::{Address, BindOptions, Config, Global, Place, Proxy, ServerLine};
 use crate::setting::{self, Kind};
 
@@ -11,7 +12,7 @@ impl Global {
 
     /// Returns whether a `setcap` line lists the capability `name`.
     pub fn keeps_capability(&self, name: &str) -> bool {
-        self.all(setting::SETCAP).flatten().flat_map(|list| list.split(',')).any(|kept| kept == name)
+        self.items(setting::SETCAP).any(|kept| kept == name)
     }
 }
 
@@ -22,7 +23,7 @@ impl Proxy {
     }
 
     /// Returns the name, arguments and location of each `filter` line, in order.
-    pub fn filter_lines(&self) -> Vec<(&'static str, &[String], &Place)> {
+    pub fn filter_lines(&self) -> Vec<(&'static str, &[ByteString], &Place)> {
         let mut lines = Vec::new();
         for (key, args, place) in self.lines() {
             if let Some(name) = key.filter_name() {

@@ -30,6 +30,10 @@ impl Kind for Switch {
     }
 }
 
+/// A word that may contain any byte. It is read with `bytes` instead of `get`.
+pub struct Bytes;
+
+/// A keyword or a name.
 pub struct Text;
 
 impl Kind for Text {

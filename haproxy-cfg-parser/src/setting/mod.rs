@@ -14,6 +14,7 @@ mod kinds;
 pub use keys::*;
 pub use kinds::*;
 
+use crate::ByteString;
 use crate::model::{BindOptions, Global, Options, Place, Proxy, ServerLine};
 use crate::pinned::Pinned;
 use std::marker::PhantomData;
@@ -97,7 +98,7 @@ macro_rules! accessors {
     ($($owner:ident: $scope:ident),*) => {$(
         impl $owner {
             /// Returns the key and the arguments of every setting that no later one replaces, in order.
-            pub fn settings(&self) -> impl Iterator<Item = (Key<$scope, Flag>, &[String])> {
+            pub fn settings(&self) -> impl Iterator<Item = (Key<$scope, Flag>, &[ByteString])> {
                 let is_replaced = move |index: usize, name: &str| {
                     let mut later = self.uses().skip(index + 1);
                     !Self::adds(name) && later.any(|(other, _)| is_same_property(name, other))
@@ -107,12 +108,17 @@ macro_rules! accessors {
             }
 
             /// Returns the arguments of each use of the keyword, in order.
-            pub fn all<K>(&self, key: Key<$scope, K, Adds>) -> impl DoubleEndedIterator<Item = &[String]> {
+            pub fn all<K>(&self, key: Key<$scope, K, Adds>) -> impl DoubleEndedIterator<Item = &[ByteString]> {
                 self.uses().filter(move |(name, _)| *name == key.name).map(|(_, words)| words)
             }
 
+            /// Returns the items of the comma-separated lists in all uses of the keyword.
+            pub fn items(&self, key: Key<$scope, Text, Adds>) -> impl Iterator<Item = &str> {
+                self.all(key).flatten().flat_map(|list| list.display().split(','))
+            }
+
             /// Returns the arguments of the use of the keyword that is in force.
-            pub fn words<K>(&self, key: Key<$scope, K>) -> Option<&[String]> {
+            pub fn words<K>(&self, key: Key<$scope, K>) -> Option<&[ByteString]> {
                 let (name, words) = self.uses().rfind(|(name, _)| is_same_property(name, key.name))?;
                 (name == key.name).then_some(words)
             }
@@ -122,9 +128,14 @@ macro_rules! accessors {
                 self.words(key.flag()).is_some()
             }
 
+            /// Returns the argument of the use of the keyword that is in force.
+            pub fn bytes(&self, key: Key<$scope, Bytes>) -> Option<&ByteString> {
+                self.words(key)?.first()
+            }
+
             /// Returns the value of the use of the keyword that is in force.
             pub fn get<K: Kind>(&self, key: Key<$scope, K>) -> Option<K::Value<'_>> {
-                K::parse(self.words(key)?.first().map_or("", String::as_str))
+                K::parse(self.words(key)?.first().map_or("", ByteString::display))
             }
         }
     )*};
@@ -133,12 +144,12 @@ macro_rules! accessors {
 accessors!(Global: Global, Proxy: Proxy, Options: Options, BindOptions: Line, ServerLine: Line);
 
 impl Global {
-    fn uses(&self) -> impl DoubleEndedIterator<Item = (&'static str, &[String])> {
+    fn uses(&self) -> impl DoubleEndedIterator<Item = (&'static str, &[ByteString])> {
         self.lines.iter().map(|(name, words)| (*name, words.as_slice()))
     }
 
     /// Replaces all uses of the keyword by one with the arguments `words`.
-    pub fn set<K, R>(&mut self, key: Key<Self, K, R>, words: Vec<String>) {
+    pub fn set<K, R>(&mut self, key: Key<Self, K, R>, words: Vec<ByteString>) {
         self.remove(key);
         self.lines.push((key.name, words));
     }
@@ -150,7 +161,7 @@ impl Global {
 
     /// Returns whether the lines with this keyword differ from those of `other`.
     pub fn differs_from<K, R>(&self, other: &Self, key: Key<Self, K, R>) -> bool {
-        let is_key = |(name, _): &(&str, &[String])| *name == key.name;
+        let is_key = |(name, _): &(&str, &[ByteString])| *name == key.name;
         self.uses().filter(is_key).ne(other.uses().filter(is_key))
     }
 
@@ -161,12 +172,12 @@ impl Global {
 }
 
 impl Proxy {
-    fn uses(&self) -> impl DoubleEndedIterator<Item = (&'static str, &[String])> {
+    fn uses(&self) -> impl DoubleEndedIterator<Item = (&'static str, &[ByteString])> {
         self.lines().map(|(key, words, _)| (key.name, words))
     }
 
     /// Returns the key, the arguments and the location of every line, including those that a later one replaces.
-    pub fn lines(&self) -> impl DoubleEndedIterator<Item = (Key<Self, Flag>, &[String], &Place)> {
+    pub fn lines(&self) -> impl DoubleEndedIterator<Item = (Key<Self, Flag>, &[ByteString], &Place)> {
         let lines = self.others.iter().filter(|(.., place)| !self.ignored_defaults.contains(place));
         lines.map(|(name, words, place)| (Key::new(name), words.as_slice(), place))
     }
@@ -175,12 +186,12 @@ impl Proxy {
     pub fn lines_of<K>(
         &self,
         key: Key<Self, K, Adds>,
-    ) -> impl DoubleEndedIterator<Item = (&[String], &Place)> {
+    ) -> impl DoubleEndedIterator<Item = (&[ByteString], &Place)> {
         self.lines().filter(move |line| line.0 == key).map(|(_, words, place)| (words, place))
     }
 
     /// Returns the arguments and the location of the use of the keyword that is in force.
-    pub fn line_of<K>(&self, key: Key<Self, K>) -> Option<(&[String], &Place)> {
+    pub fn line_of<K>(&self, key: Key<Self, K>) -> Option<(&[ByteString], &Place)> {
         self.lines().rfind(|line| line.0 == key).map(|(_, words, place)| (words, place))
     }
 
@@ -190,12 +201,12 @@ impl Proxy {
     }
 
     /// Appends a use of the keyword, at the location of the section's header.
-    pub fn push<K, R>(&mut self, key: Key<Self, K, R>, words: Vec<String>) {
+    pub fn push<K, R>(&mut self, key: Key<Self, K, R>, words: Vec<ByteString>) {
         self.others.push((key.name, words, self.place.clone()));
     }
 
     /// Removes the settings whose key and arguments do not satisfy `keep`.
-    pub fn retain_settings(&mut self, keep: impl Fn(Key<Self, Flag>, &[String]) -> bool) {
+    pub fn retain_settings(&mut self, keep: impl Fn(Key<Self, Flag>, &[ByteString]) -> bool) {
         self.others.retain(|(name, words, _)| keep(Key::new(name), words));
     }
 
@@ -207,34 +218,34 @@ impl Proxy {
 }
 
 impl Options {
-    fn uses(&self) -> impl DoubleEndedIterator<Item = (&'static str, &[String])> {
+    fn uses(&self) -> impl DoubleEndedIterator<Item = (&'static str, &[ByteString])> {
         self.others.iter().map(|(name, words)| (*name, words.as_slice()))
     }
 
     /// Removes the settings whose key and arguments do not satisfy `keep`.
-    pub fn retain_settings(&mut self, keep: impl Fn(Key<Self, Flag>, &[String]) -> bool) {
+    pub fn retain_settings(&mut self, keep: impl Fn(Key<Self, Flag>, &[ByteString]) -> bool) {
         self.others.retain(|(name, words)| keep(Key::new(name), words));
     }
 }
 
 impl BindOptions {
-    fn uses(&self) -> impl DoubleEndedIterator<Item = (&'static str, &[String])> {
+    fn uses(&self) -> impl DoubleEndedIterator<Item = (&'static str, &[ByteString])> {
         self.others.iter().map(|(name, words)| (*name, words.as_slice()))
     }
 
     /// Removes the settings whose key and arguments do not satisfy `keep`.
-    pub fn retain_settings(&mut self, keep: impl Fn(Key<Line, Flag>, &[String]) -> bool) {
+    pub fn retain_settings(&mut self, keep: impl Fn(Key<Line, Flag>, &[ByteString]) -> bool) {
         self.others.retain(|(name, words)| keep(Key::new(name), words));
     }
 }
 
 impl ServerLine {
-    fn uses(&self) -> impl DoubleEndedIterator<Item = (&'static str, &[String])> {
+    fn uses(&self) -> impl DoubleEndedIterator<Item = (&'static str, &[ByteString])> {
         self.earlier_uses.iter().chain(&self.others).map(|(name, words)| (*name, words.as_slice()))
     }
 
     /// Stores an option of the line. `others` keeps only the last use of each option, because stored hashes cover it.
-    pub(crate) fn store(&mut self, name: &'static str, words: Vec<String>) {
+    pub(crate) fn store(&mut self, name: &'static str, words: Vec<ByteString>) {
         if Self::adds(name) {
             self.earlier_uses.extend(self.others.iter().filter(|(other, _)| *other == name).cloned());
         }
@@ -244,7 +255,7 @@ impl ServerLine {
     }
 
     /// Appends a use of the option.
-    pub fn push<K, R>(&mut self, key: Key<Line, K, R>, words: Vec<String>) {
+    pub fn push<K, R>(&mut self, key: Key<Line, K, R>, words: Vec<ByteString>) {
         self.others.push((key.name, words));
     }
 
@@ -254,7 +265,7 @@ impl ServerLine {
     }
 
     /// Removes the settings whose key and arguments do not satisfy `keep`.
-    pub fn retain_settings(&mut self, keep: impl Fn(Key<Line, Flag>, &[String]) -> bool) {
+    pub fn retain_settings(&mut self, keep: impl Fn(Key<Line, Flag>, &[ByteString]) -> bool) {
         self.earlier_uses.retain(|(name, words)| keep(Key::new(name), words));
         self.others.retain(|(name, words)| keep(Key::new(name), words));
     }

@@ -35,7 +35,7 @@ pub(crate) fn isolate(mut config: Config, node: Option<String>) -> Config {
     config.global.localpeer = localpeer;
     config.global.remove(setting::NODE_ZONE);
     if let Some(zone) = zone {
-        config.global.set(setting::NODE_ZONE, vec![zone]);
+        config.global.set(setting::NODE_ZONE, vec![zone.into()]);
     }
 
     config.global.logs.clear();
@@ -95,7 +95,7 @@ fn isolate_servers(proxy: &mut Proxy) {
         let mut server = discovered_server()?;
         for key in TIER_OPTIONS {
             if let Some(value) = line.words.iter().skip_while(|word| *word != key.name).nth(1) {
-                Arc::make_mut(&mut server).push(key, vec![value.clone()]);
+                Arc::make_mut(&mut server).push(key, vec![value.as_str().into()]);
             }
         }
         Some(server)

@@ -161,7 +161,11 @@ impl Subject {
         if let Some((words, place)) = section.line_of(setting::ENGINE)
             && let Some(application) = words.get(1)
         {
-            report_assumption(None, place, format!("the application '{application}' changes nothing"));
+            report_assumption(
+                None,
+                place,
+                format!("the application '{}' changes nothing", application.display()),
+            );
         }
         // Without state imported from a running lb, the stick tables are empty.
         if self.live_state().is_none()

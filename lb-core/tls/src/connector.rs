@@ -164,7 +164,7 @@ impl<'a> ServerKeywords<'a> {
     fn parse(line: &'a ServerLine, http: HttpUse) -> Result<Self, KeywordError> {
         let mut keywords = Self::default();
         for (key, words) in line.settings() {
-            let value = words.first().map_or("", String::as_str);
+            let value = words.first().map_or("", |word| word.display());
             match key.name {
                 _ if key == setting::CLIENT_CRT => keywords.crt = Some(value),
                 _ if key == setting::VERIFYHOST => keywords.verify_host = Some(value.to_owned()),

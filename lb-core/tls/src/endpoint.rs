@@ -20,6 +20,7 @@ use crate::sys::{self, library};
 use crate::tls_hello;
 use crate::updates::Precedence;
 use arc_swap::ArcSwap;
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model::{Bind, Place, Proxy};
 use haproxy_cfg_parser::{Severity, World, setting};
 use openssl::asn1::Asn1Time;
@@ -166,9 +167,8 @@ impl Endpoint {
         let mut tickets = None;
         let mut generates_certificates = false;
         let mut ca_sign_file = None;
-        let mut passphrase = "";
         for (key, words) in bind.options.settings() {
-            let value = words.first().map_or("", String::as_str);
+            let value = words.first().map_or("", ByteString::display);
             match key.name {
                 name if key == setting::CRT || key == setting::DEFAULT_CRT || key == setting::CRT_LIST => {
                     certificate_keywords.push((name, value))
@@ -178,7 +178,7 @@ impl Endpoint {
                 }
                 _ if key == setting::GENERATE_CERTIFICATES => generates_certificates = true,
                 _ if key == setting::CA_SIGN_FILE => ca_sign_file = Some(value),
-                _ if key == setting::CA_SIGN_PASS => passphrase = value,
+                _ if key == setting::CA_SIGN_PASS => {}
                 name => settings.apply_keyword(name, value)?,
             }
         }
@@ -198,7 +198,7 @@ impl Endpoint {
         store.load_trust_files(&settings, world)?;
 
         let signer = if generates_certificates {
-            Some(load_signer(ca_sign_file, passphrase, bind, defaults, world)?)
+            Some(load_signer(ca_sign_file, bind, defaults, world)?)
         } else {
             None
         };
@@ -469,11 +469,11 @@ fn choose(session: &mut SslRef, table: &CertificateTable) -> Result<bool, ErrorS
 /// Loads the CA for `generate-certificates`.
 fn load_signer(
     file: Option<&str>,
-    passphrase: &str,
     bind: &Bind,
     defaults: &Defaults,
     world: &dyn World,
 ) -> Result<Arc<Signer>, EndpointError> {
+    let passphrase = bind.options.bytes(setting::CA_SIGN_PASS).map(ByteString::as_bytes).unwrap_or_default();
     let place = &bind.place;
     let Some(file) = file else {
         return Err(EndpointError::Prerequisite(format!(
@@ -537,14 +537,15 @@ fn load_crt_list(path: &str, line: &BindLine, store: &Store, world: &dyn World) 
 
 /// Loads the certificate of an `ssl-f-use` directive.
 fn load_ssl_f_use(
-    words: &[String],
+    words: &[ByteString],
     line: &BindLine,
     store: &Store,
     world: &dyn World,
 ) -> Result<Source, LoadError> {
     // The directive takes the options of a crt-list entry, so rewrite it as a crt-list line and parse that.
-    let text = match words {
-        [word, certificate, options @ ..] if word == "crt" => {
+    let words = Vec::from_iter(words.iter().map(ByteString::display));
+    let text = match &words[..] {
+        ["crt", certificate, options @ ..] => {
             format!("{certificate} [{}]", options.join(" "))
         }
         _ => return Err(LoadError::MissingCrt),

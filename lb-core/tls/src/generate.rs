@@ -47,14 +47,14 @@ impl Signer {
     /// Returns HAProxy's error message.
     pub(crate) fn read(
         file: &str,
-        passphrase: &str,
+        passphrase: &[u8],
         defaults: &Defaults,
         world: &dyn World,
     ) -> Result<Self, CertificateError> {
         let mut draft = pair::read_named(file, &[], defaults, world)?;
         let key = |path: &str| {
             let text = world.read(Path::new(path)).ok()?;
-            PKey::private_key_from_pem_passphrase(&text, passphrase.as_bytes()).ok()
+            PKey::private_key_from_pem_passphrase(&text, passphrase).ok()
         };
         draft.key = draft.key.or_else(|| key(file)).or_else(|| key(&companion::file(file, "key", defaults)));
         draft.finish(file).map(|(pair, _)| Self(pair))

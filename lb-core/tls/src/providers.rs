@@ -6,7 +6,6 @@
 use crate::SYSTEM_HEADERS;
 use crate::sys::library;
 use haproxy_cfg_parser::model::{Config, Global, Place};
-use haproxy_cfg_parser::raw;
 use haproxy_cfg_parser::setting::{SSL_PROPQUERY, SSL_PROVIDER, SSL_PROVIDER_PATH};
 use openssl::error::ErrorStack;
 use std::ffi::{CStr, CString};
@@ -18,9 +17,9 @@ const KEYWORDS: [&str; 3] = [SSL_PROVIDER.name, SSL_PROVIDER_PATH.name, SSL_PROP
 const BUNDLED_PATH: &CStr = c"/usr/local/lib/ossl-modules";
 
 /// Returns the keywords and their arguments. The order matters, because a path applies to the providers after it.
-pub fn lines(global: &Global) -> impl Iterator<Item = (&str, &str)> {
+pub fn lines(global: &Global) -> impl Iterator<Item = (&str, &[u8])> {
     let own = global.settings().filter(|(key, _)| KEYWORDS.contains(&key.name));
-    own.map(|(key, words)| (key.name, words.first().map_or("", String::as_str)))
+    own.map(|(key, words)| (key.name, words.first().map(|word| word.as_bytes()).unwrap_or_default()))
 }
 
 /// Returns the names of the active providers.
@@ -51,14 +50,14 @@ pub fn load(config: &Config) -> Result<(), (Place, String)> {
     let uses = config.uses.of(|word| KEYWORDS.contains(&word.name));
     for ((keyword, argument), used) in lines(&config.global).zip(uses) {
         if let Err(reason) = apply(keyword, argument) {
-            return Err((used.place, format!("{keyword} {argument}: {reason}")));
+            return Err((used.place, format!("{keyword} {}: {reason}", String::from_utf8_lossy(argument))));
         }
     }
     Ok(())
 }
 
-fn apply(keyword: &str, argument: &str) -> Result<(), String> {
-    let argument = CString::new(raw::bytes(argument)).map_err(|error| error.to_string())?;
+fn apply(keyword: &str, argument: &[u8]) -> Result<(), String> {
+    let argument = CString::new(argument).map_err(|error| error.to_string())?;
     let (is_done, failure) = if keyword == SSL_PROVIDER.name {
         (library::load_provider(&argument), "unknown provider")
     } else if keyword == SSL_PROVIDER_PATH.name {

@@ -82,7 +82,7 @@ const PRIORITY_LIMITS: &[Resource] = &[Resource::RLIMIT_RTPRIO, Resource::RLIMIT
 
 /// Builds the command for an external program named in the configuration. The program does not
 /// inherit this process's right to raise its priority.
-pub fn program(path: &str) -> Command {
+pub fn program(path: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(path);
     let is_granted = |resource: &Resource| getrlimit(*resource).is_ok_and(|(_, hard)| hard > 0);
     // Setting the child's priority limits to zero requires `fork` instead of the cheaper `posix_spawn`. Skip

@@ -4,6 +4,7 @@ mod client_identity;
 mod conditions;
 mod inheritance;
 mod language;
+mod latin1;
 mod log_fetches;
 mod persistence;
 mod redirects;

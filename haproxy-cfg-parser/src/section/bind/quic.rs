@@ -33,6 +33,6 @@ pub(super) fn resolve(cx: &mut Cx<'_>, args: &Args<'_>, line: &mut Bind) -> bool
         let text = "QUIC protocol detected, enabling ssl. Use 'ssl' to shut this warning.";
         cx.warn(args, 1, format!("'bind {}' in section '{}' : {text}", args.get(1), cx.section));
     }
-    line.options.others.push((setting::DGRAM.name, vec!["quic".to_owned()]));
+    line.options.others.push((setting::DGRAM.name, vec!["quic".into()]));
     true
 }

@@ -29,8 +29,8 @@ pub(crate) fn load(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 
     cx.config.modules.lua.push(LuaScript {
         place: cx.place.clone(),
-        file: file.to_owned(),
-        args: args.owned(2),
+        file: file.into(),
+        args: args.bytes(2),
         is_per_thread: word == "lua-load-per-thread",
         prepended_paths: cx.config.global.all(setting::LUA_PREPEND_PATH).count(),
     });

@@ -78,7 +78,7 @@ fn keyword_line(cx: &mut Cx<'_>, args: &Args<'_>, modifier: Modifier) {
     if report_repeated_keyword(cx, args) || report_repeated_identity(cx, args) {
         return;
     }
-    cx.config.global.lines.push((row.name, args.owned(1)));
+    cx.config.global.lines.push((row.name, args.bytes(1)));
     (row.parse)(cx, &mut (), args);
 }
 

@@ -25,7 +25,7 @@ pub(crate) fn server_state_file(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         cx.error(args, 0, "'server-state-file' expect one argument: a file path.");
         return;
     }
-    cx.config.global.server_state_file = Some(args.get(1).to_owned());
+    cx.config.global.server_state_file = Some(args.get(1).into());
 }
 
 /// Parses `stats-file PATH`.
@@ -40,7 +40,7 @@ pub(crate) fn server_state_base(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         cx.error(args, 0, "'server-state-base' expects one argument: a directory path.");
         return;
     }
-    cx.config.global.server_state_base = Some(args.get(1).to_owned());
+    cx.config.global.server_state_base = Some(args.get(1).into());
 }
 
 /// Parses `stats socket ADDRESS OPTIONS`.

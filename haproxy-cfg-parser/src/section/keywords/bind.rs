@@ -60,7 +60,7 @@ fn store_verbatim(
         return Err(format!("'{name}' : expects 0, 1 or 2"));
     }
 
-    let args = if takes_word { vec![value.to_owned()] } else { Vec::new() };
+    let args = if takes_word { vec![value.into()] } else { Vec::new() };
     bind.others.push((name, args));
     Ok(())
 }

@@ -105,7 +105,7 @@ pub(crate) fn fcgi_app(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     named(cx, draft, args);
     // The filter alone also selects the application.
     if args.has(2) && draft.proxy.kind.is_backend() && !draft.proxy.has(setting::USE_FCGI_APP) {
-        draft.proxy.others.push((setting::USE_FCGI_APP.name, vec![args.get(2).to_owned()], cx.place.clone()));
+        draft.proxy.others.push((setting::USE_FCGI_APP.name, vec![args.get(2).into()], cx.place.clone()));
     }
 }
 
@@ -132,7 +132,7 @@ pub(crate) fn lua(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         cx.error(args, 1, format!("'filter' : unknown keyword '{}'.", args.get(1)));
         return;
     }
-    draft.proxy.others.push((setting::FILTER_LUA.name, args.owned(1), cx.place.clone()));
+    draft.proxy.others.push((setting::FILTER_LUA.name, args.bytes(1), cx.place.clone()));
 }
 
 /// Parses `filter-sequence request|response NAME[,NAME...]`.
@@ -142,7 +142,7 @@ pub(crate) fn sequence(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     } else if args.get(2).split(',').any(str::is_empty) {
         cx.error(args, 2, "'filter-sequence' expects a comma-separated list of filter names.");
     } else if !cx.reject_extra_args(args, 2) {
-        draft.proxy.others.push((setting::FILTER_SEQUENCE.name, args.owned(1), cx.place.clone()));
+        draft.proxy.others.push((setting::FILTER_SEQUENCE.name, args.bytes(1), cx.place.clone()));
     }
 }
 

@@ -11,7 +11,7 @@ use crate::setting;
 pub(crate) fn store_verbatim(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if let Some(name) = super::name_of(args) {
         let words = name.split(' ').count();
-        draft.proxy.others.push((name, args.owned(words), cx.place.clone()));
+        draft.proxy.others.push((name, args.bytes(words), cx.place.clone()));
     }
 }
 

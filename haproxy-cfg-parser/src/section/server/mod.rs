@@ -307,7 +307,7 @@ fn server(
 
     let has_valid_options = options(cx, args, first_option, &label, &mut server, false);
     if udp_address.is_some() {
-        server.others.push((setting::DGRAM.name, vec!["quic".to_owned()]));
+        server.others.push((setting::DGRAM.name, vec!["quic".into()]));
         server.no_ssl = false;
         if !server.ssl && has_valid_options {
             let text = "QUIC protocol detected, enabling ssl. Use 'ssl' to shut this warning.";

@@ -31,7 +31,7 @@ pub(crate) fn store_verbatim(
         if value.is_empty() {
             return Err(format!("'{name}' expects <value> as argument."));
         }
-        vec![value.to_owned()]
+        vec![value.into()]
     } else {
         Vec::new()
     };
@@ -162,7 +162,7 @@ pub(crate) fn hash_key(
     // `HashKey` has no variants for `id32` and `guid`, so they are stored unparsed.
     server.retain_settings(|key, _| key.name != name);
     if matches!(value, "id32" | "guid") {
-        server.others.push((name, vec![value.to_owned()]));
+        server.others.push((name, vec![value.into()]));
     }
     Ok(())
 }

@@ -118,7 +118,7 @@ fn reset(socket: &Socket, name: &str) -> io::Result<()> {
         "transparent" => socket.set_ip_transparent_v4(false),
         // Setting an empty key deletes the key.
         "tcp-md5sig" => {
-            SocketOptions { md5_key: Some(String::new()), ..SocketOptions::default() }.apply_md5_key(socket)
+            SocketOptions { md5_key: Some(Vec::new()), ..SocketOptions::default() }.apply_md5_key(socket)
         }
         "cc" => socket.set_tcp_congestion(&defaults()?.tcp_congestion()?),
         // The kernel doubles a requested size.

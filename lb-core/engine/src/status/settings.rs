@@ -47,10 +47,9 @@ fn serves_only_monitoring(proxy: &Proxy) -> bool {
 /// Reads the `silence-problem` lines, and reports unknown codes.
 fn compile_silenced(context: &mut Context<'_>) -> Vec<(String, Option<String>)> {
     let config = context.config;
-    let lines = config
-        .global
-        .all(SILENCE_PROBLEM)
-        .filter_map(|args| Some((args.first()?.clone(), args.get(1).cloned())));
+    let lines = config.global.all(SILENCE_PROBLEM).filter_map(|args| {
+        Some((args.first()?.display().to_owned(), args.get(1).map(|subject| subject.display().to_owned())))
+    });
     let silenced = Vec::from_iter(lines);
     let places =
         Vec::from_iter(config.uses.of(|word| word.name == SILENCE_PROBLEM.name).map(|used| used.place));

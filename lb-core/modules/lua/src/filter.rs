@@ -43,8 +43,8 @@ struct Definition {
 
 pub(crate) fn build(line: &FilterLine<'_>, context: &mut Context<'_>) -> Option<Box<dyn Filter>> {
     let (name, args) = line.args.split_first()?;
-    let args: Vec<_> = args.iter().map(|arg| arg.as_str().into()).collect();
-    let constructor = match Callback::bind(context, "filter", name, "", &args) {
+    let name = name.display();
+    let constructor = match Callback::bind(context, "filter", name, "", args) {
         Ok(constructor) => constructor,
         Err(reason) => {
             context.error(line.place, format!("'filter' : {reason}."));

@@ -21,6 +21,7 @@ use crate::value::Datum;
 use crate::vm::{Scripts, TaskGuard, Vm};
 use crate::{refresh, sys};
 use arc_swap::ArcSwap;
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model::LuaScript;
 use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{Diagnostic, Severity, raw};
@@ -139,10 +140,10 @@ pub fn scripts_use_system(plan: &Plan) -> bool {
 
 /// Runs the body of one script. Returns whether it succeeded.
 fn load(vm: &Arc<Vm>, line: &LuaScript, context: &mut Context<'_>) -> bool {
-    let texts = |texts: &[String]| Datum::list(texts.iter().map(|text| text.as_str().into()));
+    let texts = |texts: &[ByteString]| Datum::list(texts.iter().map(|text| text.as_bytes().into()));
     let paths = context.config.global.all(setting::LUA_PREPEND_PATH).map(texts);
     let args = vec![
-        line.file.as_str().into(),
+        line.file.as_bytes().into(),
         texts(&line.args),
         Datum::list(paths),
         Datum::int(line.prepended_paths),
@@ -150,7 +151,7 @@ fn load(vm: &Arc<Vm>, line: &LuaScript, context: &mut Context<'_>) -> bool {
     context.here = line.place.clone();
     let result = call_with_loader(vm, "load", args, context);
     if let Err(reason) = &result {
-        context.error(&line.place, format!("error in Lua file '{}': {reason}", line.file));
+        context.error(&line.place, format!("error in Lua file '{}': {reason}", line.file.display()));
     }
     result.is_ok()
 }

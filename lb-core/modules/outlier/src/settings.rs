@@ -1,5 +1,6 @@
 //! The `outlier-ejection` line, and the limits that follow from it.
 
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model::{Mode, Place, Proxy};
 use haproxy_cfg_parser::parse_time;
 use haproxy_cfg_parser::setting;
@@ -29,7 +30,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// Parses the arguments of a line. `off` gives `None`.
-    fn parse(words: &[String]) -> Result<Option<Self>, Vec<String>> {
+    fn parse(words: &[ByteString]) -> Result<Option<Self>, Vec<String>> {
         if matches!(words, [word] if word == "off") {
             return Ok(None);
         }
@@ -43,7 +44,7 @@ impl Settings {
         };
 
         let mut errors = Vec::new();
-        let mut words = words.iter().map(String::as_str);
+        let mut words = words.iter().map(ByteString::display);
         while let Some(option) = words.next() {
             let value = words.next().unwrap_or_default();
             if let Err(error) = settings.set(option, value) {
@@ -122,7 +123,7 @@ impl Settings {
 }
 
 /// Returns the lines to validate, which include those that a later one replaces.
-fn lines(proxy: &Proxy) -> impl Iterator<Item = (&[String], &Place)> {
+fn lines(proxy: &Proxy) -> impl Iterator<Item = (&[ByteString], &Place)> {
     proxy
         .lines()
         .filter(|(key, ..)| *key == setting::OUTLIER_EJECTION)

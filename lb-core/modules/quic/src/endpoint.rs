@@ -138,12 +138,10 @@ pub(crate) fn spawn(listener: Arc<Listener>, socket: Socket) -> io::Result<()> {
     let may_probe_mtu = prepare_for_quic(&socket, local);
     let inbox = Inbox::new(scope.clone())?;
 
-    let key = |purpose: &str| Secret::new(plan.config.global.get(setting::CLUSTER_SECRET), purpose, &scope);
-    let reset_key: Arc<dyn HmacKey> = if plan.config.global.has(setting::CLUSTER_SECRET) {
-        key("reset")?
-    } else {
-        Arc::new(ResetKey::new(&scope)?)
-    };
+    let secret = plan.config.global.bytes(setting::CLUSTER_SECRET).map(|secret| secret.as_bytes());
+    let key = |purpose: &str| Secret::new(secret, purpose, &scope);
+    let reset_key: Arc<dyn HmacKey> =
+        if secret.is_some() { key("reset")? } else { Arc::new(ResetKey::new(&scope)?) };
     let mut config = EndpointConfig::new(reset_key);
     let prefix = id_prefix(inbox.number)?;
     // Do not rate-limit stateless resets: after a failover, all clients need one at once. They cannot amplify an

@@ -35,7 +35,7 @@ struct Registration {
 /// Returns the name of a socket's scope.
 pub(crate) fn scope(local: SocketAddr, options: &BindOptions) -> String {
     let interface = options.interface.as_deref();
-    let namespace = options.get(setting::NAMESPACE);
+    let namespace = options.bytes(setting::NAMESPACE).map(|name| name.display());
     format!("{local} {} {}", interface.unwrap_or_default(), namespace.unwrap_or_default())
 }
 

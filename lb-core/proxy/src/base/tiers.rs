@@ -54,8 +54,9 @@ pub(crate) fn node_name(config: &Config) -> String {
 /// Returns this node's zone: that of the `zone NAME nodes ...` line that lists it, or else of a plain `zone NAME` line.
 pub fn node_zone(config: &Config) -> Option<String> {
     let lines = || config.global.all(setting::NODE_ZONE);
-    let listed = lines().find(|words| words.get(2..).is_some_and(|nodes| nodes.contains(&node_name(config))));
-    listed.or_else(|| lines().find(|words| words.len() == 1))?.first().cloned()
+    let listed =
+        lines().find(|words| words.get(2..).is_some_and(|nodes| nodes.contains(&node_name(config).into())));
+    Some(listed.or_else(|| lines().find(|words| words.len() == 1))?.first()?.display().to_owned())
 }
 
 /// Returns whether `line` has a `tier` or a `zone`.

@@ -193,7 +193,7 @@ fn discovery_connector(line: &model::Discover, context: &mut Context<'_>) -> Opt
 /// Returns the cookie name from `persist rdp-cookie[(<name>)]`, which defaults to `msts`.
 fn rdp_cookie(proxy: &model::Proxy) -> Option<Vec<u8>> {
     let words = proxy.words(setting::PERSIST_RDP_COOKIE)?;
-    Some(words.first().map_or("msts", String::as_str).as_bytes().to_vec())
+    Some(words.first().map_or_else(|| b"msts".to_vec(), |name| name.to_vec()))
 }
 
 /// The servers that a backend has before a reload, and the rules for what their successors keep.
@@ -429,7 +429,7 @@ fn with_check_section(
         && let Some(section) = context.config.check_section(&line, proxy)
     {
         let hash = pinned::hash(&section.checks).to_string();
-        Arc::make_mut(&mut line).push(setting::HEALTHCHECK_HASH, vec![hash]);
+        Arc::make_mut(&mut line).push(setting::HEALTHCHECK_HASH, vec![hash.into()]);
     }
     line
 }
@@ -446,7 +446,7 @@ fn with_proxy_settings(line: &Arc<model::ServerLine>, proxy: &model::Proxy) -> A
     if let DynamicCookie { is_enabled: true, key: Some(key) } = DynamicCookie::from_proxy(proxy)
         && line.cookie.is_none()
     {
-        Arc::make_mut(&mut line).push(setting::INHERITED_COOKIE_KEY, vec![key]);
+        Arc::make_mut(&mut line).push(setting::INHERITED_COOKIE_KEY, vec![key.into()]);
     }
     line
 }

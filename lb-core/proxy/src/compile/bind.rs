@@ -68,7 +68,8 @@ pub(super) fn set_socket_options(
         } else {
             super::socket::Side::Client
         };
-        match super::socket::options(&spec.address_text, |key| spec.options.get(key), side, &config.global) {
+        match super::socket::options(&spec.address_text, |key| spec.options.bytes(key), side, &config.global)
+        {
             Ok(socket) if socket.namespace.is_some() && !matches!(spec.address, Address::Inet { .. }) => {
                 context.error(&spec.place, "'bind' : 'namespace' requires an IP address.");
             }

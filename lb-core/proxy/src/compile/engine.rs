@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// Returns the `NAME` of `engine pingora [NAME]`, which is empty if omitted. Returns `None` for lb's own engine.
 fn application(proxy: &Proxy) -> Option<&str> {
     let (engine, rest) = proxy.words(setting::ENGINE)?.split_first()?;
-    (engine == "pingora").then(|| rest.first().map_or("", String::as_str))
+    (engine == "pingora").then(|| rest.first().map_or("", |name| name.display()))
 }
 
 /// Returns the engine of a backend. Backends with the same application share one instance.

@@ -8,7 +8,6 @@ use crate::model::module::{self, Observer};
 use crate::model::plan::Context;
 use crate::model::proxy::{Extras, InitialAction, Persist};
 use haproxy_cfg_parser::model::{self, Mode, Proxy};
-use haproxy_cfg_parser::raw;
 use haproxy_cfg_parser::setting;
 use lb_wire::http::HeaderKey;
 
@@ -125,7 +124,7 @@ fn observers(context: &mut Context<'_>) -> Vec<Observer> {
 fn quic_rules(proxy: &Proxy, context: &mut Context<'_>) -> Vec<(InitialAction, Option<Condition>)> {
     let lines = proxy.lines_of(setting::QUIC_INITIAL);
     let rules = lines.map(|(args, line)| {
-        let action = match args.first().map(String::as_str) {
+        let action = match args.first().map(|word| word.display()) {
             Some("accept") => InitialAction::Accept,
             Some("dgram-drop") => InitialAction::Drop,
             Some("send-retry") => InitialAction::Retry,
@@ -137,7 +136,7 @@ fn quic_rules(proxy: &Proxy, context: &mut Context<'_>) -> Vec<(InitialAction, O
 }
 
 fn name_header(proxy: &Proxy, context: &mut Context<'_>) -> Option<HeaderKey> {
-    let name = proxy.get(setting::HTTP_SEND_NAME_HEADER)?;
+    let name = proxy.bytes(setting::HTTP_SEND_NAME_HEADER)?;
     let place = proxy.place_of(setting::HTTP_SEND_NAME_HEADER)?;
     if proxy.mode != Mode::Http {
         // Report the line only if it is in this section. One inherited from `defaults` is meant for HTTP backends.
@@ -150,11 +149,10 @@ fn name_header(proxy: &Proxy, context: &mut Context<'_>) -> Option<HeaderKey> {
         }
         return None;
     }
-    let name = raw::bytes(name);
-    if !lb_wire::http::header::is_token(&name) {
+    if !lb_wire::http::header::is_token(name) {
         context.error(place, "'http-send-name-header' : the header name contains an invalid character.");
     }
-    Some(HeaderKey::new(&name))
+    Some(HeaderKey::new(name))
 }
 
 fn waits_for_server(proxy: &Proxy, context: &mut Context<'_>) -> bool {

@@ -116,7 +116,7 @@ fn server_obstacle(proxy: &Proxy, server: &ServerLine, vips: &[IpAddr]) -> Optio
 fn transport_obstacle(
     has_tls: bool,
     address: &str,
-    has_option: impl Fn(setting::Key<setting::Line, setting::Text>) -> bool,
+    has_option: impl Fn(setting::Key<setting::Line, setting::Bytes>) -> bool,
 ) -> Option<&'static str> {
     if has_tls {
         return Some("cannot move TLS that lb terminates or initiates, only TLS that passes through");

@@ -2,6 +2,7 @@
 
 use crate::model::filter::{Positions, Side};
 use crate::model::plan::Context;
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model::Proxy;
 use haproxy_cfg_parser::setting;
 
@@ -43,7 +44,7 @@ impl<'a> Sequences<'a> {
                 continue;
             }
             last_place = Some(place);
-            for name in list.split(',') {
+            for name in list.display().split(',') {
                 // A misspelt name would otherwise disable the filter that was meant.
                 if !declared().chain(implied.iter().copied()).any(|filter| selects(name, filter)) {
                     context.error(place, format!("'filter-sequence' : this section has no filter '{name}'."));
@@ -85,9 +86,9 @@ impl<'a> Sequences<'a> {
 }
 
 /// Returns the name by which a sequence refers to a `filter` line.
-pub(super) fn name_of<'a>(kind: &'a str, args: &'a [String]) -> &'a str {
+pub(super) fn name_of<'a>(kind: &'a str, args: &'a [ByteString]) -> &'a str {
     match (kind, args) {
-        ("lua", [name, ..]) => name,
+        ("lua", [name, ..]) => name.display(),
         _ => kind,
     }
 }

@@ -5,6 +5,7 @@ use super::filter_sequence::{Sequences, name_of};
 use crate::model::filter::FilterEntry;
 use crate::model::module::{self, FilterLine, FilterSpec, Setup, States};
 use crate::model::plan::{Context, Plan};
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::Diagnostic;
 use haproxy_cfg_parser::model::{Place, Proxy};
 use std::sync::Arc;
@@ -28,7 +29,7 @@ pub(super) fn filters(proxy: &Proxy, context: &mut Context<'_>) -> Box<[Arc<Filt
     let sequences = Sequences::of(proxy, &implied.iter().map(|spec| spec.name).collect::<Vec<_>>(), context);
 
     let mut filters = Vec::new();
-    let mut build = |spec: &FilterSpec, args: &[String], place: &Place, is_implied: bool| {
+    let mut build = |spec: &FilterSpec, args: &[ByteString], place: &Place, is_implied: bool| {
         context.here = place.clone();
         let Some(filter) = (spec.build)(&FilterLine { args, place }, context) else { return };
         let positions = sequences.positions(name_of(spec.name, args), is_implied);

@@ -5,6 +5,7 @@
 use crate::base::check::Status;
 use crate::model::check::CheckTarget;
 use crate::model::plan::{Overrides, Saved, States, mark};
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model::{Config, Proxy};
 use haproxy_cfg_parser::raw::list;
 use haproxy_cfg_parser::{Severity, World, setting};
@@ -148,21 +149,18 @@ pub(super) fn load<'a>(
     files: &'a mut HashMap<PathBuf, StateFile>,
     world: &dyn World,
 ) -> (Option<&'a States>, Option<(Severity, String)>) {
-    let base = config.global.server_state_base.as_deref().unwrap_or_default();
-    let local_name = proxy.words(setting::SERVER_STATE_FILE_NAME);
     let (name, file_kind) = match proxy.load_server_state.as_deref() {
-        Some("global") => (config.global.server_state_file.as_deref(), "global server state file"),
+        Some("global") => {
+            (config.global.server_state_file.as_ref().map(ByteString::as_path), "global server state file")
+        }
         Some("local") => {
-            let local_name = local_name.and_then(<[String]>::first).map(String::as_str);
-            (
-                Some(local_name.filter(|name| *name != "use-backend-name").unwrap_or(&proxy.name)),
-                "server state file",
-            )
+            let own = proxy.bytes(setting::SERVER_STATE_FILE_NAME).filter(|name| *name != "use-backend-name");
+            (Some(own.map_or(Path::new(&proxy.name), ByteString::as_path)), "server state file")
         }
         _ => (None, ""),
     };
     let Some(name) = name else { return (None, None) };
-    let path = if name.starts_with('/') { PathBuf::from(name) } else { Path::new(base).join(name) };
+    let path = config.global.server_state_base.as_ref().map_or(Path::new(""), ByteString::as_path).join(name);
 
     let file = path.display().to_string();
     let mut diagnostic = None;

@@ -48,8 +48,13 @@ pub(super) fn check_nodes(context: &mut Context<'_>) {
         return;
     }
 
-    for name in config.global.all(setting::NODE_ZONE).flat_map(|words| words.iter().skip(2)) {
-        if cluster.nodes.iter().all(|node| node.name != *name) {
+    for name in config
+        .global
+        .all(setting::NODE_ZONE)
+        .flat_map(|words| words.iter().skip(2))
+        .map(|name| name.display())
+    {
+        if cluster.nodes.iter().all(|node| node.name != name) {
             context.warning(
                 &cluster.place,
                 format!("a 'zone' line names '{name}', which is not a node of this cluster."),

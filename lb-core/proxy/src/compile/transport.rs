@@ -35,8 +35,12 @@ pub(super) fn transport_options(
     let global = &context.config.global;
     let lacks_capabilities =
         |names: &[&str]| drops_privileges(global) && !names.iter().any(|name| global.keeps_capability(name));
-    let socket =
-        super::socket::options(&line.address_text, |key| line.get(key), super::socket::Side::Server, global)?;
+    let socket = super::socket::options(
+        &line.address_text,
+        |key| line.bytes(key),
+        super::socket::Side::Server,
+        global,
+    )?;
     let is_tcp =
         !line.is_datagram() && matches!(line.address, haproxy_cfg_parser::model::Address::Inet { .. });
     if !is_tcp && (socket.namespace.is_some() || socket.md5_key.is_some()) {

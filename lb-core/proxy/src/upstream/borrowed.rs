@@ -20,8 +20,12 @@ pub enum Borrowed {
 /// backend's policy, which treats a check like the first request of a client.
 pub fn borrow(server: &Server, reuse: HttpReuse) -> Option<Borrowed> {
     let config = &server.config;
-    let name =
-        || config.get(setting::CHECK_POOL_CONN_NAME).or(config.get(setting::CHECK_SNI)).map(str::as_bytes);
+    let name = || {
+        config
+            .bytes(setting::CHECK_POOL_CONN_NAME)
+            .or(config.bytes(setting::CHECK_SNI))
+            .map(|name| name.as_bytes())
+    };
     // A reverse HTTP server can only be reached over the connections that it has opened to lb.
     if server.is_reverse_http() {
         return server.arrivals.take(name()).map(Borrowed::Http2);

@@ -50,10 +50,7 @@ fn tls_details(tls: &SessionInfo, line: &ServerLine) -> Vec<u8> {
     const SUBTYPE_SIG_ALG: u8 = 0x24;
     const SUBTYPE_KEY_ALG: u8 = 0x25;
 
-    let has_option = |keyword: &str| {
-        let lists = line.all(setting::PROXY_V2_OPTIONS).flatten();
-        lists.flat_map(|list| list.split(',')).any(|option| option == keyword)
-    };
+    let has_option = |keyword: &str| line.items(setting::PROXY_V2_OPTIONS).any(|option| option == keyword);
     let wants_cn = has_option("cert-cn") || line.has(setting::SEND_PROXY_V2_SSL_CN);
 
     let (flags, verify) = match (&tls.peer, tls.resumed) {

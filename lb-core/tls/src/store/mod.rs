@@ -142,7 +142,7 @@ fn first_uses(config: &Config, defaults: &Defaults) -> HashMap<String, Place> {
         let named =
             line.options.settings().filter(|(key, _)| *key == setting::CRT || *key == setting::DEFAULT_CRT);
         for word in named.flat_map(|(_, words)| words) {
-            used.entry(defaults.certificate_path(word)).or_insert_with(|| line.place.clone());
+            used.entry(defaults.certificate_path(word.display())).or_insert_with(|| line.place.clone());
         }
     }
     used

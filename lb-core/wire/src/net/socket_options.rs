@@ -25,7 +25,7 @@ pub struct SocketOptions {
     /// `cc`: the congestion control algorithm.
     pub congestion: Option<String>,
     /// `tcp-md5sig`: the password for TCP MD5 signatures (RFC 2385).
-    pub md5_key: Option<String>,
+    pub md5_key: Option<Vec<u8>>,
     /// `tune.rcvbuf.*`, in bytes.
     pub receive_buffer: Option<u64>,
     /// `tune.sndbuf.*`, in bytes.
@@ -65,7 +65,7 @@ impl SocketOptions {
     /// Fails if the socket does not support TCP MD5 signatures.
     pub fn apply_md5_key(&self, socket: &Socket) -> io::Result<()> {
         let Some(key) = &self.md5_key else { return Ok(()) };
-        set_md5_key(socket, socket.domain()?, key.as_bytes())
+        set_md5_key(socket, socket.domain()?, key)
     }
 
     /// Applies the options that can also be changed on an existing socket. As in HAProxy, a value that the kernel

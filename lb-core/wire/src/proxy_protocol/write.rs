@@ -29,10 +29,8 @@ impl Style {
     pub fn of(line: &ServerLine) -> Option<Self> {
         let version = line.send_proxy?;
 
-        let has_any_option = |names: &[&str]| {
-            let lists = line.all(setting::PROXY_V2_OPTIONS).flatten();
-            lists.flat_map(|list| list.split(',')).any(|word| names.contains(&word))
-        };
+        let has_any_option =
+            |names: &[&str]| line.items(setting::PROXY_V2_OPTIONS).any(|word| names.contains(&word));
 
         Some(Self {
             version,

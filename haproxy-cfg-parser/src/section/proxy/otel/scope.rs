@@ -218,7 +218,7 @@ fn parse_header_prefix(
             word => cx.error(args, index, format!("'{}' : unknown keyword '{word}'.", args.get(0))),
         }
     }
-    Some(name.to_owned())
+    Some(name.into())
 }
 
 /// Parses a `link`, `event`, `status`, `attribute` or `baggage` line of a span. An error holds the
@@ -226,7 +226,7 @@ fn parse_header_prefix(
 fn span_property(cx: &mut Cx<'_>, args: &Args<'_>, span: &mut OtelSpan) -> Result<(), (usize, String)> {
     let require_args = |count: usize, text: &str| match (1..=count).find(|index| args.get(*index).is_empty())
     {
-        Some(_) => Err((0, text.to_owned())),
+        Some(_) => Err((0, text.into())),
         None => Ok(()),
     };
 

@@ -17,7 +17,7 @@ pub(crate) fn addr(
     let udp_address = value::address(value, &cx.env).ok().as_ref().and_then(value::without_quic_prefix);
     server.check.addr = Some(parse_check_address(cx, udp_address.as_deref().unwrap_or(value), name)?);
     if udp_address.is_some() {
-        server.others.push((setting::CHECK_PROTO.name, vec!["quic".to_owned()]));
+        server.others.push((setting::CHECK_PROTO.name, vec!["quic".into()]));
     }
     Ok(())
 }

@@ -15,12 +15,12 @@ impl Secret {
     ///
     /// # Errors
     /// Fails if there is no `cluster_secret` and the system has no random numbers.
-    pub(crate) fn new(cluster_secret: Option<&str>, purpose: &str, scope: &str) -> io::Result<Arc<Self>> {
+    pub(crate) fn new(cluster_secret: Option<&[u8]>, purpose: &str, scope: &str) -> io::Result<Arc<Self>> {
         // One root per process, so that each thread's socket accepts the tokens of the others.
         static RANDOM: OnceLock<[u8; SIZE]> = OnceLock::new();
         let mut random = [0; SIZE];
         getrandom::fill(&mut random)?;
-        let root = cluster_secret.map_or(&RANDOM.get_or_init(|| random)[..], str::as_bytes);
+        let root = cluster_secret.unwrap_or(RANDOM.get_or_init(|| random));
         Ok(Self::derive(root, purpose, scope))
     }
 

@@ -100,9 +100,9 @@ impl Compression {
     pub fn of(proxy: &Proxy) -> Option<Self> {
         let mut settings = Self::default();
         for (key, words) in proxy.settings() {
-            let types = words.iter().map(|word| word.to_ascii_lowercase().into_bytes());
+            let types = words.iter().map(|word| word.to_ascii_lowercase());
             if key == setting::COMPRESSION_ALGO || key == setting::COMPRESSION_ALGO_RES {
-                for coding in words.iter().filter_map(|word| Coding::named(word)) {
+                for coding in words.iter().filter_map(|word| Coding::named(word.display())) {
                     if !settings.responses.codings.contains(&coding) {
                         settings.responses.codings.push(coding);
                     }

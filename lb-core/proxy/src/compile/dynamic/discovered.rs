@@ -139,7 +139,7 @@ fn inherited_hash(plan: &Plan, backend: &Backend) -> Option<u64> {
 fn has_same_socket_options(server: &Server, config: &Config) -> bool {
     let line = &server.config;
     let running = server.transport.socket.as_deref().cloned().unwrap_or_default();
-    socket::options(&line.address_text, |key| line.get(key), socket::Side::Server, &config.global)
+    socket::options(&line.address_text, |key| line.bytes(key), socket::Side::Server, &config.global)
         .is_ok_and(|options| options == running)
 }
 

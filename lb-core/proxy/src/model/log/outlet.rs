@@ -75,7 +75,7 @@ impl Outlet {
     ) -> Result<Self, String> {
         let (transport, sni) = compile_transport(line, context)?;
         let protocol = line.words(setting::LOG_PROTO);
-        let octet_count = match protocol.and_then(<[String]>::first).map(String::as_str) {
+        let octet_count = match protocol.and_then(<[_]>::first).map(|word| word.display()) {
             None | Some("legacy") => false,
             Some("octet-count") => true,
             Some(other) => {

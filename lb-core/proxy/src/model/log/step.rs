@@ -129,8 +129,7 @@ pub(crate) struct Steps {
 impl Steps {
     /// Returns the steps of a frontend, or `None` if it has no `log-steps` line.
     pub(crate) fn from_proxy(proxy: &model::Proxy) -> Option<Self> {
-        let names = || proxy.all(setting::LOG_STEPS).flatten().flat_map(|list| list.split(','));
-        let has = |step: Step| names().any(|name| name == step.0 || name == "all");
+        let has = |step: Step| proxy.items(setting::LOG_STEPS).any(|name| name == step.0 || name == "all");
         proxy.has(setting::LOG_STEPS).then(|| Self {
             accept: has(Step::ACCEPT),
             request: has(Step::REQUEST),

@@ -35,6 +35,7 @@ use crate::model::plan::{Context, Plan};
 use crate::model::sample::converter::ConverterSpec;
 use crate::model::sample::fetch::FetchSpec;
 use crate::model::service::{Pieces, Service};
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::World;
 use haproxy_cfg_parser::model::{Place, Proxy};
 use std::any::Any;
@@ -200,7 +201,7 @@ pub struct FilterSpec {
 #[non_exhaustive]
 pub struct FilterLine<'a> {
     /// The words after the filter's name.
-    pub args: &'a [String],
+    pub args: &'a [ByteString],
     /// Location of the `filter` line. If the filter is enabled without one, the location of the section.
     pub place: &'a Place,
 }

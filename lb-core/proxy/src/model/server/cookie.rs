@@ -26,7 +26,10 @@ impl DynamicCookie {
     /// Returns the settings in the configuration of `proxy`.
     pub(crate) fn from_proxy(proxy: &Proxy) -> Self {
         let is_enabled = proxy.cookie.as_ref().is_some_and(|cookie| cookie.dynamic);
-        Self { is_enabled, key: proxy.get(setting::DYNAMIC_COOKIE_KEY).map(str::to_owned) }
+        Self {
+            is_enabled,
+            key: proxy.bytes(setting::DYNAMIC_COOKIE_KEY).map(|key| raw::text(key).into_owned()),
+        }
     }
 
     /// Changes the current settings of the backend that owns `pool`.

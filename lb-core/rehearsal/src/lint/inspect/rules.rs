@@ -245,6 +245,6 @@ fn may_coalesce(bind: &Bind) -> bool {
     let offers_http2 =
         !options.has(setting::NO_ALPN) && options.get(setting::ALPN).is_none_or(|list| list.contains("h2"));
     let certificates = Vec::from_iter(options.all(setting::CRT).flatten());
-    let has_one_certificate_file = matches!(certificates[..], [path] if path.ends_with(".pem"));
+    let has_one_certificate_file = matches!(certificates[..], [path] if path.ends_with(b".pem"));
     bind.options.ssl && offers_http2 && has_one_certificate_file
 }

@@ -1,0 +1,253 @@
+//! Bytes of the configuration that are not UTF-8 are sent and matched as they are.
+//!
+//! The tests write them as `é`, and convert all text to and from Latin-1.
+
+use crate::support::TIMEOUT;
+use crate::support::compare::{connect, on_both, read_until_closed};
+use crate::support::site::Site;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+
+fn encode(text: &str) -> Vec<u8> {
+    text.chars().map(|c| u8::try_from(c).unwrap()).collect()
+}
+
+fn decode(bytes: &[u8]) -> String {
+    bytes.iter().copied().map(char::from).collect()
+}
+
+fn start(site: &mut Site, config: &str) {
+    site.configure(config);
+    let text = std::fs::read_to_string(site.path("haproxy.cfg")).unwrap();
+    site.write("haproxy.cfg", encode(&text));
+    site.start_as_written(|launch| launch);
+}
+
+/// Returns the whole response to a GET request. Each line of `headers` ends with CRLF.
+fn get(to: SocketAddr, target: &str, headers: &str) -> String {
+    let mut stream = connect(to);
+    let request = format!("GET {target} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{headers}\r\n");
+    stream.write_all(&encode(&request)).unwrap();
+    decode(&read_until_closed(&mut stream))
+}
+
+#[track_caller]
+fn assert_contains(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is not in {text:?}");
+}
+
+fn accept(listener: &TcpListener) -> TcpStream {
+    let (stream, _) = listener.accept().unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream
+}
+
+/// Reads until the received bytes contain `part`.
+#[track_caller]
+fn expect(stream: &mut TcpStream, part: &str) {
+    let mut received = String::new();
+    while !received.contains(part) {
+        let mut buffer = [0; 1024];
+        let length = stream.read(&mut buffer).unwrap_or(0);
+        assert!(length > 0, "{part:?} is not in {received:?}");
+        received += &decode(&buffer[..length]);
+    }
+}
+
+#[test]
+fn pages_and_redirects() {
+    on_both(|mut site| {
+        site.write("page.html", encode("fermé pour %[path]"));
+        start(
+            &mut site,
+            "listen pages
+                 bind <0>
+                 errorloc 503 /fermé
+                 http-request return content-type text/é lf-file page.html if { path /file }
+                 http-request return status 200 content-type text/plain string thé if { path /string }
+                 http-request redirect location /là set-cookie clé=é if { path /away }
+                 http-request auth realm Accès if { path /auth }
+                 http-after-response set-status 200 reason Réussi if { status 200 }
+             listen redirecting
+                 bind <1>
+                 server s 127.0.0.1:1 redir /là",
+        );
+        for (target, part) in [
+            ("/", "location: /fermé\r\n"),
+            ("/file", "\r\n\r\nfermé pour /file"),
+            ("/file", "content-type: text/é\r\n"),
+            ("/string", "\r\n\r\nthé"),
+            ("/string", " 200 Réussi\r\n"),
+            ("/away", "location: /là\r\n"),
+            ("/away", "set-cookie: clé=é;"),
+            ("/auth", "realm=\"Accès\""),
+        ] {
+            assert_contains(&get(site.at[0], target, ""), part);
+        }
+        assert_contains(&get(site.at[1], "/a", ""), "location: /là/a\r\n");
+    });
+}
+
+#[test]
+fn statistics_pages_and_logins() {
+    on_both(|mut site| {
+        start(
+            &mut site,
+            "    option accept-unsafe-violations-in-http-request
+             userlist people
+                 user rené insecure-password clé
+             listen statistics
+                 bind <0>
+                 monitor-uri /santé
+                 stats uri /état
+                 stats realm Accès
+                 stats auth rené:clé
+             frontend members
+                 bind <1>
+                 http-request deny unless { http_auth(people) }
+                 http-request return",
+        );
+        let login = "authorization: Basic cmVu6TpjbOk=\r\n";
+        assert_contains(&get(site.at[0], "/santé", ""), "HTTP/1.1 200");
+        assert_contains(&get(site.at[0], "/état", ""), "realm=\"Accès\"");
+        assert_contains(&get(site.at[0], "/état;csv", login), "# pxname");
+        assert_contains(&get(site.at[1], "/", login), "HTTP/1.1 200");
+    });
+}
+
+#[test]
+fn persistence_cookies() {
+    on_both(|mut site| {
+        start(
+            &mut site,
+            "listen fixed
+                 bind <0>
+                 cookie clé insert attr thé=é
+                 server one <2> cookie un
+                 server two <2> cookie café weight 0
+                 http-response set-header x-server %s
+             listen dynamic
+                 bind <1>
+                 cookie c insert dynamic
+                 dynamic-cookie-key clé
+                 server one 127.0.0.1:1
+             frontend origin
+                 bind <2>
+                 http-request return",
+        );
+        assert_contains(&get(site.at[0], "/", ""), "set-cookie: clé=un; path=/; thé=é\r\n");
+        assert_contains(&get(site.at[0], "/", "cookie: clé=café\r\n"), "x-server: two\r\n");
+        assert_eq!(site.stat("dynamic", "one", "cookie"), "f33eb37009abf05c");
+    });
+}
+
+#[test]
+fn arguments_of_fetches_and_converters() {
+    let cases = [
+        ("str(thé)", "thé"),
+        ("str(a),concat(é)", "aé"),
+        ("str(aéb),field(2,é)", "b"),
+        ("str(thé),regsub(é,è)", "thè"),
+        ("str(x),language(fr,é)", "é"),
+        ("int(0),utime(é%Y)", "é1970"),
+        ("var(txn.none,é)", "é"),
+        ("req.cook(clé)", "1"),
+        // The token's signature uses the secret `clé`.
+        (
+            "str(eyJhbGciOiJIUzI1NiJ9.e30.iXm-yDBzca3WNHXUiPC0NLW0lng0Mi2KQOf8YcGZEYs),jwt_verify(HS256,clé)",
+            "1",
+        ),
+    ];
+    let rules = cases.map(|(expression, _)| format!("%[{expression}]")).join("|");
+    on_both(|mut site| {
+        start(
+            &mut site,
+            &format!(
+                "frontend web
+                     bind <0>
+                     http-request return content-type text/plain lf-string '<{rules}>'"
+            ),
+        );
+        let expected = cases.map(|(_, value)| value).join("|");
+        assert_contains(&get(site.at[0], "/", "cookie: clé=1\r\n"), &format!("<{expected}>"));
+    });
+}
+
+#[test]
+fn log_headers() {
+    on_both(|mut site| {
+        let collector = UdpSocket::bind(site.at[1]).unwrap();
+        collector.set_read_timeout(Some(TIMEOUT)).unwrap();
+        start(
+            &mut site,
+            "global
+                 log-send-hostname hôte
+             frontend web
+                 bind <0>
+                 log <1> local0 info info
+                 log-tag thé
+                 log-format reçu
+                 http-request return",
+        );
+        get(site.at[0], "/", "");
+        let mut buffer = [0; 1024];
+        let length = collector.recv(&mut buffer).unwrap();
+        assert_contains(&decode(&buffer[..length]), " hôte thé[");
+        assert_contains(&decode(&buffer[..length]), "]: reçu");
+    });
+}
+
+#[test]
+fn health_checks() {
+    let mysql_greeting = "\x01\0\0\0\x0a";
+    // Each case has the check's line, the server's options, its greeting, and a part of what it must receive.
+    let cases = [
+        ("option httpchk GET /santé", "check", "", "GET /santé "),
+        ("option smtpchk HELO hôte", "check", "220 ready\r\n", "HELO hôte\r\n"),
+        ("option pgsql-check user rené", "check", "", "user\0rené\0"),
+        ("option mysql-check user rené", "check", mysql_greeting, "rené\0"),
+        ("", "agent-check agent-send ça-va", "", "ça-va"),
+    ];
+    on_both(|mut site| {
+        let listeners = cases.map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
+        let mut config = "global\n max-spread-checks 1\nfrontend web\n bind <0>\n".to_owned();
+        for (listener, (line, options, ..)) in listeners.iter().zip(cases) {
+            let port = listener.local_addr().unwrap().port();
+            config += &format!(
+                "backend b{port}
+                     {line}
+                     server s 127.0.0.1:{port} {options} agent-port {port}\n"
+            );
+        }
+        start(&mut site, &config);
+        for (listener, (.., greeting, part)) in listeners.iter().zip(cases) {
+            let mut stream = accept(listener);
+            stream.write_all(greeting.as_bytes()).unwrap();
+            expect(&mut stream, part);
+        }
+    });
+}
+
+#[test]
+fn email_alerts() {
+    on_both(|mut site| {
+        let listener = TcpListener::bind(site.at[1]).unwrap();
+        start(
+            &mut site,
+            "mailers post
+                 mailer one <1>
+             listen web
+                 bind <0>
+                 email-alert mailers post
+                 email-alert myhostname hôte
+                 email-alert from rené@a.test
+                 email-alert to zoé@a.test
+                 server s 127.0.0.1:1 check",
+        );
+        let mut stream = accept(&listener);
+        for (reply, command) in [("220 a\r\n", "hôte"), ("250 a\r\n", "<rené@"), ("250 a\r\n", "<zoé@")] {
+            stream.write_all(reply.as_bytes()).unwrap();
+            expect(&mut stream, command);
+        }
+    });
+}
