@@ -46,9 +46,14 @@ impl ByteString {
         }
     }
 
+    /// Returns the bytes as an argument or a variable for a program.
+    pub fn as_os_str(&self) -> &OsStr {
+        OsStr::from_bytes(self)
+    }
+
     /// Returns the path that consists of these bytes.
     pub fn as_path(&self) -> &Path {
-        Path::new(OsStr::from_bytes(self))
+        Path::new(self.as_os_str())
     }
 
     /// Returns the bytes as text, or `None` if they are not UTF-8.

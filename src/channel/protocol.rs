@@ -11,6 +11,7 @@ use crate::load::fixed::RejoinSettings;
 use crate::load::program::ProgramSettings;
 use crate::load::{Loaded, SavedFile};
 use haproxy_cfg_parser::model::Level;
+use haproxy_cfg_parser::raw;
 use haproxy_cfg_parser::setting;
 use serde::{Deserialize, Serialize};
 
@@ -144,7 +145,7 @@ impl MasterSettings {
         Self {
             programs: config.programs.iter().map(ProgramSettings::from).collect(),
             environment: config.environment.clone(),
-            pidfile: global.pidfile.clone(),
+            pidfile: global.pidfile.as_ref().map(|path| raw::text(path).into_owned()),
             no_exit_on_failure: global.master_worker.as_ref().is_some_and(|mode| mode.no_exit_on_failure),
             max_reloads: global.get(setting::MWORKER_MAX_RELOADS),
             cluster_sources: sources_if(config.cluster.is_some()),

@@ -175,7 +175,7 @@ fn has_socket_elsewhere(config: &Config, directory: &Path) -> bool {
 
     let mut addresses = config.global.stats_sockets.iter().flat_map(|socket| &socket.bind.addresses);
     addresses.any(|(address, ..)| match address {
-        Address::Unix(path) => Path::new(path).is_relative() && directory.join(path).exists(),
+        Address::Unix(path) => path.as_path().is_relative() && directory.join(path.as_path()).exists(),
         _ => false,
     })
 }
@@ -193,10 +193,11 @@ fn socket_addresses(config: &Config, directories: &[&Path]) -> Vec<String> {
         match address {
             Address::Unix(path) => {
                 for directory in directories {
-                    addresses.push(directory.join(path).to_string_lossy().into_owned());
+                    addresses.push(directory.join(path.as_path()).to_string_lossy().into_owned());
                 }
             }
             Address::Abstract(name, _) => {
+                let name = name.display();
                 // The name may have been bound with or without padding, so try both.
                 addresses.push(format!("\0{name}"));
                 addresses.push(format!("\0{name:\0<0$}", ABSTRACT_LENGTH - 1));

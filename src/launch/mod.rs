@@ -37,7 +37,6 @@ use lb_engine::listen::{self, Offered, Sockets};
 use lb_proxy::compile::Plan;
 use lb_wire::process;
 use nix::sys::prctl;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -280,7 +279,7 @@ fn open_master_socket(
 
 /// Opens the file that `-p` or else `pidfile` names.
 fn open_pidfile(options: &Options, config: &Config) -> Result<Option<PidFile>, String> {
-    let configured = config.global.pidfile.as_ref().map(PathBuf::from);
+    let configured = config.global.pidfile.as_ref().map(|path| path.as_path().to_owned());
     let Some(path) = options.pidfile.clone().or(configured) else { return Ok(None) };
     let pidfile = PidFile::open(&path).map_err(|_| format!("Cannot create pidfile {}", path.display()))?;
     Ok(Some(pidfile))

@@ -2,6 +2,7 @@
 //! section 3.1).
 
 use crate::sys::{FileId, file_id};
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model::{Class, Config, Global};
 use haproxy_cfg_parser::{Diagnostic, Severity, setting};
 use nix::sys::prctl;
@@ -28,7 +29,7 @@ fn allow_core_files() -> nix::Result<()> {
 pub(crate) struct Identity {
     user: Option<Uid>,
     group: Option<Gid>,
-    root: Option<String>,
+    root: Option<ByteString>,
     /// The directory that `root` named when it was resolved.
     root_id: Option<FileId>,
 }
@@ -59,7 +60,7 @@ impl Identity {
             user: user.filter(|id| id.as_raw() != 0),
             group: group.filter(|id| id.as_raw() != 0),
             root: global.chroot.clone(),
-            root_id: global.chroot.as_ref().and_then(|root| file_id(root.as_ref())),
+            root_id: global.chroot.as_ref().and_then(|root| file_id(root.as_path())),
         })
     }
 
@@ -91,7 +92,9 @@ impl Identity {
 
         // The user changes last, because the other steps need root.
         if let Some(root) = &self.root {
-            chroot(root.as_str()).and_then(|()| chdir("/")).map_err(|_| format!("Cannot chroot({root})."))?;
+            chroot(root.as_path())
+                .and_then(|()| chdir("/"))
+                .map_err(|_| format!("Cannot chroot({}).", root.display()))?;
         }
         if let Some(group) = self.group {
             let supplementary = getgroups().is_ok_and(|groups| !groups.is_empty());

@@ -34,6 +34,7 @@ use crate::cli::{Action, Options, version};
 use crate::sys;
 use cluster::{LocalState, Membership, Purpose};
 use haproxy_cfg_parser::model::{Address, Cluster, Config, Host, Peers};
+use haproxy_cfg_parser::raw;
 use haproxy_cfg_parser::{self as parser, Diagnostic, Severity, SystemWorld, World, setting};
 use identity::Identity;
 use lb_engine::compile;
@@ -43,7 +44,7 @@ use limits::Limits;
 use passphrase::Decrypting;
 use std::io;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use world::ENVIRONMENT;
@@ -473,9 +474,9 @@ pub(crate) fn check_restart(config: &Config, world: &dyn World) -> Result<(), Re
     let alerts = diagnostics.into_iter().filter(|diagnostic| diagnostic.severity == Severity::Alert);
     let mut errors: Vec<String> = alerts.map(|diagnostic| diagnostic.message).collect();
     if let Some(root) = &config.global.chroot
-        && !world.is_dir(Path::new(root.as_str()))
+        && !world.is_dir(root.as_path())
     {
-        errors.push(format!("Cannot chroot({root})."));
+        errors.push(format!("Cannot chroot({}).", root.display()));
     }
     if errors.is_empty() { Ok(()) } else { Err(RestartError(errors)) }
 }
@@ -545,8 +546,8 @@ fn export_stats_sockets(config: &mut Config) {
     let mut addresses = Vec::new();
     for (address, _) in config.global.stats_sockets.iter().flat_map(|socket| &socket.bind.addresses) {
         match address {
-            Address::Unix(path) => addresses.push(format!("unix@{path}")),
-            Address::Abstract(name, _) => addresses.push(format!("abns@{name}")),
+            Address::Unix(path) => addresses.push(format!("unix@{}", raw::text(path))),
+            Address::Abstract(name, _) => addresses.push(format!("abns@{}", raw::text(name))),
             Address::Inet { host, ports, .. } => {
                 addresses.extend((ports.0..=ports.1).map(|port| match host {
                     Host::Any | Host::AnyV4 => format!("ipv4@0.0.0.0:{port}"),

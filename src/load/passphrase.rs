@@ -27,7 +27,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) fn run(program: &str, args: &[String]) -> io::Result<Vec<u8>> {
     let mut command = lb_wire::process::program(ByteString::from(program).as_path());
     for argument in args {
-        command.arg(ByteString::from(argument.as_str()).as_path());
+        command.arg(ByteString::from(argument.as_str()).as_os_str());
     }
     command.stdout(Stdio::piped());
     crate::sys::isolate_child(&mut command);

@@ -1,7 +1,9 @@
 //! `program` sections, in the form in which the master receives them.
 
 use super::ProgramError;
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model::{Config, Program};
+use haproxy_cfg_parser::raw;
 use nix::unistd::{Group, User};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -21,6 +23,7 @@ pub(crate) struct ProgramSettings {
 impl From<&Program> for ProgramSettings {
     fn from(section: &Program) -> Self {
         let Program { name, command, user, group, kept_on_reload, .. } = section.clone();
+        let command = command.iter().map(|word| raw::text(word).into_owned()).collect();
         Self { name, command, user, group, kept_on_reload }
     }
 }
@@ -37,9 +40,10 @@ pub(crate) fn check_identities(config: &Config) -> Result<(), ProgramError> {
 
 /// Builds the command that starts the program under its user and group.
 pub(crate) fn command(section: &ProgramSettings) -> io::Result<Command> {
-    let (program, args) = section.command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-    let mut command = lb_wire::process::program(program);
-    command.args(args);
+    let words = Vec::from_iter(section.command.iter().cloned().map(ByteString::from));
+    let (program, args) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+    let mut command = lb_wire::process::program(program.as_path());
+    command.args(args.iter().map(ByteString::as_os_str));
 
     let unknown = |kind: &str, name: &str| io::Error::other(format!("cannot find {kind} id for '{name}'"));
     if let Some(name) = &section.user {

@@ -5,6 +5,7 @@ use crate::channel::protocol::MasterSettings;
 use crate::cli::message::Messages;
 use crate::load::program::{ProgramSettings, command};
 use crate::sys;
+use haproxy_cfg_parser::ByteString;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::io;
@@ -131,7 +132,10 @@ impl Programs {
 
 fn spawn(section: &ProgramSettings, config: &MasterSettings, is_detaching: bool) -> io::Result<Child> {
     let mut command = command(section)?;
-    command.env_clear().envs(config.environment.iter().map(|(name, value)| (name, value)));
+    command.env_clear();
+    for (name, value) in &config.environment {
+        command.env(name, ByteString::from(value.as_str()).as_os_str());
+    }
     if is_detaching {
         // A daemon's programs must not hold the streams of the shell that started it.
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

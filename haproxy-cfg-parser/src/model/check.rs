@@ -53,9 +53,9 @@ pub struct Checks {
     /// `option log-health-checks`: log changes in check results.
     pub log: bool,
     /// `external-check command`: executable run for external checks.
-    pub command: Option<String>,
+    pub command: Option<ByteString>,
     /// `external-check path`: value of `PATH` for external checks.
-    pub path: Option<String>,
+    pub path: Option<ByteString>,
 }
 
 /// One `http-check` or `tcp-check` rule.

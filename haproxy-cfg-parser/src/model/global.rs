@@ -20,9 +20,9 @@ pub struct Global {
     /// `gid`: group ID to run as.
     pub gid: Option<u32>,
     /// `chroot`: directory that becomes the root directory after start-up.
-    pub chroot: Option<String>,
+    pub chroot: Option<ByteString>,
     /// `pidfile`: path of the PID file.
-    pub pidfile: Option<String>,
+    pub pidfile: Option<ByteString>,
     /// `ulimit-n`: maximum number of file descriptors.
     pub ulimit_n: Option<u64>,
     /// `fd-hard-limit`: upper bound on the automatically computed file descriptor limit.
@@ -30,7 +30,7 @@ pub struct Global {
     /// `h1-case-adjust`: header names, spelled with the capitalisation to send, e.g. `Content-Length`.
     pub header_cases: Vec<ByteString>,
     /// Path of `h1-case-adjust-file` and the location of that line.
-    pub header_case_file: Option<(String, Place)>,
+    pub header_case_file: Option<(ByteString, Place)>,
     /// Status codes counted as errors and failures: `http-err-codes` and `http-fail-codes`.
     pub status_codes: StatusCodes,
     /// `maxconn`: maximum number of concurrent connections in the process.
@@ -60,7 +60,7 @@ pub struct Global {
     /// `server-state-file`: file from which server states are loaded.
     pub server_state_file: Option<ByteString>,
     /// `stats-file`: file from which counters are preloaded.
-    pub stats_file: Option<String>,
+    pub stats_file: Option<ByteString>,
     /// `stats socket` lines.
     pub stats_sockets: Vec<StatsSocket>,
     /// `stats timeout`: inactivity timeout of stats socket connections.

@@ -165,10 +165,10 @@ pub enum Address {
         offset: Option<i32>,
     },
     /// A UNIX socket: `/path` or `unix@path`.
-    Unix(String),
+    Unix(ByteString),
     /// An abstract namespace socket (manual 2.9). The boolean is false for `abns@name` and true for
     /// `abnsz@name`.
-    Abstract(String, bool),
+    Abstract(ByteString, bool),
     /// `fd@N`: an inherited file descriptor.
     Fd(i32),
     /// `sockpair@N`: an inherited socket pair over which connections are passed.

@@ -131,7 +131,7 @@ pub struct Program {
     /// Location of the section header.
     pub place: Place,
     /// `command`: the executable and its arguments.
-    pub command: Vec<String>,
+    pub command: Vec<ByteString>,
     /// `user`: name of the user to run as.
     pub user: Option<String>,
     /// `group`: name of the group to run as.

@@ -1,6 +1,7 @@
 //! The configuration file of a `filter spoe` line (SPOE specification, section 2).
 
 use super::{Acl, Condition, Expr, LogTarget, Place};
+use crate::ByteString;
 use std::time::Duration;
 
 /// A `filter spoe` line, with the agent that its file defines.
@@ -63,7 +64,7 @@ pub struct SpoeMessage {
     /// The section's own ACLs.
     pub acls: Vec<Acl>,
     /// The arguments, with names that may be empty.
-    pub args: Vec<(String, Expr)>,
+    pub args: Vec<(ByteString, Expr)>,
     /// The event on which the message is sent.
     pub event: Option<SpoeEvent>,
     /// The condition of the `event` line.

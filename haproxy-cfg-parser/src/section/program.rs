@@ -30,7 +30,7 @@ fn update_section(cx: &mut Cx<'_>, update: impl FnOnce(&mut Program)) {
 /// Parses `command PROGRAM ARGUMENTS`.
 pub(crate) fn command(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     if require_argument(cx, args, "a command with optional arguments separated in words") {
-        let words = args.owned(1);
+        let words = args.bytes(1);
         update_section(cx, |program| program.command = words);
     }
 }

@@ -37,7 +37,7 @@ pub(crate) fn leads_to(server: &ServerLine, bind: &BindSpec) -> bool {
         }
         // A server's path is relative to the `chroot`.
         (Address::Unix(to), Address::Unix(bound)) => {
-            std::path::Path::new(bound).ends_with(to.trim_start_matches('/'))
+            bound.as_path().ends_with(to.as_path().strip_prefix("/").unwrap_or(to.as_path()))
         }
         (Address::Abstract(to, _), Address::Abstract(bound, _)) => to == bound,
         _ => false,

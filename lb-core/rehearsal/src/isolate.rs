@@ -69,7 +69,7 @@ fn isolate_proxy(proxy: &mut Proxy) {
     for bind in &mut proxy.binds {
         // A reverse HTTP listener would connect to a server, so make it an ordinary abstract socket.
         for (address, text) in bind.addresses.iter_mut().filter(|(_, text)| text.starts_with("rhttp@")) {
-            *address = Address::Abstract(text.clone(), false);
+            *address = Address::Abstract(text.as_str().into(), false);
             text.insert_str(0, "abns@");
             bind.options.nbconn = Default::default();
         }

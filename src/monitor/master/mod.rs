@@ -25,6 +25,7 @@ use crate::cli::transcript::Transcript;
 use crate::load::LoadKind;
 use crate::sys::file_id;
 use crate::sys::signals::{Signals, die_by, is_readable, wait_for};
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model::Level;
 use lb_proxy::base::operation;
@@ -34,7 +35,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Number of old workers above which the oldest is terminated, unless `mworker-max-reloads` is set.
@@ -384,9 +385,10 @@ impl Monitor<'_> {
     /// Applies the master's part of a configuration that the worker now runs. Failures are only reported.
     fn apply_settings(&mut self, settings: MasterSettings, hard: bool) {
         let old = std::mem::replace(&mut self.settings, settings);
-        let configured = self.settings.pidfile.as_ref().map(Path::new);
+        let configured = self.settings.pidfile.as_deref().map(ByteString::from);
         if self.has_pidfile
-            && let Some(path) = self.pidfile_argument.as_deref().or(configured)
+            && let Some(path) =
+                self.pidfile_argument.as_deref().or(configured.as_ref().map(ByteString::as_path))
             && (old.pidfile != self.settings.pidfile || !path.exists())
         {
             let written = PidFile::open(path).and_then(|mut file| file.write());

@@ -5,8 +5,10 @@
 use crate::support::TIMEOUT;
 use crate::support::compare::{connect, on_both, read_until_closed};
 use crate::support::site::Site;
+use std::ffi::OsString;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::os::unix::ffi::OsStringExt;
 
 fn encode(text: &str) -> Vec<u8> {
     text.chars().map(|c| u8::try_from(c).unwrap()).collect()
@@ -249,5 +251,32 @@ fn email_alerts() {
             stream.write_all(reply.as_bytes()).unwrap();
             expect(&mut stream, command);
         }
+    });
+}
+
+#[test]
+fn names_of_files_and_sockets() {
+    on_both(|mut site| {
+        let directory = site.directory().to_owned();
+        let path = |name: &str| directory.join(OsString::from_vec(encode(name)));
+        std::fs::write(path("fermé.html"), "closed").unwrap();
+        std::fs::write(path("accès.list"), "/a\n").unwrap();
+        std::fs::write(path("thé.map"), "/a green\n").unwrap();
+        start(
+            &mut site,
+            "global
+                 pidfile numéro.pid
+             listen outer
+                 bind <0>
+                 server s unix@entrée.sock
+             frontend inner
+                 bind unix@entrée.sock
+                 http-request return content-type text/plain file fermé.html if { path -f accès.list }
+                 http-after-response set-header x-tea %[str(/a),map(thé.map)]",
+        );
+        let response = get(site.at[0], "/a", "");
+        assert_contains(&response, "x-tea: green\r\n");
+        assert_contains(&response, "\r\n\r\nclosed");
+        assert!(path("entrée.sock").exists() && path("numéro.pid").exists());
     });
 }

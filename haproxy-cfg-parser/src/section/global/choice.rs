@@ -63,7 +63,7 @@ pub(crate) fn case_file(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if file.is_empty() {
         cx.error(args, 0, format!("'{word}' expects a file name as parameter."));
     } else {
-        cx.config.global.header_case_file = Some((file.to_owned(), cx.place.clone()));
+        cx.config.global.header_case_file = Some((file.into(), cx.place.clone()));
     }
 }
 

@@ -84,13 +84,13 @@ fn text(cx: &mut Cx<'_>, args: &Args<'_>, description: &str) -> Option<String> {
 
 pub(crate) fn chroot(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if let Some(text) = text(cx, args, "directory") {
-        cx.config.global.chroot = Some(text);
+        cx.config.global.chroot = Some(text.into());
     }
 }
 
 pub(crate) fn pidfile(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if let Some(text) = text(cx, args, "file name") {
-        cx.config.global.pidfile = Some(text);
+        cx.config.global.pidfile = Some(text.into());
     }
 }
 

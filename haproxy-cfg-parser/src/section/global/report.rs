@@ -32,7 +32,7 @@ pub(crate) fn server_state_file(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 pub(crate) fn stats_file(cx: &mut Cx<'_>, section: &mut (), args: &Args<'_>) {
     super::plain::word(cx, section, args);
     let path = args.get(1);
-    cx.config.global.stats_file = if path.is_empty() { None } else { Some(path.to_owned()) };
+    cx.config.global.stats_file = if path.is_empty() { None } else { Some(path.into()) };
 }
 
 pub(crate) fn server_state_base(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {

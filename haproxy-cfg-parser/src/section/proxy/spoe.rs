@@ -250,7 +250,7 @@ impl EngineParser {
                     let (name, text) = named.unwrap_or(("", word));
                     let parsed = expr::sample(cx, text)
                         .map_err(|error| format!("'{word}': {}.", error.into_text()))?;
-                    message.args.push((name.to_owned(), parsed.expr));
+                    message.args.push((name.into(), parsed.expr));
                 }
                 if message.args.len() > MAX_ARGS {
                     return Err(format!("a message has at most {MAX_ARGS} arguments."));

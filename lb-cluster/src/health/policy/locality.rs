@@ -217,9 +217,11 @@ mod tests {
 
     #[test]
     fn sockets_without_an_ip_address_are_always_local() {
-        for address in
-            [ServerAddress::Unix("/a".into()), ServerAddress::Abstract("a".into()), ServerAddress::Reversed]
-        {
+        for address in [
+            ServerAddress::Unix(std::sync::Arc::new("/a".into())),
+            ServerAddress::Abstract(std::sync::Arc::new("a".into())),
+            ServerAddress::Reversed,
+        ] {
             assert_eq!(locate([127, 0, 0, 1], address), Location::Local);
         }
     }

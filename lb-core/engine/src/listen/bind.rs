@@ -287,6 +287,7 @@ pub(super) fn bind_one(spec: &BindSpec, count: usize, offered: &Offered) -> Resu
             sockets.into_iter().map(|socket| listen(spec, socket)).collect()
         }
         Address::Unix(path) => {
+            let path = path.as_path();
             let adopted = offered.unix(path).map_err(takeover_failure)?;
             if adopted.is_empty() || socket_file::is_lost(spec) {
                 return socket_file::bind(spec, path).map(|socket| vec![socket]);

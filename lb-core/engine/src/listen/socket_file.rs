@@ -10,6 +10,7 @@ use nix::sys::stat::{FchmodatFlags, Mode, fchmodat};
 use nix::unistd::{Group, User};
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, lchown};
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 /// The socket files of a reload in progress. Dropping this value restores them to their state before the reload.
@@ -21,7 +22,7 @@ pub struct SocketFiles(Vec<Change>);
 
 #[derive(Debug)]
 struct Change {
-    path: String,
+    path: PathBuf,
     /// A hard link to the file from before the reload.
     backup: TempPath,
     existed_before: bool,
@@ -47,7 +48,7 @@ impl SocketFiles {
         Ok(files)
     }
 
-    fn add(&mut self, known: &[String], spec: &BindSpec, path: &str) -> Result<(), Failure> {
+    fn add(&mut self, known: &[String], spec: &BindSpec, path: &Path) -> Result<(), Failure> {
         let after = dry_run(spec, path)?;
         let backup = TempPath::beside(path, "bak");
         // On a file system without hard links, the reload proceeds without a backup.
@@ -81,9 +82,9 @@ impl Drop for SocketFiles {
 }
 
 /// Returns the path of the socket file, if `spec` has one.
-pub(super) fn path(spec: &BindSpec) -> Option<&str> {
+pub(super) fn path(spec: &BindSpec) -> Option<&Path> {
     match &spec.address {
-        Address::Unix(path) => Some(path),
+        Address::Unix(path) => Some(path.as_path()),
         _ => None,
     }
 }
@@ -91,7 +92,7 @@ pub(super) fn path(spec: &BindSpec) -> Option<&str> {
 /// Returns whether `spec` has a path that leads to no open socket.
 pub(super) fn is_lost(spec: &BindSpec) -> bool {
     // Connecting with the wrong type fails with `EPROTOTYPE` if the socket is open, and starts no session.
-    let probe = |path: &str| {
+    let probe = |path: &Path| {
         let socket = Socket::new(Domain::UNIX, Type::SEQPACKET.nonblocking(), None)?;
         socket.connect(&SockAddr::unix(path)?)
     };
@@ -102,7 +103,7 @@ pub(super) fn is_lost(spec: &BindSpec) -> bool {
 }
 
 /// Binds to a temporary path and renames it into place, so that clients never find the socket missing.
-pub(super) fn bind(spec: &BindSpec, path: &str) -> Result<Socket, Failure> {
+pub(super) fn bind(spec: &BindSpec, path: &Path) -> Result<Socket, Failure> {
     let (socket, file, _) = create(spec, path)?;
     let socket = listen(spec, socket)?;
     fs::rename(&file.0, path).map_err(|error| ("cannot switch final and temporary UNIX sockets", error))?;
@@ -110,11 +111,11 @@ pub(super) fn bind(spec: &BindSpec, path: &str) -> Result<Socket, Failure> {
 }
 
 /// Checks that the file can be created, and returns the permissions that it would get.
-pub(super) fn dry_run(spec: &BindSpec, path: &str) -> Result<Permissions, Failure> {
+pub(super) fn dry_run(spec: &BindSpec, path: &Path) -> Result<Permissions, Failure> {
     create(spec, path).map(|(.., permissions)| permissions)
 }
 
-fn create(spec: &BindSpec, path: &str) -> Result<(Socket, TempPath, Permissions), Failure> {
+fn create(spec: &BindSpec, path: &Path) -> Result<(Socket, TempPath, Permissions), Failure> {
     let file = TempPath::beside(path, "tmp");
     let address = SockAddr::unix(&file.0).map_err(|error| ("socket path too long", error))?;
     let socket = Socket::new(Domain::UNIX, socket_type(spec), None)
@@ -140,7 +141,7 @@ pub(super) struct Permissions {
 }
 
 impl Permissions {
-    fn read(path: &str) -> io::Result<Self> {
+    fn read(path: &Path) -> io::Result<Self> {
         let file = fs::symlink_metadata(path)?;
         if !file.file_type().is_socket() {
             return Err(Errno::ENOTSOCK.into());
@@ -175,7 +176,7 @@ impl Permissions {
         Self { mode: self.mode & (owner | group | everyone), ..self }
     }
 
-    pub(super) fn apply(self, path: &str) -> Result<(), Failure> {
+    pub(super) fn apply(self, path: &Path) -> Result<(), Failure> {
         let current = Self::read(path).map_err(ownership_failure)?;
         if (current.uid, current.gid) != (self.uid, self.gid) {
             lchown(path, Some(self.uid), Some(self.gid)).map_err(ownership_failure)?;
@@ -193,11 +194,11 @@ impl Permissions {
         changed.map_err(|error| ownership_failure(error.into()))
     }
 
-    fn apply_or_warn(self, path: &str) {
+    fn apply_or_warn(self, path: &Path) {
         if let Err((action, error)) = self.apply(path) {
             lb_wire::process::report(
                 lb_wire::process::Severity::Warning,
-                &format!("{action} ({error}) [{path}]."),
+                &format!("{action} ({error}) [{}].", path.display()),
             );
         }
     }
@@ -205,11 +206,12 @@ impl Permissions {
 
 /// A path whose file is removed when the value is dropped.
 #[derive(Debug)]
-struct TempPath(String);
+struct TempPath(PathBuf);
 
 impl TempPath {
-    fn beside(path: &str, extension: &str) -> Self {
-        let path = format!("{path}.{}.{extension}", std::process::id());
+    fn beside(path: &Path, extension: &str) -> Self {
+        let mut path = path.to_owned();
+        path.as_mut_os_string().push(format!(".{}.{extension}", std::process::id()));
         // The file exists only if an earlier process with this PID left it behind.
         let _ = fs::remove_file(&path);
         Self(path)

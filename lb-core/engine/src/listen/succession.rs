@@ -18,6 +18,7 @@
 use super::bind::{self, BindError, Failure};
 use super::{Offered, inventory, options, socket_file, steering};
 use haproxy_cfg_parser::model::Address;
+use haproxy_cfg_parser::raw;
 use haproxy_cfg_parser::setting;
 use lb_proxy::compile::{BindSpec, Plan};
 use lb_proxy::model::module::{self, Link, LinkHooks};
@@ -81,8 +82,10 @@ pub(crate) fn reclaim(plan: &Plan) {
 /// address of an IP listener.
 fn identity(spec: &BindSpec, address: Option<SocketAddr>) -> String {
     let endpoint = match (&spec.address, address) {
-        (Address::Unix(path), _) => format!("unix@{path}"),
-        (Address::Abstract(name, is_exact), _) => format!("abns@{}", marked_name(name, *is_exact)),
+        (Address::Unix(path), _) => format!("unix@{}", raw::text(path)),
+        (Address::Abstract(name, is_exact), _) => {
+            format!("abns@{}", raw::text(&marked_name(name, *is_exact)))
+        }
         (Address::Fd(number), _) => format!("fd@{number}"),
         (_, Some(address)) => {
             let ip = address.ip();

@@ -75,7 +75,7 @@ fn backend(
         .map(|(line, sid)| {
             let address = match line.address_text.parse() {
                 Ok(address) => ServerAddress::Inet(address),
-                Err(_) => ServerAddress::Abstract("foo".into()),
+                Err(_) => ServerAddress::Abstract(Arc::new("foo".into())),
             };
             Arc::new(Server::new(line, name, sid, address, pool.clone(), 1))
         })

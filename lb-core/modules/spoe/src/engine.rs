@@ -72,9 +72,10 @@ impl Message {
         warn_unless_buffered(message, context);
         context.with_acls(&message.acls, |context| {
             let condition = condition(message.condition.as_ref(), context, place).ok()?;
-            let args = message.args.iter().map(|(name, expr)| {
-                Some((raw::bytes(name).into_owned(), Expr::compile_lenient(expr, context, place)?))
-            });
+            let args = message
+                .args
+                .iter()
+                .map(|(name, expr)| Some((name.to_vec(), Expr::compile_lenient(expr, context, place)?)));
             Some(Self {
                 name: raw::bytes(&message.name).into_owned(),
                 condition,

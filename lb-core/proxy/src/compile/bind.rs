@@ -11,6 +11,7 @@ use crate::model::plan::{BindSpec, Context, Plan, guid};
 use crate::model::proxy::{Calls, Listener};
 use haproxy_cfg_parser::Diagnostic;
 use haproxy_cfg_parser::model::{self, Address, Host, ProxyKind};
+use haproxy_cfg_parser::raw;
 use haproxy_cfg_parser::setting;
 use lb_tls::Endpoint;
 use lb_wire::net::SocketOptions;
@@ -114,7 +115,7 @@ fn with_unix_defaults(line: &model::Bind, global: &model::Global) -> Option<mode
     let mut line = line.clone();
     for (address, _) in &mut line.addresses {
         if let (Address::Unix(path), Some(prefix)) = (address, setting("prefix")) {
-            path.insert_str(0, prefix);
+            *path = [&raw::bytes(prefix), path.as_bytes()].concat().into();
         }
     }
 

@@ -155,14 +155,14 @@ fn compile_method(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Met
                     Host::AnyV6 => "::".to_owned(),
                     _ => "0.0.0.0".to_owned(),
                 };
-                Some((host, ports.0.to_string()))
+                Some((host.into(), ports.0.to_string()))
             }
             Address::Unix(path) => Some((path.clone(), "NOT_USED".to_owned())),
             _ => None,
         });
     Some(Method::External(Arc::new(External {
         command: command.clone(),
-        path: proxy.checks.path.clone().unwrap_or_else(|| DEFAULT_PATH.to_owned()),
+        path: proxy.checks.path.clone().unwrap_or_else(|| DEFAULT_PATH.into()),
         preserve_env: preserve_env.unwrap_or(false),
         listens,
     })))

@@ -500,7 +500,9 @@ impl Compiler {
         let mut names = config.global.header_cases.clone();
         if let Some((file, place)) = &config.global.header_case_file {
             let mut context = Context::new(config, None);
-            match list::read(options.world, file.as_ref()) {
+            let content = list::read(options.world, file.as_path());
+            let file = file.display();
+            match content {
                 Ok(content) => {
                     for (line, entry) in list::entries(&content) {
                         match entry.split_whitespace().nth(1) {

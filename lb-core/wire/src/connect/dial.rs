@@ -132,7 +132,7 @@ async fn connect(
 ) -> Result<(Io, usize), ConnectError> {
     match address {
         ServerAddress::Inet(to) => connect_tcp(*to, route, options, deadline).await,
-        ServerAddress::Unix(path) => Box::pin(connect_unix(Path::new(&**path), deadline)).await,
+        ServerAddress::Unix(path) => Box::pin(connect_unix(path.as_path(), deadline)).await,
         ServerAddress::Abstract(name) => {
             let path = [&[0], &abstract_name(name)[..]].concat();
             Box::pin(connect_unix(Path::new(OsStr::from_bytes(&path)), deadline)).await

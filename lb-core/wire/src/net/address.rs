@@ -1,5 +1,6 @@
 //! Server addresses, including those that still await DNS resolution.
 
+use haproxy_cfg_parser::ByteString;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -10,9 +11,9 @@ pub enum ServerAddress {
     /// An IP address and TCP port.
     Inet(SocketAddr),
     /// Path of a Unix socket.
-    Unix(Arc<str>),
+    Unix(Arc<ByteString>),
     /// Name of an abstract Unix socket.
-    Abstract(Arc<str>),
+    Abstract(Arc<ByteString>),
     /// A host name that has not been resolved yet, with its port.
     Unresolved(u16),
     /// A reverse HTTP server. It has no address, because it opens the connections to lb.

@@ -8,6 +8,7 @@ use socket2::{SockAddr, Socket, Type};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 
 /// Listening sockets received from another process.
 #[derive(Debug, Default)]
@@ -67,7 +68,7 @@ impl Offered {
     }
 
     /// Returns the sockets bound to `path`, or to the temporary path that was renamed to it.
-    pub(in super::super) fn unix(&self, path: &str) -> io::Result<Vec<Socket>> {
+    pub(in super::super) fn unix(&self, path: &Path) -> io::Result<Vec<Socket>> {
         self.matching(|offered| is_bound_to(&offered.address, path))
     }
 
@@ -104,15 +105,16 @@ impl OfferedSocket {
 }
 
 /// Returns true if `address` is `path`, or the temporary path that was renamed to it.
-pub(in super::super) fn is_bound_to(address: &SockAddr, path: &str) -> bool {
-    let bound = address.as_pathname().and_then(|bound| bound.to_str());
+pub(in super::super) fn is_bound_to(address: &SockAddr, path: &Path) -> bool {
+    let path = path.as_os_str().as_encoded_bytes();
+    let bound = address.as_pathname().map(|bound| bound.as_os_str().as_encoded_bytes());
     bound.is_some_and(|bound| bound == path || is_temporary_path(bound, path))
 }
 
 /// Returns true if `bound` has the form `<path>.<pid>.tmp`.
-fn is_temporary_path(bound: &str, path: &str) -> bool {
-    let middle = bound.strip_prefix(path).and_then(|rest| rest.strip_prefix('.')?.strip_suffix(".tmp"));
-    middle.is_some_and(|pid| !pid.is_empty() && pid.bytes().all(|byte| byte.is_ascii_digit()))
+fn is_temporary_path(bound: &[u8], path: &[u8]) -> bool {
+    let middle = bound.strip_prefix(path).and_then(|rest| rest.strip_prefix(b".")?.strip_suffix(b".tmp"));
+    middle.is_some_and(|pid| !pid.is_empty() && pid.iter().all(u8::is_ascii_digit))
 }
 
 #[cfg(test)]
@@ -121,10 +123,10 @@ mod tests {
 
     #[test]
     fn temporary_paths_are_known() {
-        assert!(is_temporary_path("/run/a.sock.17364.tmp", "/run/a.sock"));
-        assert!(!is_temporary_path("/run/a.sock.x.tmp", "/run/a.sock"));
-        assert!(!is_temporary_path("/run/a.sock..tmp", "/run/a.sock"));
-        assert!(!is_temporary_path("/run/b.sock.1.tmp", "/run/a.sock"));
-        assert!(!is_temporary_path("/run/a.sock", "/run/a.sock"));
+        assert!(is_temporary_path(b"/run/a.sock.17364.tmp", b"/run/a.sock"));
+        assert!(!is_temporary_path(b"/run/a.sock.x.tmp", b"/run/a.sock"));
+        assert!(!is_temporary_path(b"/run/a.sock..tmp", b"/run/a.sock"));
+        assert!(!is_temporary_path(b"/run/b.sock.1.tmp", b"/run/a.sock"));
+        assert!(!is_temporary_path(b"/run/a.sock", b"/run/a.sock"));
     }
 }

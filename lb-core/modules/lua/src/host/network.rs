@@ -4,6 +4,7 @@ use super::http::field_value;
 use super::memory::Charge;
 use super::{Args, Deferred, Environment, Immediate, Outcome, in_frame};
 use crate::value::Datum;
+use haproxy_cfg_parser::raw;
 use lb_proxy::base::sample::parse_address;
 use lb_proxy::upstream::http_client::{self, Destination, VerbatimRequest};
 use lb_proxy::upstream::opening::{ConnectParams, TlsParams};
@@ -116,7 +117,7 @@ impl Socket {
 fn parse_destination(text: &str, port: Option<u16>) -> Option<Destination> {
     let text = match text.split_once('@').map(|(family, rest)| (family.trim_start_matches("stream+"), rest)) {
         Some((family @ ("abns" | "abnsz"), name)) => {
-            return Some(Destination::Abstract(marked_name(name, family == "abnsz")));
+            return Some(Destination::Abstract(marked_name(&raw::bytes(name), family == "abnsz")));
         }
         Some(("unix" | "uxst", path)) => return Some(Destination::Unix(path.into())),
         _ if text.starts_with('/') => return Some(Destination::Unix(text.into())),

@@ -6,6 +6,7 @@ use crate::events::revision;
 use crate::run::Frame;
 use crate::value::Datum;
 use haproxy_cfg_parser::model::{Address, Config, Host, Mode, Proxy};
+use haproxy_cfg_parser::raw;
 use lb_proxy::base::lease::FrontendState;
 use lb_proxy::change::Change;
 use lb_proxy::model::module;
@@ -206,7 +207,7 @@ fn describe_server(server: &Server) -> Datum {
     let address = match server.address() {
         // As in HAProxy, an IPv6 address has no brackets.
         ServerAddress::Inet(address) => format!("{}:{}", address.ip(), address.port()),
-        ServerAddress::Unix(path) => path.to_string(),
+        ServerAddress::Unix(path) => raw::text(&path).into_owned(),
         ServerAddress::Abstract(_) => String::new(),
         _ => "<unknown>".to_owned(),
     };

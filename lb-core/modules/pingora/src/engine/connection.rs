@@ -192,7 +192,9 @@ fn peer(request: &EngineRequest<'_>, is_encrypted: bool) -> HttpPeer {
     let with_address = |address: SocketAddr| HttpPeer::new(address, is_encrypted, String::new());
     let addressed_peer = match request.server.destination(request.exchange.dst()) {
         ServerAddress::Inet(address) => Some(with_address(address)),
-        ServerAddress::Unix(path) => HttpPeer::new_uds(&path, is_encrypted, String::new()).ok(),
+        ServerAddress::Unix(path) => {
+            path.to_str().and_then(|path| HttpPeer::new_uds(path, is_encrypted, String::new()).ok())
+        }
         _ => None,
     };
     let mut peer = addressed_peer.unwrap_or_else(|| with_address(SocketAddr::from(([0; 4], 0))));

@@ -35,7 +35,7 @@ type Change = fn(&Reference, &str, Option<&str>);
 
 fn change(build: &mut ActionBuilder<'_, '_>, change: Change) -> BuildResult {
     let list = LazyList {
-        name: build.text(0)?.to_owned(),
+        name: raw::text(build.bytes(0)?).into_owned(),
         all: Arc::clone(&build.context.references),
         found: OnceLock::new(),
     };

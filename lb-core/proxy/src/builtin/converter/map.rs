@@ -59,7 +59,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[
 ];
 
 fn build(args: &Args<'_>, context: &mut Context<'_>, matcher: &'static str, output: Type) -> Built {
-    let file = args.required(0)?;
+    let file = &*raw::text(args.required_bytes(0)?);
     let place = context.here.clone();
     let (reference, warning) = acl::file::map(file, &place, context)?;
     acl::former::hash_file(&reference, acl::former::Columns::KeyAndValue, context);

@@ -2,13 +2,13 @@
 
 use crate::base::pattern::{ListFile, Reference};
 use crate::model::plan::Context;
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model::Place;
 use haproxy_cfg_parser::raw::list;
-use std::path::Path;
 use std::sync::Arc;
 
 fn read(name: &str, context: &Context<'_>) -> Result<String, String> {
-    list::read_patterns(name, |path| context.file(Path::new(path)))
+    list::read_patterns(name, |path| context.file(ByteString::from(path).as_path()))
         .map_err(|error| format!("cannot read the map file '{name}': {error}"))
 }
 

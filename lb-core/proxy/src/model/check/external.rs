@@ -5,6 +5,7 @@ use crate::base::check::{Report, Status};
 use crate::model::plan::Saved;
 use crate::model::proxy::Backend;
 use crate::model::server::Server;
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model::Mode;
 use haproxy_cfg_parser::setting;
 use lb_wire::backoff::Backoff;
@@ -28,13 +29,13 @@ const POLL_INTERVAL: Backoff = Backoff::new(Duration::from_millis(1), Duration::
 #[derive(Debug)]
 pub struct External {
     /// `external-check command`.
-    pub(crate) command: String,
+    pub(crate) command: ByteString,
     /// `external-check path`: the program's `PATH`.
-    pub(crate) path: String,
+    pub(crate) path: ByteString,
     /// Whether the program inherits lb's environment (`external-check preserve-env`).
     pub(crate) preserve_env: bool,
     /// The first address that the proxy listens on, and its port.
-    pub(crate) listens: Option<(String, String)>,
+    pub(crate) listens: Option<(ByteString, String)>,
 }
 
 impl External {
@@ -65,23 +66,23 @@ impl External {
 
     fn command(&self, server: &Server, backend: &Backend) -> Command {
         let (listen, listen_port) = match &self.listens {
-            Some((address, port)) => (address.as_str(), port.as_str()),
-            None => (UNUSED, UNUSED),
+            Some((address, port)) => (address.as_os_str(), port.as_str()),
+            None => (UNUSED.as_ref(), UNUSED),
         };
-        let (address, port) = match server.address() {
+        let (address, port): (ByteString, String) = match server.address() {
             ServerAddress::Inet(address) => {
-                (address.ip().to_string(), Saved::port_column(server).to_string())
+                (address.ip().to_string().into(), Saved::port_column(server).to_string())
             }
             ServerAddress::Unix(path) | ServerAddress::Abstract(path) => {
-                (path.to_string(), UNUSED.to_owned())
+                (ByteString::clone(&path), UNUSED.to_owned())
             }
             // The empty address is never used, because checks do not run until the host name is resolved.
-            ServerAddress::Unresolved(port) => (String::new(), port.to_string()),
-            ServerAddress::Reversed => (String::new(), UNUSED.to_owned()),
+            ServerAddress::Unresolved(port) => (ByteString::default(), port.to_string()),
+            ServerAddress::Reversed => (ByteString::default(), UNUSED.to_owned()),
         };
 
-        let mut command = process::program(&self.command);
-        command.args([listen, listen_port, &address, &port]);
+        let mut command = process::program(self.command.as_path());
+        command.arg(listen).arg(listen_port).arg(address.as_os_str()).arg(&port);
         if !self.preserve_env {
             command.env_clear();
         }
@@ -91,15 +92,14 @@ impl External {
             "tcp"
         };
         let text = |number: u32| number.to_string();
+        command.env("PATH", self.path.as_os_str());
+        command.env("HAPROXY_PROXY_ADDR", listen).env("HAPROXY_SERVER_ADDR", address.as_os_str());
         command.envs([
-            ("PATH", self.path.clone()),
             ("HAPROXY_PROXY_NAME", backend.name.clone()),
             ("HAPROXY_PROXY_ID", text(backend.id)),
-            ("HAPROXY_PROXY_ADDR", listen.to_owned()),
             ("HAPROXY_PROXY_PORT", listen_port.to_owned()),
             ("HAPROXY_SERVER_NAME", server.name.clone()),
             ("HAPROXY_SERVER_ID", text(server.id)),
-            ("HAPROXY_SERVER_ADDR", address),
             ("HAPROXY_SERVER_PORT", if port == UNUSED { String::new() } else { port }),
             ("HAPROXY_SERVER_MAXCONN", text(server.maxconn())),
             ("HAPROXY_SERVER_CURCONN", text(server.served.load(Relaxed))),

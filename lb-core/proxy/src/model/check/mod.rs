@@ -33,6 +33,7 @@ use crate::model::exchange::{Exchange, Session, Times};
 use crate::model::proxy::{Frontend, Listener};
 use crate::model::server::Server;
 use haproxy_cfg_parser::pinned;
+use haproxy_cfg_parser::raw;
 use lb_wire::net::ServerAddress;
 use lb_wire::proxy_protocol::Style;
 use std::sync::{Arc, OnceLock};
@@ -78,7 +79,7 @@ impl CheckSpec {
     /// Returns a string that identifies the check's current target address and port.
     pub fn place(&self) -> String {
         let describe = |address: &ServerAddress| match address {
-            ServerAddress::Unix(path) | ServerAddress::Abstract(path) => path.to_string(),
+            ServerAddress::Unix(path) | ServerAddress::Abstract(path) => raw::text(path).into_owned(),
             other => other.to_string(),
         };
         let check_address = self.address.as_ref().map(describe).unwrap_or_default();

@@ -130,7 +130,7 @@ impl BackendTarget {
                 let slot = if to.is_ipv4() { &self.ipv4 } else { &self.ipv6 };
                 get_or_open(slot, || udp_socket(*to))?.send_to(line, to)
             }
-            ServerAddress::Unix(path) => get_or_open(&self.unix, unix_socket)?.send_to(line, &**path),
+            ServerAddress::Unix(path) => get_or_open(&self.unix, unix_socket)?.send_to(line, path.as_path()),
             ServerAddress::Abstract(name) => {
                 let address = UnixAddress::from_abstract_name(lb_wire::net::abstract_name(name))?;
                 get_or_open(&self.unix, unix_socket)?.send_to_addr(line, &address)

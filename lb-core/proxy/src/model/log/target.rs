@@ -60,14 +60,14 @@ impl Target {
                 udp_target(resolve(host, port, context)?)
             }
             Address::Unix(path) => {
-                let address =
-                    unix::SocketAddr::from_pathname(path).map_err(|error| format!("'{path}': {error}"))?;
+                let address = unix::SocketAddr::from_pathname(path.as_path())
+                    .map_err(|error| format!("'{}': {error}", path.display()))?;
                 unix_target(address)
             }
             Address::Abstract(name, is_exact) => {
                 let address =
                     unix::SocketAddr::from_abstract_name(abstract_name(&marked_name(name, *is_exact)))
-                        .map_err(|error| format!("'{name}': {error}"))?;
+                        .map_err(|error| format!("'{}': {error}", name.display()))?;
                 unix_target(address)
             }
             Address::Standard(StandardStream::Stdout) => {

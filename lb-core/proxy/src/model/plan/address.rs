@@ -28,7 +28,7 @@ pub(crate) fn literal_address(address: &Address) -> Result<ServerAddress, String
             };
             Ok(ServerAddress::Inet(SocketAddr::new(ip, *port)))
         }
-        Address::Unix(path) => Ok(ServerAddress::Unix(path.as_str().into())),
+        Address::Unix(path) => Ok(ServerAddress::Unix(path.clone().into())),
         Address::Abstract(name, is_exact) => Ok(ServerAddress::Abstract(marked_name(name, *is_exact).into())),
         Address::Other(prefix, rest) if prefix == "rhttp" && rest.is_empty() => Ok(ServerAddress::Reversed),
         _ => Err(Refusal::ServerAddress.to_string()),

@@ -75,7 +75,7 @@ fn reaches(server: &Address, bind: &Address) -> bool {
         }
         // Compare only the file names, because `chroot` and `unix-bind prefix` change the directories.
         (Address::Unix(path), Address::Unix(bound_path)) => {
-            path.rsplit('/').next() == bound_path.rsplit('/').next()
+            path.as_path().file_name() == bound_path.as_path().file_name()
         }
         (Address::Sockpair(_), Address::Sockpair(_)) => true,
         _ => server == bind,

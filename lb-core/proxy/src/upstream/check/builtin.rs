@@ -260,10 +260,10 @@ mod tests {
     fn hello_messages_have_their_declared_length() {
         assert_eq!(ssl_hello(0).len(), 5 + 0x79);
         assert_eq!(SPOP_HELLO.len(), 82);
-        assert_eq!(pgsql_hello("abc").len(), 18);
+        assert_eq!(pgsql_hello(b"abc").len(), 18);
         let expected =
             "25000001008200000080000121000000000000000000000000000000000000000000000061626300000100000001";
-        assert_eq!(hex::encode(mysql_hello("abc", false)), expected);
-        assert_eq!(hex::encode(mysql_hello("abc", true)), "0a000001008000000161626300000100000001");
+        assert_eq!(hex::encode(mysql_hello(b"abc", false)), expected);
+        assert_eq!(hex::encode(mysql_hello(b"abc", true)), "0a000001008000000161626300000100000001");
     }
 }

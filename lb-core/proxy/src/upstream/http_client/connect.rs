@@ -6,6 +6,7 @@ use crate::model::connect::OpenError;
 use crate::model::plan::http_client::Settings;
 use crate::model::resolve::Lookup;
 use crate::upstream::opening::{ConnectParams, TlsParams};
+use haproxy_cfg_parser::ByteString;
 use lb_tls::Connector;
 use lb_wire::connect::{ConnectError, Route};
 use lb_wire::net::{Closing, Deadline, Io, ServerAddress};
@@ -26,14 +27,14 @@ pub enum Destination {
     /// A host name or an IP address without brackets, and a port.
     Host(String, u16),
     /// The path of a Unix socket.
-    Unix(String),
+    Unix(ByteString),
     /// The name of an abstract Unix socket.
-    Abstract(String),
+    Abstract(ByteString),
 }
 
 pub(super) async fn open(settings: &Settings, url: &Url, request: &Request<'_>) -> Result<Io, String> {
     let destination = match request.socket {
-        Some(path) => Destination::Unix(path.to_owned()),
+        Some(path) => Destination::Unix(path.into()),
         None => Destination::Host(url.host.clone(), url.port),
     };
     open_at(settings, url, &destination, request.connector).await
@@ -56,14 +57,14 @@ pub(super) async fn open_at(
     let destination = match destination {
         Destination::Host(host, port) => Url { host: host.clone(), port: *port, ..url.clone() },
         Destination::Unix(path) => {
-            return dial(ServerAddress::Unix(path.as_str().into()))
+            return dial(ServerAddress::Unix(path.clone().into()))
                 .await
-                .map_err(|error| describe(path, &error));
+                .map_err(|error| describe(path.display(), &error));
         }
         Destination::Abstract(name) => {
-            return dial(ServerAddress::Abstract(name.as_str().into()))
+            return dial(ServerAddress::Abstract(name.clone().into()))
                 .await
-                .map_err(|error| describe(name, &error));
+                .map_err(|error| describe(name.display(), &error));
         }
     };
 

@@ -95,7 +95,7 @@ fn bracketed(ip: IpAddr, written: &str) -> String {
 fn identify(server: &Server, name: Option<&str>) -> Identity {
     let address = match server.address() {
         ServerAddress::Inet(address) => address,
-        ServerAddress::Unix(path) => return Identity { host: path.to_string(), port: None },
+        ServerAddress::Unix(path) => return Identity { host: path.display().to_owned(), port: None },
         other => return Identity { host: other.to_string(), port: None },
     };
 
