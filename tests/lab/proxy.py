@@ -2,25 +2,20 @@
 import contextlib
 import csv
 import signal
-import socket
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
 from .processes import is_idle
+from .sockets import Address, exchange
 from .waits import wait_until
 
 TIMEOUT_SECONDS = 60
 
 
-def command(address: str | Path | tuple[str, int], text: str, timeout: float = TIMEOUT_SECONDS, encoding: str = "latin1") -> str:
-    """Sends a line to a Unix or TCP socket, and returns what arrives until the socket closes."""
-    with socket.socket(socket.AF_INET if isinstance(address, tuple) else socket.AF_UNIX) as admin:
-        admin.settimeout(timeout)
-        admin.connect(address if isinstance(address, tuple) else str(address))
-        admin.sendall(text.encode(errors="surrogateescape") + b"\n")
-        with admin.makefile("rb") as reply:
-            return reply.read().decode(encoding, "surrogateescape")
+def command(address: str | Path | Address, text: str, timeout: float = TIMEOUT_SECONDS) -> str:
+    """Sends a runtime command to a Unix or TCP socket, and returns the reply."""
+    return exchange(address, f"{text}\n".encode(), timeout).decode("latin1")
 
 
 class NotStarted(Exception):

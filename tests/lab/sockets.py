@@ -5,6 +5,7 @@ import socket
 import ssl
 import threading
 from collections.abc import Callable
+from pathlib import Path
 
 Address = tuple[str, int]
 
@@ -24,6 +25,16 @@ def connect_udp(address: Address, timeout: float, source: str = "") -> socket.so
     datagrams.bind((source, 0))
     datagrams.connect(address)
     return datagrams
+
+
+def exchange(address: str | Path | Address, request: bytes, timeout: float) -> bytes:
+    """Sends a request to a Unix or TCP socket, and returns what arrives until the connection ends."""
+    with socket.socket(socket.AF_INET if isinstance(address, tuple) else socket.AF_UNIX) as connection:
+        connection.settimeout(timeout)
+        connection.connect(address if isinstance(address, tuple) else str(address))
+        connection.sendall(request)
+        with connection.makefile("rb") as response:
+            return response.read()
 
 
 def read_exactly(connection: socket.socket, size: int) -> bytes:

@@ -10,7 +10,6 @@
 
 The test's own process is the LAN's gateway, so it can also open sockets to the machines.
 """
-import functools
 import os
 import shlex
 import shutil
@@ -34,7 +33,10 @@ RECIPES = ROOT / "examples/recipes"
 COUNTERPARTS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "counterparts"
 SHOWN_LOG_LINES = 40
 
-wait_until = functools.partial(waits.wait_until, timeout=120, interval=0.5, backoff=0, ignoring=(AssertionError, OSError))
+
+def wait_until(condition, what, timeout=120, interval=0.5):
+    """Returns the first true result of `condition`. An AssertionError or OSError counts as false."""
+    return waits.wait_until(condition, what, timeout, interval, backoff=0, ignoring=(AssertionError, OSError))
 
 
 def require(program, recipe):

@@ -6,7 +6,8 @@ import signal
 import socket
 import subprocess
 
-from lab import processes, proxy
+from formats import raw
+from lab import processes, sockets
 from lab.waits import retry
 
 # Only a failing run waits this long, in seconds.
@@ -60,6 +61,10 @@ def wait(check, timeout=TIMEOUT):
         raise Failure(str(error)) from error
 
 
+def exchange(address, request):
+    return sockets.exchange(address, raw(request), TIMEOUT).decode(errors="surrogateescape").replace("\r\n", "\n")
+
+
 class Node:
     def __init__(self, program, directory, address):
         self.program = program
@@ -89,11 +94,10 @@ class Node:
             socket.create_server((self.address, port)).close()
 
     def command(self, line, name="admin.sock"):
-        return proxy.command(self.directory / name, line, TIMEOUT, "utf-8")
+        return exchange(self.directory / name, line + "\n")
 
     def get(self, user: str = "anybody") -> str:
-        response = proxy.command((self.address, 8080), f"GET / HTTP/1.0\r\nx-user: {user}\r\n\r", TIMEOUT, "utf-8")
-        return response.replace("\r\n", "\n")
+        return exchange((self.address, 8080), f"GET / HTTP/1.0\r\nx-user: {user}\r\n\r\n")
 
     def spawn(self, *words):
         """Starts `lb cluster` with these arguments."""
