@@ -48,7 +48,7 @@ pub(crate) type CheckReply = oneshot::Sender<Result<(), ServeAloneError>>;
 
 /// Reason why `cluster serve-alone on` is refused or ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ServeAloneError {
+pub enum ServeAloneError {
     #[error("another machine answers for a VIP")]
     OtherHolder,
     #[error("the cluster has a quorum")]

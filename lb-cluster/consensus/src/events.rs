@@ -104,11 +104,6 @@ impl Events {
         problems.remove(&(code, subject.to_owned())).is_some()
     }
 
-    /// Returns the code and the text of each current problem.
-    fn problems(&self) -> Vec<(&'static str, String)> {
-        self.problems.lock().iter().map(|((code, _), problem)| (*code, problem.text.clone())).collect()
-    }
-
     /// Returns the current problems for a status report, labelled with the name `node`.
     pub fn problems_of(&self, node: &str) -> Vec<Problem> {
         let mut problems = Vec::new();
@@ -135,9 +130,11 @@ mod tests {
         let events = Events::default();
         events.raise("disk", "a", "full".into());
         events.raise("disk", "a", "still full".into());
-        assert_eq!((events.list().len(), events.problems()), (1, vec![("disk", "still full".to_owned())]));
+        assert_eq!(events.list().len(), 1);
+        let problems = events.problems_of("lb1");
+        assert!(problems.len() == 1 && format!("{problems:?}").contains("lb1: still full"), "{problems:?}");
         assert_eq!([events.resolve("disk", "b"), events.resolve("disk", "a")], [false, true]);
-        assert!(events.problems().is_empty());
+        assert!(events.problems_of("lb1").is_empty());
     }
 
     #[test]

@@ -144,12 +144,7 @@ impl Files {
         Self(Arc::new(Inner { events, is_witness: true, ..Inner::default() }))
     }
 
-    /// Enables configuration pushes, using `writer` to write the file.
-    fn enable(&self, writer: ConfigWriter) {
-        self.attach_writer(writer, true);
-    }
-
-    /// Like [`Self::enable`], for a writer that may only read.
+    /// Sets the writer of the files. Pushes are enabled only if `is_writable`.
     pub fn attach_writer(&self, writer: ConfigWriter, is_writable: bool) {
         self.0.writer.get_or_init(|| Arc::new(writer.into()));
         self.0.is_writable.store(is_writable, Relaxed);

@@ -34,7 +34,6 @@ mod votes;
 pub use crate::messages::health::{Frame, Note, Standing, View};
 pub(crate) use exchange::run;
 pub use policy::Health;
-use policy::Membership;
 pub(crate) use policy::{HealthSnapshot, ServerHealth};
 
 #[cfg(test)]

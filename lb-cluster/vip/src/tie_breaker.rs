@@ -132,17 +132,6 @@ impl ProbeSettings {
     }
 }
 
-/// Creates the prober for a VIP group of a pair, without the check of its LANs.
-///
-/// # Errors
-/// Fails without `CAP_NET_RAW`.
-fn open(
-    vips: Vec<InterfaceAddress>,
-    tie_breaker: Option<IpAddr>,
-) -> io::Result<(RemoteProber, ProbeService)> {
-    ProbeSettings { vips, is_pair: true, tie_breaker, ..ProbeSettings::default() }.open()
-}
-
 /// Creates a prober that only queries whether other machines have the VIPs.
 ///
 /// # Errors

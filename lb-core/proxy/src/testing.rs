@@ -40,6 +40,7 @@ pub fn frontend(text: &str) -> Result<Arc<Frontend>, Vec<Diagnostic>> {
 }
 
 /// Compiles an HTTP frontend named `f` containing the given directives.
+#[cfg(test)]
 pub(crate) fn http_frontend(lines: &str) -> Arc<Frontend> {
     let text = format!(
         "defaults

@@ -394,11 +394,6 @@ impl KillWatch {
     }
 }
 
-/// Lists the calling thread's sessions.
-fn rows() -> Vec<SessionSummary> {
-    SESSIONS.with_borrow(|sessions| sessions.iter().map(|(_, record)| record.row).collect())
-}
-
 /// A session with the details that only `show sess` needs.
 pub struct Listed {
     pub row: SessionSummary,
@@ -407,13 +402,8 @@ pub struct Listed {
     pub request_line: Option<Vec<u8>>,
 }
 
-/// Lists the calling thread's sessions for `show sess`.
-fn list(with_request_lines: bool) -> Vec<Listed> {
-    list_matching(with_request_lines, |_| true)
-}
-
-/// Like [`list`], but copies only the sessions that match `predicate`.
-pub fn list_matching(with_request_lines: bool, predicate: impl Fn(&SessionSummary) -> bool) -> Vec<Listed> {
+/// Lists the calling thread's sessions that match `predicate`, for `show sess`.
+pub fn list(with_request_lines: bool, predicate: impl Fn(&SessionSummary) -> bool) -> Vec<Listed> {
     let listed = |(key, record): (usize, &Record)| Listed {
         row: record.row,
         is_suspicious: record.waits_without_timeout || record.kill_state != KillState::Running,
@@ -484,16 +474,16 @@ mod tests {
     async fn entry_is_listed_and_can_be_killed() {
         let entry = Entry::session(None, 1, &waker().await);
         let other = Entry::session(None, 2, &waker().await);
-        let id = rows().iter().find(|row| row.listener == 1).map(|row| row.id);
+        let id = list(false, |row| row.listener == 1).first().map(|listed| listed.row.id);
         assert_eq!(kill(|row| Some(row.id) == id), 1);
         entry.killed().await;
         assert!(entry.kill_watch().is_ending() && !entry.kill_watch().take_kill());
         assert!(!other.kill_watch().take_kill() && !other.kill_watch().is_ending());
         drop(entry);
-        assert_eq!(rows().len(), 1);
+        assert_eq!(list(false, |_| true).len(), 1);
         // A new entry reuses the slot but gets a new ID and state.
         let next = Entry::session(None, 3, &waker().await);
-        assert!(rows().iter().all(|row| Some(row.id) != id));
+        assert!(list(false, |row| Some(row.id) == id).is_empty());
         assert!(!next.kill_watch().is_ending() && !KillWatch::default().take_kill());
     }
 }

@@ -6,7 +6,7 @@ use super::relay_inbox::RelayInbox;
 use super::{Error, Raft, Role, Seat, Status, Types};
 use crate::runtime::{since, sleep, timeout};
 use crate::state::{Member, NodeId};
-use crate::transport::{self, Caller, Link};
+use crate::transport::{Caller, Link};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, EntryPayload, Membership, Precondition, RaftMetrics, RaftTypeConfig};

@@ -90,7 +90,7 @@ impl<H: Handler> ServiceRegistry<H> {
         Registration { registry: self.clone(), service }
     }
 
-    /// Registers `handler` on the [`serve_all`] listener until the future is dropped. A peer's requests go to
+    /// Registers `handler` on the [`serve`] listener until the future is dropped. A peer's requests go to
     /// `handler` if the peer has the same cluster settings as `me`.
     pub(crate) async fn answer(self, me: Caller, roster: Roster, counters: Arc<Counters>, handler: H) {
         let _registration = self.register(me, roster, counters, handler);
@@ -109,7 +109,7 @@ impl<H: Handler> ServiceRegistry<H> {
 
 /// State of one listener.
 struct Server<H> {
-    /// Default service, which uses the handler passed to [`serve_all`]. It is selected when no service in
+    /// Default service, which uses the handler passed to [`serve`]. It is selected when no service in
     /// `registry` has the peer's cluster settings. It also counts rejected connections.
     default_service: Arc<ServiceEntry<H>>,
     registry: ServiceRegistry<H>,
@@ -142,20 +142,9 @@ impl GuestRateLimit {
     }
 }
 
-/// Accepts peers and serves their requests until the future is dropped.
-pub(super) async fn serve(
-    listener: TcpListener,
-    me: Caller,
-    roster: Roster,
-    counters: Arc<Counters>,
-    handler: impl Handler,
-) {
-    serve_all(listener, ServiceRegistry::default(), me, roster, counters, handler).await;
-}
-
 /// Accepts peers for `handler` and for the services registered in `registry`, until the future is
 /// dropped.
-pub(crate) async fn serve_all<H: Handler>(
+pub(crate) async fn serve<H: Handler>(
     listener: TcpListener,
     registry: ServiceRegistry<H>,
     me: Caller,

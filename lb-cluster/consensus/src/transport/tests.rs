@@ -85,7 +85,14 @@ async fn start_server(identity: Identity) -> TestServer {
     let roster = Roster::new(vec![server.clone(), member("lb2", 2)]);
     let counters = Arc::new(Counters::default());
     let me = Caller::new(identity, server.clone(), b"terms".to_vec());
-    let listening = tokio::spawn(serve(listener, me, roster.clone(), Arc::clone(&counters), Echo));
+    let listening = tokio::spawn(serve(
+        listener,
+        ServiceRegistry::default(),
+        me,
+        roster.clone(),
+        Arc::clone(&counters),
+        Echo,
+    ));
     TestServer { server, roster, counters, listening, _clock: ManualClock::new() }
 }
 
@@ -234,8 +241,7 @@ async fn fingerprint_selects_the_service() {
     let front = Roster::new(vec![server.clone(), member("lb2", 2)]);
     let back = Roster::new(vec![server.clone(), member("lb3", 3)]);
     let counters = Arc::new(Counters::default());
-    let listening =
-        serve_all(listener, services.clone(), caller(b"front"), front, Arc::clone(&counters), Echo);
+    let listening = serve(listener, services.clone(), caller(b"front"), front, Arc::clone(&counters), Echo);
     let listening = tokio::spawn(listening);
     let answering = tokio::spawn(services.answer(caller(b"back"), back, Arc::default(), Echo));
 
@@ -328,8 +334,14 @@ async fn call_reconnects_after_a_dead_connection() {
     listener.set_reuseaddr(true).unwrap();
     listener.bind(address).unwrap();
     let me = Caller::new(named(&authority, "lb1"), first.server.clone(), b"terms".to_vec());
-    let again =
-        serve(listener.listen(8).unwrap(), me, first.roster.clone(), Arc::clone(&first.counters), Echo);
+    let again = serve(
+        listener.listen(8).unwrap(),
+        ServiceRegistry::default(),
+        me,
+        first.roster.clone(),
+        Arc::clone(&first.counters),
+        Echo,
+    );
     let again = tokio::spawn(again);
     assert_eq!(link.call(b"hello", TEST_TIMEOUT).await.unwrap(), b"lb2: hello");
     again.abort();
@@ -452,8 +464,14 @@ async fn late_response_keeps_the_connection_and_is_skipped() {
     let counters = Arc::<Counters>::default();
     let me = Caller::new(secret(b"0123456789abcdef"), server.clone(), Vec::new());
     let roster = Roster::new(vec![member("lb2", 2)]);
-    let listening =
-        tokio::spawn(serve(listener, me, roster.clone(), Arc::clone(&counters), Gated(Arc::clone(&gate))));
+    let listening = tokio::spawn(serve(
+        listener,
+        ServiceRegistry::default(),
+        me,
+        roster.clone(),
+        Arc::clone(&counters),
+        Gated(Arc::clone(&gate)),
+    ));
     let test_server = TestServer { server, roster, counters, listening, _clock: ManualClock::new() };
     let mut link = test_server.link("lb2", 2, identity.clone(), b"");
     link.call_pipelined(b"first", TEST_TIMEOUT).await.unwrap();
@@ -507,7 +525,8 @@ async fn announced_version_decides_without_a_probe() {
         // This handler would never answer a probe.
         let handler = Gated(Arc::new(tokio::sync::Semaphore::new(0)));
         let roster = Roster::new(vec![member("lb2", 2)]);
-        let listening = tokio::spawn(serve(listener, me, roster, Arc::default(), handler));
+        let listening =
+            tokio::spawn(serve(listener, ServiceRegistry::default(), me, roster, Arc::default(), handler));
 
         let mut link = Link::new(client.clone(), server);
         match link.connect().await {

@@ -26,7 +26,6 @@ pub use line::words;
 pub use line::{commands, payload};
 pub use session::REPORT_STATUS;
 pub use session::detached::Invocation;
-use session::serve;
 pub(crate) use session::{ClientInfo, End, resume};
 pub use suggest::UNKNOWN_COMMAND;
 

@@ -115,23 +115,11 @@ struct Session<'a> {
 /// and another one marks the end of the output.
 pub const REPORT_STATUS: &str = "_status";
 
-/// Serves one connection: a single line, or any number of lines in interactive mode. `level` is the
-/// privilege level of the socket.
+/// Serves one connection: a single line, or any number of lines in interactive mode. `received` is what the caller has
+/// already read.
 ///
 /// # Errors
 /// Fails on an I/O error. End of stream, an oversized line and an idle timeout are not errors.
-pub(super) async fn serve<S>(stream: S, level: Level, context: &Context) -> io::Result<End>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    let client = ClientInfo { level, may_write_cluster: true, by: Requester::default() };
-    resume(stream, client, context, Vec::new()).await
-}
-
-/// Like [`serve`], for a connection whose first bytes (`received`) the caller has already read.
-///
-/// # Errors
-/// See [`serve`].
 pub(crate) async fn resume<S>(
     stream: S,
     client: ClientInfo,

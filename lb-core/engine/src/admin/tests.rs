@@ -18,6 +18,11 @@ use lb_proxy::change::{Change, Local};
 use lb_proxy::model::server::Operational;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+async fn serve(stream: tokio::io::DuplexStream, level: Level, context: &Context) -> std::io::Result<End> {
+    let client = ClientInfo { level, may_write_cluster: true, by: Default::default() };
+    session::resume(stream, client, context, Vec::new()).await
+}
+
 fn context() -> Context {
     context_for(stats::tests::plan())
 }

@@ -23,7 +23,6 @@ pub use watchdog::Watchdog;
 pub use yielding::Yielding;
 
 pub use crate::activity::ThreadActivity;
-pub(crate) use crate::activity::thread_activity;
 
 use crate::extension::Extension;
 use crate::listen::{self, ForwardedSession, Sockets};

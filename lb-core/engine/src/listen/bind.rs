@@ -65,19 +65,9 @@ pub struct Sockets {
 }
 
 impl Sockets {
-    /// Returns the total number of sockets.
-    fn len(&self) -> usize {
-        self.all.iter().map(|(_, sockets)| sockets.len()).sum()
-    }
-
     /// Appends the sockets of `others`.
     pub(crate) fn extend(&mut self, others: Self) {
         self.all.extend(others.all);
-    }
-
-    /// Returns true if there are no listeners.
-    fn is_empty(&self) -> bool {
-        self.all.is_empty()
     }
 
     /// Converts the sockets to file descriptors that can be sent to the worker process. The worker converts

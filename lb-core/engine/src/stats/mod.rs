@@ -20,13 +20,11 @@ mod value;
 pub use column::{COLUMNS, Column};
 pub use info::{FIELDS, Field, Source};
 pub use print::json_text;
-use print::print_stat;
 pub(crate) use print::{Style, print_info};
 pub use process::Process;
 pub(crate) use resolvers::print_resolvers;
 pub(crate) use row::Walk;
 pub use row::{Row, RowFilter, rows};
-use value::Tags;
 pub use value::Value;
 
 /// The schema of the JSON output.

@@ -2,7 +2,7 @@
 
 use super::column::COLUMNS;
 use super::info::{FIELDS, Source};
-use super::row::{Row, RowFilter, Walk, rows};
+use super::row::{Row, Walk};
 use super::totals::Totals;
 use super::value::{Tags, Value};
 use super::{Process, column};
@@ -24,17 +24,6 @@ pub(crate) struct Style {
     pub(crate) float: bool,
     /// Whether to include the columns that require level `operator`.
     pub(crate) private: bool,
-}
-
-/// Returns the complete output of `show stat`.
-pub(super) fn print_stat(plan: &Plan, filter: RowFilter, style: Style) -> String {
-    let mut out = String::new();
-    begin_stat(style, &mut out);
-    for (position, row) in rows(plan, filter).iter().enumerate() {
-        stat_row(row, &Totals::default(), position == 0, style, &mut out);
-    }
-    end_stat(style, &mut out);
-    out
 }
 
 /// Returns the selected rows of `show stat` as a body that is generated while it is sent. `walk` must belong to `plan`.

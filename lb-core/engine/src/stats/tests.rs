@@ -289,10 +289,25 @@ pub(crate) fn process() -> Arc<Process> {
 /// Columns whose values depend on the current time.
 const TIMED: &[&str] = &["lastchg"];
 
+fn print_stat(filter: RowFilter, style: Style) -> String {
+    let plan = plan();
+    let walk = row::Walk::new(&plan);
+    let mut pieces = print::stream_stat(plan, walk, Arc::default(), style, move |row| filter.wants(row));
+    let mut text = String::new();
+    loop {
+        let mut piece = String::new();
+        let has_more = pieces.next(&mut piece);
+        text.push_str(&piece);
+        if !has_more {
+            return text;
+        }
+    }
+}
+
 #[test]
 fn values_match_haproxy() {
     let style = Style { private: true, ..Style::default() };
-    let ours = print_stat(&plan(), RowFilter::default(), style);
+    let ours = print_stat(RowFilter::default(), style);
     let table = |text: &str| -> Vec<Vec<String>> {
         text.lines().map(|line| line.trim_start_matches("# ").split(',').map(Into::into).collect()).collect()
     };
@@ -336,7 +351,7 @@ const NEWER: [&str; 10] = [
 #[test]
 fn typed_lines_match_haproxy() {
     let style = Style { typed: true, private: true, ..Style::default() };
-    let ours = print_stat(&plan(), RowFilter::default(), style);
+    let ours = print_stat(RowFilter::default(), style);
     let theirs: BTreeSet<String> = include_str!("testdata/stat-2.6.12.typed").lines().map(shape).collect();
     for line in ours.lines() {
         let newer = NEWER.iter().any(|end| line.ends_with(end));
@@ -371,7 +386,7 @@ fn columns_are_described_and_unique() {
 
 #[test]
 fn users_do_not_see_addresses() {
-    let text = print_stat(&plan(), RowFilter::default(), Style::default());
+    let text = print_stat(RowFilter::default(), Style::default());
     assert!(!text.contains("127.0.0.1") && !text.contains("c1") && !text.contains("roundrobin"));
 }
 
@@ -398,7 +413,7 @@ fn rows_are_selected() {
 #[test]
 fn json_has_haproxys_shape() {
     let style = Style { json: true, ..Style::default() };
-    let text = print_stat(&plan(), RowFilter { proxy: Some(2), ..RowFilter::default() }, style);
+    let text = print_stat(RowFilter { proxy: Some(2), ..RowFilter::default() }, style);
     let first = "[[{\"objType\":\"Frontend\",\"proxyId\":2,\"id\":0,\"field\":{\"pos\":0,\"name\":\"pxname\"},\
                  \"processNum\":1,\"tags\":{\"origin\":\"Key\",\"nature\":\"Name\",\"scope\":\"Service\"},\
                  \"value\":{\"type\":\"str\",\"value\":\"fe\"}},";

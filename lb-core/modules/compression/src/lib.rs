@@ -15,7 +15,6 @@ mod wrapper;
 mod zstandard;
 
 pub use head::compress;
-use head::hide_encodings;
 
 use haproxy_cfg_parser::model::Proxy;
 use lb_proxy::base::http::compression::Compression;

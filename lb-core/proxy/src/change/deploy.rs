@@ -108,12 +108,6 @@ impl Bundle {
         self.files.remove(ORIGINS);
         self
     }
-
-    /// Returns whether this bundle has the same configuration as `other`, and all of its files with the same contents.
-    fn includes(&self, other: &Self) -> bool {
-        self.config == other.config
-            && other.files.iter().all(|(name, content)| self.files.get(name) == Some(content))
-    }
 }
 
 /// The configuration on a node's disk.

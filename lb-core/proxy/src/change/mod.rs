@@ -17,7 +17,6 @@ mod setting;
 
 pub use authority::{ActivePlan, Applied, Authority, Local, Requester};
 pub use authority::{COMMIT_TIMEOUT, CommitError};
-use replicated::pristine_lists;
 pub use replicated::{added_servers, renumber_patterns, settle_patterns};
 
 use crate::base::lease::FrontendState;

@@ -158,12 +158,6 @@ pub fn renumber_patterns(plan: &Plan, list: &str, current: u32, next: u32) {
     }
 }
 
-/// Returns the names of the maps and ACLs that no command has modified since they were loaded.
-pub(super) fn pristine_lists(plan: &Plan) -> Vec<String> {
-    let pristine = plan.references.iter().filter(|reference| !reference.is_edited());
-    pristine.map(|reference| reference.stored_name()).collect()
-}
-
 impl PatternEdit {
     /// Applies the edit without duplicating entries. `kind` is `map` or `acl`, for messages.
     ///

@@ -323,8 +323,7 @@ fn append_listeners(
                         probe_address = Some(bound);
                     }
                     None if !vips.is_empty() => {
-                        wildcard_leases =
-                            Some(Covered::with_group_leases(vips.iter().map(|vip| vip.ip), leases));
+                        wildcard_leases = Some(Covered::new(vips.iter().map(|vip| vip.ip), leases));
                         probe_address = wildcard_probe_address(&address, &line.options, vips);
                     }
                     _ => {}

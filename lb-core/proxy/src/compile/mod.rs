@@ -59,7 +59,6 @@ pub use supported::{Gap, Kind, Support, gaps, supports};
 pub use variable::evaluate;
 pub use vip::Vip;
 
-pub(crate) use crate::model::plan::States;
 pub use crate::model::plan::{BindSpec, Context, Directory, Plan, Saved, Variables};
 pub use haproxy_cfg_parser::fingerprint::fingerprint;
 pub use haproxy_cfg_parser::pinned;

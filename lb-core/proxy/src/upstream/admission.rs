@@ -5,10 +5,9 @@
 use crate::model::balance::{Balance, Choice, Failures};
 use crate::model::exchange::Exchange;
 use crate::model::proxy::{Backend, Persist};
-use crate::model::server::{Priority, Server, ServerList, Slot, Turn, Waiting};
+use crate::model::server::{Priority, Server, ServerList, Slot, Waiting};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::time::Instant;
 
 /// Number of times that a request selects a server and finds it full, before it waits for any server instead.
 const MAX_SELECTIONS: usize = 16;
@@ -37,19 +36,6 @@ pub(crate) enum Refusal {
     /// `timeout queue` expired (termination state `sQ`).
     #[error("timed out in the queue")]
     QueueTimeout,
-}
-
-/// A connection slot reserved on a server, with the request's queue positions for the log (`%sq`, `%bq`).
-#[derive(Debug)]
-struct Acquired {
-    /// The connection slot reserved on the selected server.
-    slot: Slot,
-    /// The request's position in server queues (`%sq`). It counts the requests dequeued during the wait,
-    /// including this one.
-    server_queue: u32,
-    /// The request's position in the backend's queue (`%bq`). It counts the requests dequeued during the
-    /// wait, including this one.
-    backend_queue: u32,
 }
 
 /// Selects a server of the backend for a request and reserves a connection slot on it, or queues the
@@ -102,45 +88,6 @@ pub(super) fn admit_avoiding_failures(
         backend.stats.counters.mine().lbtot.inc();
     }
     admission
-}
-
-/// Selects a server for a request and waits for a free connection slot, until `deadline` if given. Dropping
-/// the future removes the request from the queue.
-async fn acquire(
-    backend: &Backend,
-    exchange: &Exchange,
-    required: Option<&Arc<Server>>,
-    avoid: Option<&Server>,
-    deadline: Option<Instant>,
-) -> Result<Acquired, Refusal> {
-    let mut required = required;
-    let mut server_queue = 0;
-    let mut backend_queue = 0;
-    loop {
-        let mut waiting = match admit(backend, exchange, required, avoid) {
-            Admission::Slot(slot) => return Ok(Acquired { slot, server_queue, backend_queue }),
-            Admission::Refused(refusal) => return Err(refusal),
-            Admission::Wait(waiting) => waiting,
-        };
-
-        let turn = match deadline {
-            None => waiting.turn_unless_stale().await,
-            Some(deadline) => {
-                tokio::time::timeout_at(deadline, waiting.turn_unless_stale()).await.ok().flatten()
-            }
-        };
-        let queue_position = if waiting.server().is_some() { &mut server_queue } else { &mut backend_queue };
-        match turn.ok_or(Refusal::QueueTimeout)? {
-            Turn::Slot(slot, position) => {
-                *queue_position += position;
-                return Ok(Acquired { slot, server_queue, backend_queue });
-            }
-            Turn::Again(position) => {
-                *queue_position += position;
-                required = None;
-            }
-        }
-    }
 }
 
 /// Selects a server for a request and reserves a connection slot on it, or queues the request. This is the

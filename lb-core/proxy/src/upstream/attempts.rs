@@ -53,12 +53,6 @@ impl Attempts {
         self.is_pinned
     }
 
-    /// Returns the server that just failed if the next attempt is a redispatch, so that load balancing can
-    /// avoid that server.
-    fn avoid(&self) -> Option<Arc<Server>> {
-        if self.redispatch { self.failed.clone() } else { None }
-    }
-
     /// Returns the failed attempts if the next one is a redispatch.
     #[inline]
     pub(super) fn failures(&self) -> Option<Failures<'_>> {

@@ -195,21 +195,6 @@ fn header_without_client(style: Style, io: &Io, to: &ServerAddress) -> Vec<u8> {
     header
 }
 
-/// Connects to `server` for a client's request, with the PROXY header and TLS if configured. `payload` is the
-/// initial payload, which may be sent while connecting. Returns the connection and the number of bytes of
-/// `payload` that were sent.
-///
-/// # Errors
-/// Fails like [`lb_wire::connect::dial`].
-async fn open(
-    server: &Server,
-    exchange: &Exchange,
-    payload: &[u8],
-    deadline: &mut Deadline,
-) -> Result<(Io, usize), ConnectError> {
-    ConnectParams::for_exchange(server, exchange).connect(payload, deadline).await.map_err(ConnectError::from)
-}
-
 impl TransportOptions {
     /// Returns the parameters for a connection to `to` that lb opens for its own use rather than for a
     /// client. `name` is the SNI.

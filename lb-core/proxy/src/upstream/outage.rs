@@ -240,7 +240,7 @@ async fn await_turn<W: Waiter>(
         }
 
         let limit = Some(remaining.min(CLIENT_CHECK_INTERVAL));
-        let turn = pin!(waiting.turn_unless_stale());
+        let turn = pin!(waiting.turn());
         let result = waiter.wait_watching_client(backend, Phase::Queue, limit, turn).await?;
         if waiter.has_client_left(backend) {
             return Err(NoConnection::Aborted(Phase::Queue));

@@ -660,7 +660,7 @@ async fn acquire_slot<W: Waiter>(
         }
         let limit = outage::queue_limit(backend, waiter.exchange(), attempts);
         let turn = {
-            let turn = pin!(waiting.turn_unless_stale());
+            let turn = pin!(waiting.turn());
             waiter.wait_watching_client(backend, Phase::Queue, limit, turn).await.map(Option::flatten)
         };
 

@@ -49,11 +49,6 @@ impl Rate {
         current * 1000 + previous * (1000 - elapsed)
     }
 
-    /// Returns the time of the last event, in seconds since process start.
-    fn last_second(&self) -> u64 {
-        self.second.get()
-    }
-
     /// Returns the highest number of events in one second.
     #[inline]
     pub fn max(&self) -> u64 {

@@ -28,14 +28,6 @@ impl RateLimit {
         Self { configured: max, max: AtomicU32::new(max), rate: Arc::clone(&previous.rate) }
     }
 
-    /// Copies the current limit from `previous` if a reload did not change the configured limit. This
-    /// preserves a value set through the runtime API.
-    fn inherit(&self, previous: &Self) {
-        if self.configured == previous.configured {
-            self.set_max(previous.max());
-        }
-    }
-
     /// Returns the maximum number of events per second. 0 means unlimited.
     #[inline]
     pub fn max(&self) -> u32 {
@@ -141,18 +133,5 @@ mod tests {
             }
             assert_eq!(all.percent_outside(&subset, 2000), 0);
         }
-    }
-
-    #[test]
-    fn runtime_limit_survives_reload_unless_reconfigured() {
-        let first = RateLimit::new(1, 10);
-        first.set_max(3);
-        let next = |max| {
-            let next = RateLimit::succeed(Some(&first), 1, max);
-            next.inherit(&first);
-            next.max()
-        };
-        assert_eq!((next(10), next(20)), (3, 20));
-        assert_eq!(RateLimit::succeed(None, 1, 20).max(), 20);
     }
 }

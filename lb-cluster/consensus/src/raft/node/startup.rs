@@ -21,7 +21,7 @@ use crate::runtime::{Tasks, now, sleep};
 use crate::simulation::{is_rule_disabled, rule};
 use crate::state::NodeId;
 use crate::store::{Directory, Fact, Write, Writer};
-use crate::transport::{Caller, Counters, Roster, ServiceRegistry, Terms, serve_all};
+use crate::transport::{Caller, Counters, Roster, ServiceRegistry, Terms, serve};
 use futures_util::future::{BoxFuture, join};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
@@ -52,8 +52,7 @@ pub fn listen_on(
                     config.port.serve(socket).await;
                 }
             };
-            let connections =
-                serve_all(tcp, registry, config.caller, config.roster, config.counters, service);
+            let connections = serve(tcp, registry, config.caller, config.roster, config.counters, service);
             join(datagrams, connections).await;
         })
     }))

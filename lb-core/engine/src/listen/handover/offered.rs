@@ -46,16 +46,6 @@ impl Offered {
         Self { sockets: Vec::new(), predecessor: Some(Offer::parse(fds)) }
     }
 
-    /// Returns the number of sockets.
-    fn len(&self) -> usize {
-        self.sockets.len()
-    }
-
-    /// Returns true if no sockets were received.
-    fn is_empty(&self) -> bool {
-        self.sockets.is_empty()
-    }
-
     /// Returns the sockets that match a TCP `bind` line's address and options.
     pub(in super::super) fn inet(&self, spec: &BindSpec, address: SocketAddr) -> io::Result<Vec<Socket>> {
         self.matching(|offered| {

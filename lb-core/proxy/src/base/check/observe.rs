@@ -11,8 +11,6 @@ pub(crate) enum Event {
     GoodResponse,
     BadStatus,
     BadHeaders,
-    BadResponse,
-    ReadError,
     ReadTimeout,
     BrokenPipe,
 }
@@ -26,8 +24,6 @@ impl Event {
             Self::GoodResponse => "Correct http response",
             Self::BadStatus => "Wrong http response",
             Self::BadHeaders => "Invalid http response (headers)",
-            Self::BadResponse => "Invalid http response",
-            Self::ReadError => "Read error (http)",
             Self::ReadTimeout => "Read timeout (http)",
             Self::BrokenPipe => "Close from server (http)",
         }

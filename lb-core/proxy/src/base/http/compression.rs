@@ -129,15 +129,6 @@ impl Compression {
         self.direction.unwrap_or((false, true))
     }
 
-    /// Returns the configured algorithm that the client prefers according to `Accept-Encoding`. Ignores `br`
-    /// and `zstd`, which HAProxy does not have.
-    fn choose(&self, request: &Headers) -> Option<Algorithm> {
-        match self.negotiate(request, |coding| matches!(coding, Coding::Classic(_)))? {
-            Coding::Classic(algorithm) => Some(algorithm),
-            Coding::Brotli | Coding::Zstd => None,
-        }
-    }
-
     /// Returns the configured coding with the highest q-value in `Accept-Encoding`. Only codings that pass
     /// `is_allowed` are considered.
     ///
@@ -243,10 +234,11 @@ mod tests {
             ("identity", None),
             ("x-gzip", None),
         ] {
-            assert_eq!(both.choose(&accepting(accept)), chosen, "{accept}");
+            assert_eq!(both.negotiate(&accepting(accept), |_| true), chosen.map(Coding::Classic), "{accept}");
         }
-        assert_eq!(both.choose(&Headers::default()), None);
-        assert_eq!(settings("gzip identity").choose(&Headers::default()), Some(Identity));
+        assert_eq!(both.negotiate(&Headers::default(), |_| true), None);
+        let chosen = settings("gzip identity").negotiate(&Headers::default(), |_| true);
+        assert_eq!(chosen, Some(Coding::Classic(Identity)));
     }
 
     #[test]

@@ -81,31 +81,14 @@ impl Drop for LeaseTerm {
 pub struct Covered {
     /// Each VIP with its listen lease, sorted by address.
     ips: Arc<[(IpAddr, ListenLease)]>,
-    /// The first VIP's listen lease, which permits this node to accept connections to that VIP.
-    lease: ListenLease,
 }
 
 impl Covered {
-    /// Creates a set of VIPs that all use the same lease.
-    fn new(ips: impl IntoIterator<Item = IpAddr>, lease: &ListenLease) -> Self {
-        Self::sorted(ips.into_iter().map(|ip| (ip, lease.clone())).collect(), lease.clone())
-    }
-
     /// Creates a set of VIPs that each use their own group's lease.
-    pub(crate) fn with_group_leases(ips: impl IntoIterator<Item = IpAddr>, leases: &ListenLeases) -> Self {
-        let ips: Vec<_> = ips.into_iter().map(|ip| (ip, leases.of(ip))).collect();
-        let lease = ips.first().map(|(_, lease)| lease.clone()).unwrap_or_default();
-        Self::sorted(ips, lease)
-    }
-
-    fn sorted(mut ips: Vec<(IpAddr, ListenLease)>, lease: ListenLease) -> Self {
+    pub(crate) fn new(ips: impl IntoIterator<Item = IpAddr>, leases: &ListenLeases) -> Self {
+        let mut ips: Vec<_> = ips.into_iter().map(|ip| (ip, leases.of(ip))).collect();
         ips.sort_by_key(|(ip, _)| *ip);
-        Self { ips: ips.into(), lease }
-    }
-
-    /// Returns the first VIP's listen lease, which permits this node to accept connections to that VIP.
-    fn first_lease(&self) -> &ListenLease {
-        &self.lease
+        Self { ips: ips.into() }
     }
 
     /// Returns true if this node holds the lease for any of the VIPs.
@@ -206,7 +189,7 @@ mod tests {
 
     #[test]
     fn only_covered_vips_need_a_lease() {
-        let covered = Covered::new(["10.0.0.9".parse().unwrap()], &ListenLease::default());
+        let covered = Covered::new(["10.0.0.9".parse().unwrap()], &ListenLeases::default());
         let needs = |address: &str| covered.at(address.parse().unwrap()).is_some();
         assert!(needs("10.0.0.9:80") && needs("[::ffff:10.0.0.9]:80"));
         assert!(!needs("10.0.0.1:80") && !needs("[::1]:80"));

@@ -159,12 +159,6 @@ impl Ring {
         (messages, offset)
     }
 
-    /// Waits for messages past an offset, then returns them like [`Self::from`].
-    async fn next(&self, offset: u64) -> (Vec<u8>, u64) {
-        self.arrival(offset).await;
-        self.from(offset)
-    }
-
     /// Waits until the ring has messages past an offset.
     pub async fn arrival(&self, offset: u64) {
         let mut arrived = self.arrived.subscribe();
@@ -263,10 +257,10 @@ mod tests {
     async fn waiting_reader_receives_new_messages() {
         let ring = ring(1000, 100);
         let offset = ring.end();
-        let (next, ()) = tokio::join!(ring.next(offset), async {
+        tokio::join!(ring.arrival(offset), async {
             tokio::task::yield_now().await;
             ring.push(b"x\n");
         });
-        assert_eq!(next, (b"x\n".to_vec(), 2));
+        assert_eq!(ring.from(offset), (b"x\n".to_vec(), 2));
     }
 }

@@ -157,20 +157,6 @@ impl Balance {
         Arc::downgrade(&self.0)
     }
 
-    /// Selects one of the backend's `servers` for a request, using `avoid` only as a last resort. Returns `None` if no
-    /// server has capacity.
-    fn pick(
-        &self,
-        servers: &[Arc<Server>],
-        exchange: &Exchange,
-        avoid: Option<&Server>,
-    ) -> Option<Arc<Server>> {
-        match self.choose(servers, || self.hash(exchange), avoid) {
-            Choice::Server(server) => Some(server),
-            Choice::Full | Choice::Nobody => None,
-        }
-    }
-
     /// Hashes the request's key. Returns `None` if the algorithm is not hash-based or the request
     /// lacks the key.
     pub(crate) fn hash(&self, exchange: &Exchange) -> Option<u32> {
@@ -183,8 +169,7 @@ impl Balance {
         }
     }
 
-    /// Like [`Balance::pick`], but takes the hash as a closure, and its result distinguishes "all servers
-    /// are full" from "no server is available".
+    /// Selects one of the backend's `servers` for a request, using `avoid` only as a last resort.
     pub(super) fn choose(
         &self,
         servers: &[Arc<Server>],

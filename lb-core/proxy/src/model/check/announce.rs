@@ -73,24 +73,6 @@ impl Announcer {
         (active, backup)
     }
 
-    /// Returns the total weight of the usable active servers, or of the usable backups if that is
-    /// zero.
-    fn weight(&self) -> u32 {
-        let Some(servers) = self.servers.upgrade() else { return 0 };
-        let servers = servers.load();
-        let mut active_weight = 0;
-        let mut backup_weight = 0;
-        for server in servers.iter().filter(|server| server.usable()) {
-            let weight = server.weight();
-            if server.config.backup {
-                backup_weight += weight;
-            } else {
-                active_weight += weight;
-            }
-        }
-        if active_weight > 0 { active_weight } else { backup_weight }
-    }
-
     /// Reports `text` to the operator and logs it at the syslog `level`. With a `mail_level`, also submits an email
     /// alert.
     fn emit(&self, level: u8, mail_level: Option<u8>, text: &str) {

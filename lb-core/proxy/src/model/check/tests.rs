@@ -35,12 +35,12 @@ fn shared_observe_results_are_deferred_to_the_policy() {
     let server = observed_server();
     let probe = server.check.as_deref().unwrap();
     probe.set_shared(true);
-    server.observe(Event::BadResponse);
+    server.observe(Event::BadHeaders);
     assert_eq!(server.state(), Operational::Running);
     assert_eq!(probe.take_observed().map(|report| report.status), Some(Status::Observed));
     assert_eq!(probe.take_observed(), None);
     probe.set_shared(false);
-    server.observe(Event::BadResponse);
+    server.observe(Event::BadHeaders);
     assert_eq!(server.state(), Operational::Stopped);
 }
 
@@ -96,6 +96,6 @@ fn check_is_reported_after_the_state_has_changed() {
     }
     let recorder = Arc::new(Recorder(observed_server(), Mutex::default()));
     events::observe(Arc::<Recorder>::downgrade(&recorder));
-    recorder.0.observe(Event::BadResponse);
+    recorder.0.observe(Event::BadHeaders);
     assert_eq!(*recorder.1.lock().unwrap(), [(true, Operational::Stopped), (false, Operational::Stopped)]);
 }

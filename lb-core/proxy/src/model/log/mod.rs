@@ -34,11 +34,6 @@ pub(crate) use target::OpenTargets;
 pub(crate) use timers::Timers;
 pub(crate) use unique_id::unique_id;
 
-/// Returns whether a log-format alias, given without its `%`, is implemented.
-fn supports(alias: &str) -> bool {
-    alias == "o" || alias::find(alias).is_some()
-}
-
 /// Syslog severity names, indexed by level (RFC 5424 6.2.1).
 pub const LEVELS: [&str; 8] = ["emerg", "alert", "crit", "err", "warning", "notice", "info", "debug"];
 

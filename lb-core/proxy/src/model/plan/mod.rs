@@ -36,7 +36,6 @@ pub use saved::Saved;
 pub(crate) use saved::States;
 pub(crate) use saved::{Overrides, mark};
 pub use variables::Variables;
-use variables::named_environment;
 
 use crate::base::http::case::Cases;
 use crate::base::lease::{ListenLease, ListenLeases};

@@ -140,14 +140,8 @@ impl Resolvers {
         addresses.await.unwrap_or_default()
     }
 
-    /// Changes the host name resolved for a server (`set server fqdn`). Returns `false` if the
-    /// request queue is full.
-    fn follow(&self, backend: String, server: String, name: String) -> bool {
-        self.requests.try_send(Request::Follow { backend, server, name, is_renamed: false }).is_ok()
-    }
-
-    /// Changes a server's host name. Unlike [`Self::follow`], this stores the new name immediately, so that
-    /// the next runtime API command sees it.
+    /// Changes a server's host name (`set server fqdn`), and stores it immediately, so that the next runtime API command
+    /// sees it. Returns false if the request queue is full.
     pub(crate) fn rename(&self, backend: String, server: &Arc<Server>, name: &str) -> bool {
         let Ok(permit) = self.requests.try_reserve() else { return false };
         let name = canonical(name);

@@ -305,11 +305,6 @@ impl Ruleset {
         self.rules.is_empty()
     }
 
-    /// Returns the number of rules.
-    fn len(&self) -> usize {
-        self.rules.len()
-    }
-
     #[cfg(test)]
     pub(crate) fn has_selector(&self) -> bool {
         self.selector.is_some()

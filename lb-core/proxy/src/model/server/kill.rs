@@ -10,7 +10,6 @@ use arc_swap::ArcSwap;
 use lb_wire::clock;
 use lb_wire::sessions::{Entry, KillFlag};
 use std::future::pending;
-use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
@@ -66,13 +65,6 @@ impl KillHandle {
 }
 
 impl Server {
-    /// Returns a handle whose status shows when a state change requires the caller to close the connection, or `None`
-    /// if neither `on-marked-down` nor `on-marked-up` affects this server.
-    #[inline]
-    fn register_connection(self: &Arc<Self>, _connection: BorrowedFd<'_>) -> Option<KillHandle> {
-        self.kill_handle()
-    }
-
     /// Returns the handle for a session that has just connected, if a state change may end it.
     #[inline]
     pub(crate) fn kill_handle(&self) -> Option<KillHandle> {

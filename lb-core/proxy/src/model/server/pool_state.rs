@@ -68,14 +68,8 @@ impl ServerPool {
         })
     }
 
-    /// Applies the settings of a newly loaded configuration and drops empty server queues. A removed
-    /// server's queue is kept while requests wait in it.
-    fn configure(&self, fullconn: u32, redispatch: bool, announcer: &Arc<Announcer>) {
-        self.apply_settings(fullconn, redispatch, announcer);
-        self.changed();
-    }
-
-    /// Like [`Self::configure`], for a caller that activates a new balancer next.
+    /// Applies the settings of a newly loaded configuration, and drops empty server queues. The caller must activate a new
+    /// balancer next.
     pub(crate) fn apply_settings(&self, fullconn: u32, redispatch: bool, announcer: &Arc<Announcer>) {
         self.fullconn.store(fullconn, Ordering::Relaxed);
         self.redispatch.store(redispatch, Ordering::Relaxed);

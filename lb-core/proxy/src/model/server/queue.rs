@@ -325,13 +325,8 @@ impl Waiting {
         self.pool.position(&self.queue, self.rank)
     }
 
-    /// Waits until the request is dequeued. Cancel safe.
-    pub(super) async fn turn(&mut self) -> Turn {
-        self.turn_unless_stale().await.unwrap_or(Turn::Again(0))
-    }
-
-    /// Like [`Self::turn`], but returns `None` if `option adaptive-lifo` has refused the request.
-    pub(crate) async fn turn_unless_stale(&mut self) -> Option<Turn> {
+    /// Waits until the request is dequeued. Returns `None` if `option adaptive-lifo` has refused it. Cancel safe.
+    pub(crate) async fn turn(&mut self) -> Option<Turn> {
         (&mut self.receiver).await.ok()
     }
 }

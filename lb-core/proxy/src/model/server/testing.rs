@@ -31,7 +31,7 @@ pub fn line(name: &str, weight: u32) -> model::ServerLine {
 
 /// Creates servers `s1`, `s2`, ... of backend `b` with the given weights. `edit` may modify their
 /// `server` lines.
-pub(crate) fn servers(weights: &[u32], edit: impl Fn(&mut model::ServerLine)) -> Vec<Arc<Server>> {
+pub fn servers(weights: &[u32], edit: impl Fn(&mut model::ServerLine)) -> Vec<Arc<Server>> {
     let pool = ServerPool::new(Arc::new(ProxyStats::new(1)), 0, true);
     servers_of(&pool, weights, edit)
 }

@@ -71,7 +71,7 @@ impl TestBackend {
 }
 
 fn poll(waiting: &mut Waiting) -> Option<Turn> {
-    match pin!(waiting.turn()).poll(&mut Context::from_waker(Waker::noop())) {
+    match pin!(async { waiting.turn().await.unwrap() }).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(turn) => Some(turn),
         Poll::Pending => None,
     }
@@ -286,7 +286,7 @@ fn threads_share_slots() {
                     for _ in 0..2000 {
                         let slot = match backend.enter(None) {
                             Admission::Slot(slot) => slot,
-                            Admission::Wait(mut waiting) => match waiting.turn().await {
+                            Admission::Wait(mut waiting) => match waiting.turn().await.unwrap() {
                                 Turn::Slot(slot, _) => slot,
                                 Turn::Again(_) => panic!(),
                             },

@@ -62,16 +62,6 @@ async fn run_admission(mut arrival: Box<Arrival>) -> Option<Box<Arrival>> {
     Some(arrival)
 }
 
-/// Runs the admission steps (connection rules, PROXY header, session rules) on a cleartext connection.
-/// Returns `false` if the connection must be closed.
-pub(super) async fn admit(arrival: &mut Arrival) -> bool {
-    let frontend = Arc::clone(&arrival.frontend);
-    if !admit_connection(arrival, &frontend).await {
-        return false;
-    }
-    admit_session(arrival, &frontend)
-}
-
 /// Runs the connection and session rules on a session that has failed over from another node. The contents of its
 /// PROXY header come from `context`. Returns `None` if the rules reject the session.
 pub(crate) fn admit_resumed(arrival: &mut Arrival, context: &Context) -> Option<()> {

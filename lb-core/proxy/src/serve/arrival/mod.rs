@@ -5,7 +5,6 @@ mod counted;
 mod handshake;
 mod open;
 
-use admission::admit;
 pub use admission::admit_boxed;
 pub use counted::Counted;
 pub use open::OpenConnections;

@@ -31,7 +31,6 @@ mod tests;
 
 pub use client::Unanswered;
 pub use connection::{Connection, Received};
-use frame::Code;
 pub use frame::PREFACE;
 pub use ping::{IdlePing, Liveness};
 pub use settings::Limits;

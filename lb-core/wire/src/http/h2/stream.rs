@@ -507,11 +507,6 @@ impl Stream {
         self.connection.lock().decline_body(self.slot);
     }
 
-    /// Returns `Ready` when the client has reset the stream or the connection is lost.
-    fn poll_gone(&self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.watch_peer(cx) == PeerState::Failed { Poll::Ready(()) } else { Poll::Pending }
-    }
-
     /// Returns the state of the client, and wakes the task when it changes. END_STREAM does not count as a half-close,
     /// because it follows every request.
     pub(crate) fn watch_peer(&self, cx: &mut Context<'_>) -> PeerState {

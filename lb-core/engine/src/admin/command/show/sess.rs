@@ -107,7 +107,7 @@ fn sess(call: &Call<'_>) -> Outcome {
     let shows_uri = filter.shows_uri;
     let wanted_id = filter.id;
     let is_wanted = move |row: &SessionSummary| wanted_id.is_none_or(|id| row.id == id);
-    let replies = call.context.mailboxes.query_all(move || sessions::list_matching(shows_uri, is_wanted));
+    let replies = call.context.mailboxes.query_all(move || sessions::list(shows_uri, is_wanted));
 
     // A runtime API connection from before a reload lists only the sessions of its own configuration or an older one.
     // In HAProxy it would still reach the old worker, and haproxy-ingress relies on that: it shuts down every session

@@ -263,11 +263,6 @@ impl Vars {
         locked.is_shared = true;
     }
 
-    /// Returns true if no variable was ever set.
-    fn is_empty(&self) -> bool {
-        self.values.is_empty() && self.locked.get().is_none_or(|locked| locked.lock().keys().next().is_none())
-    }
-
     /// Returns the value of a variable.
     #[inline]
     pub(crate) fn get(&self, key: VarKey) -> Option<Sample<'_>> {

@@ -26,7 +26,7 @@ fn queue_requests(server: &Server, count: usize) -> Vec<Waiting> {
 }
 
 async fn slot(request: &mut Waiting) -> Slot {
-    match tokio::time::timeout(60 * MAX_PROBE_WAIT, request.turn()).await {
+    match tokio::time::timeout(60 * MAX_PROBE_WAIT, async { request.turn().await.unwrap() }).await {
         Ok(Turn::Slot(slot, _)) => slot,
         other => panic!("{other:?}"),
     }
