@@ -47,6 +47,17 @@ await() {
     done
 }
 
+# Pushes a version with the configured `rollback-on`, and rolls it back during its trial.
+abandon_push() {
+    sed s/pushed/abandoned/ lb1/checkout/haproxy.cfg >lb1/checkout/abandoned.cfg
+    on 1 "$program" cluster push --watch 600 checkout/abandoned.cfg &
+    await "200 abandoned" /
+    on 1 "$program" cluster rollback
+    ! wait $! || fail "the push has succeeded"
+    await "200 pushed" /
+    rm lb1/checkout/abandoned.cfg
+}
+
 write_history() {
     local node
     # The checkout's files never follow those on the nodes.
@@ -58,6 +69,7 @@ write_history() {
     echo /pushed >>lb1/checkout/lists/banned
     sed -i s/original/pushed/ lb1/checkout/haproxy.cfg
     push
+    abandon_push
 
     if [ "$format" -ge 5 ]; then
         store_ban /stored
