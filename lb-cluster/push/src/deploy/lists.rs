@@ -172,6 +172,10 @@ impl Files {
     /// Sends a [`LoadNotice`], and waits until it is on the disk. `None` announces the end of the load. There is no
     /// timeout, because a stalled disk would block the load itself too.
     pub(super) async fn announce_load(&self, load: Option<VersionLoad>) -> io::Result<()> {
+        // A witness has no lists, and the proxy that is awaited below is never attached to it.
+        if self.0.is_witness {
+            return Ok(());
+        }
         let notices = self.staging().load_notices.clone();
         let Some(notices) = notices else { return Ok(()) };
         // The proxy is attached a moment after its first load.

@@ -103,6 +103,13 @@ fn witness_follows_a_new_vip_group_or_rejects_it() {
     witness.run(&witness.join_command(&first.invite("lb3 --witness")));
     first.wait_for("lb cluster status", 0, "OK");
 
+    // The witness also undoes a version that is rolled back, and then follows the next one.
+    first.run("sed s/hidden/abandoned/ haproxy.cfg > abandoned.cfg");
+    first.run("lb cluster push --watch 600 --rollback-on none abandoned.cfg > push.txt 2>&1 &");
+    witness.wait_for("cat data/config.mark", 0, "\"done\":true");
+    first.run("lb cluster rollback");
+    first.wait_for("cat push.txt", 0, "All nodes run their previous configuration.");
+
     let old = fs::read_to_string(first.path("haproxy.cfg")).unwrap();
     let new = old.replace("listen web\n", &format!("listen web\n bind {}\n", vips[2]));
     fs::write(first.path("new.cfg"), format!("{new}    virtual-ip {} bind-only\n", vips[2].ip())).unwrap();
