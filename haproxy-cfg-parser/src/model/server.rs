@@ -50,8 +50,9 @@ pub struct ServerLine {
     pub slowstart: Option<Duration>,
     /// Health check and agent check options.
     pub check: CheckOptions,
-    /// PROXY protocol version: 1 for `send-proxy`, 2 for `send-proxy-v2`.
-    pub send_proxy: Option<u8>,
+    /// The version of the last option that concerns the PROXY protocol. Only stored hashes use it.
+    pub(crate) send_proxy: Option<u8>,
+    pub(crate) proxy_versions: ProxyVersions,
     /// `ssl`: connect with TLS.
     pub ssl: bool,
     /// Whether `no-ssl` is set and not overridden by a later `ssl`.
@@ -114,6 +115,7 @@ impl ServerLine {
             slowstart: None,
             check: CheckOptions::default(),
             send_proxy: None,
+            proxy_versions: ProxyVersions::default(),
             ssl: false,
             no_ssl: false,
             may_use_ssl: false,
@@ -133,6 +135,16 @@ impl ServerLine {
         }
     }
 
+    /// Returns the version of the PROXY header that the server receives. As in HAProxy, `send-proxy-v2` takes
+    /// precedence over `send-proxy`.
+    pub fn proxy_version(&self) -> Option<u8> {
+        match self.proxy_versions {
+            ProxyVersions { v2: true, .. } => Some(2),
+            ProxyVersions { v1: true, .. } => Some(1),
+            _ => None,
+        }
+    }
+
     /// Returns the server's name, or all generated names for a `server-template`.
     pub fn names(&self) -> Vec<String> {
         match self.template {
@@ -140,6 +152,13 @@ impl ServerLine {
             Some((low, high)) => (low..=high).map(|number| format!("{}{number}", self.name)).collect(),
         }
     }
+}
+
+/// The enabled versions of the PROXY protocol. Each `send-proxy` option and its `no-` form affect only one.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ProxyVersions {
+    pub(crate) v1: bool,
+    pub(crate) v2: bool,
 }
 
 /// Server property that determines its position in the consistent hash ring (manual 5.2

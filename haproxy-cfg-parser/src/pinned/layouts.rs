@@ -137,13 +137,15 @@ pin_structs! {
         client_probes, server_probes, load_server_state, otel, others; has_default_maxconn
         | ignored_defaults
     }
+    ProxyVersions { v1, v2 }
     ResolveOptions { resolvers, prefer_ipv4, networks, allow_duplicates, ignore_weight }
     Rule { action, condition, place }
     ServerLine {
         name, address, address_text, template, id, weight, backup, disabled, cookie, maxconn, minconn,
         maxqueue, shard, max_reuse, pool_max_conn, pool_low_conn, pool_purge_delay, source, redir, slowstart,
         check, send_proxy, ssl, no_ssl, may_use_ssl, sni, pool_name, tfo, tcp_user_timeout, socks4,
-        check_via_socks4, hash_key, tlvs, resolve, init_addr, others, place | earlier_uses
+        check_via_socks4, hash_key, tlvs, resolve, init_addr, others, place
+        | earlier_uses, proxy_versions
     }
     Source { address, usesrc, interface }
     StatsPage {

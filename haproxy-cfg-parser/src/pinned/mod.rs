@@ -11,15 +11,15 @@
 /// [`local_hash`].
 #[macro_export]
 macro_rules! pin_structs {
-    ($($name:ident { $($field:ident),+ $(; $($added:ident),+)? $(| $local:ident)? })+) => {$(
+    ($($name:ident { $($field:ident),+ $(; $($added:ident),+)? $(| $($local:ident),+)? })+) => {$(
         impl $crate::pinned::Pinned for $name {
             fn encode(&self, out: &mut $crate::pinned::Encoder) {
-                let Self { $($field,)+ $($($added,)+)? $($local,)? } = self;
+                let Self { $($field,)+ $($($added,)+)? $($($local,)+)? } = self;
                 out.record(stringify!($name), &[
                     $((stringify!($field), Some($field as &dyn $crate::pinned::Pinned)),)+
                     $($((stringify!($added), $crate::pinned::unless_default($added)),)+)?
                 ]);
-                $(out.local($local);)?
+                $($(out.local($local);)+)?
             }
         }
     )+};

@@ -60,7 +60,7 @@ fn forwarded_request(
 ) -> Result<Request, String> {
     let mut url = Url::parse(&request.url)?;
     let mut next = Request { frontend: None, via: ip_of(server), ..request.clone() };
-    if server.send_proxy.is_some() {
+    if server.proxy_version().is_some() {
         next.source = result.trace.client.map(|client| client.ip().to_canonical());
     } else {
         next.source = next.via;
@@ -128,12 +128,12 @@ impl Subject {
             result.unknown.insert("a server that leads back to its own frontend".into());
             return Ok(result);
         }
-        if server.send_proxy.is_some() && !self.can_read_proxy_header(next_bind) {
+        if server.proxy_version().is_some() && !self.can_read_proxy_header(next_bind) {
             result.unknown.insert(format!("a PROXY header that {} does not expect", next_bind.place));
             return Ok(result);
         }
 
-        let mut next = if next_bind.options.accept_proxy && server.send_proxy.is_none() {
+        let mut next = if next_bind.options.accept_proxy && server.proxy_version().is_none() {
             let mut refused = Explanation::default();
             refused.trace.reason =
                 format!("{} expects a PROXY header, but the server has no 'send-proxy'.", next_bind.place);

@@ -1,7 +1,9 @@
 //! Settings that are repeated, or inherited from `defaults` or `default-server`.
 
-use crate::support::compare::{Collector, on_both};
+use crate::support::compare::{Collector, GET, connect, on_both};
 use crate::support::{client::get, message::response, origin::Origin};
+use std::io::{Read, Write};
+use std::net::TcpListener;
 
 #[test]
 fn own_statistics_accounts_and_scopes_replace_inherited_ones() {
@@ -73,6 +75,37 @@ fn repeated_proxy_v2_options_add_up() {
         if site.is_lb() {
             site.reload(&config("authority"));
             assert_eq!(get(site.at[0], "/inherited", &[]).text(), "id=");
+        }
+    });
+}
+
+#[test]
+fn each_option_of_the_proxy_protocol_affects_only_its_version() {
+    let cases = [
+        ("send-proxy-v2", "send-proxy", b"\r\n\r\n"),
+        ("send-proxy-v2", "no-send-proxy", b"\r\n\r\n"),
+        ("send-proxy-v2", "no-send-proxy-v2", b"GET "),
+        ("send-proxy", "no-send-proxy-v2", b"PROX"),
+        ("send-proxy", "no-send-proxy", b"GET "),
+        ("proxy-v2-options crc32c", "", b"GET "),
+    ];
+    on_both(|mut site| {
+        let listener = TcpListener::bind(site.at[1]).unwrap();
+        let mut config = "frontend web\n bind <0>\n use_backend %[path,field(2,/)]\n".to_owned();
+        for (index, (inherited, own, _)) in cases.iter().enumerate() {
+            config += &format!(
+                "backend b{index}
+                     default-server {inherited}
+                     server s <1> {own}\n"
+            );
+        }
+        site.start(&config);
+        for (index, (inherited, own, expected)) in cases.into_iter().enumerate() {
+            let mut client = connect(site.at[0]);
+            client.write_all(GET.replacen('/', &format!("/b{index}"), 1).as_bytes()).unwrap();
+            let mut received = [0; 4];
+            listener.accept().unwrap().0.read_exact(&mut received).unwrap();
+            assert_eq!(&received, expected, "{inherited}, then {own}");
         }
     });
 }

@@ -110,7 +110,7 @@ pub(crate) const OPTIONS: &[ServerOption] = &[
     // `no-renegotiate` needs no implementation, because lb never allows TLS renegotiation.
     flag("no-renegotiate", Full, store_verbatim, "Disables TLS renegotiation."),
     flag("no-send-proxy", Full, set::no_send_proxy, "Overrides an inherited `send-proxy`."),
-    flag("no-send-proxy-v2", Full, set::no_send_proxy, "Overrides an inherited `send-proxy-v2`."),
+    flag("no-send-proxy-v2", Full, set::no_send_proxy_v2, "Overrides an inherited `send-proxy-v2`."),
     flag("no-send-proxy-v2-ssl", Full, set::no_send_proxy_v2_ssl, "Overrides an inherited `send-proxy-v2-ssl`."),
     flag("no-send-proxy-v2-ssl-cn", Full, set::no_send_proxy_v2_ssl, "Overrides an inherited `send-proxy-v2-ssl-cn`."),
     flag("no-sni-auto", Full, store_verbatim, "Does not derive the SNI from the Host header."),

@@ -316,7 +316,6 @@ pub(crate) fn proxy_v2_options(
         return Err(format!("'{word}' : proxy v2 option not implemented."));
     }
 
-    // As in HAProxy, `proxy-v2-options` without a `send-proxy*` option enables PROXY protocol version 1.
     server.send_proxy.get_or_insert(1);
     store_verbatim(cx, server, name, value)
 }
@@ -327,7 +326,7 @@ pub(crate) fn send_proxy_v2_ssl(
     name: &'static str,
     value: &str,
 ) -> OptionResult {
-    server.send_proxy = Some(2);
+    send_proxy_v2(cx, server, name, value)?;
     store_verbatim(cx, server, name, value)
 }
 
@@ -337,7 +336,7 @@ pub(crate) fn no_send_proxy_v2_ssl(
     name: &'static str,
     value: &str,
 ) -> OptionResult {
-    server.send_proxy = None;
+    no_send_proxy_v2(cx, server, name, value)?;
     store_verbatim(cx, server, name, value)
 }
 
@@ -355,11 +354,11 @@ pub(crate) fn no_ssl(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, _
     Ok(())
 }
 
-/// Defines parsers for options without an argument, each as `function: field = value;`.
+/// Defines parsers for options without an argument, each as `function: field = value, ...;`.
 macro_rules! switches {
-    ($($name:ident: $($field:ident).+ = $value:expr;)*) => {
+    ($($name:ident: $($($field:ident).+ = $value:expr),+;)*) => {
         $(pub(crate) fn $name(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, _: &str) -> OptionResult {
-            server.$($field).+ = $value;
+            $(server.$($field).+ = $value;)+
             Ok(())
         })*
     };
@@ -377,9 +376,10 @@ switches! {
     no_agent_check: check.agent.enabled = false;
     tfo: tfo = true;
     no_tfo: tfo = false;
-    send_proxy: send_proxy = Some(1);
-    send_proxy_v2: send_proxy = Some(2);
-    no_send_proxy: send_proxy = None;
+    send_proxy: proxy_versions.v1 = true, send_proxy = Some(1);
+    send_proxy_v2: proxy_versions.v2 = true, send_proxy = Some(2);
+    no_send_proxy: proxy_versions.v1 = false, send_proxy = None;
+    no_send_proxy_v2: proxy_versions.v2 = false, send_proxy = None;
 }
 
 /// Rejects `from` anywhere but as the first option of a backend's server, where it is parsed separately.

@@ -88,7 +88,7 @@ fn tcp_only_feature(line: &ServerLine, source: &Source, checks_over_udp: bool) -
             "an address other than IP",
         ),
         (line.ssl, "'ssl'"),
-        (line.send_proxy.is_some(), "the PROXY protocol"),
+        (line.proxy_version().is_some(), "the PROXY protocol"),
         (line.socks4.is_some(), "'socks4'"),
         (line.tfo, "'tfo'"),
         (line.maxqueue.is_some(), "'maxqueue'"),

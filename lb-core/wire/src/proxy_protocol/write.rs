@@ -27,7 +27,7 @@ pub struct Style {
 impl Style {
     /// Extracts the options from a `server` line. Returns `None` if it sends no header.
     pub fn of(line: &ServerLine) -> Option<Self> {
-        let version = line.send_proxy?;
+        let version = line.proxy_version()?;
 
         let has_any_option =
             |names: &[&str]| line.items(setting::PROXY_V2_OPTIONS).any(|word| names.contains(&word));

@@ -130,7 +130,7 @@ pub(super) fn check_line(line: &ServerLine, context: &Context<'_>) -> Result<(),
     let is_checked = line.check.enabled && line.is_checked_over_quic();
     let conflicts = [
         (!matches!(line.address, Address::Inet { .. }), "an address other than IP"),
-        (line.send_proxy.is_some(), "the PROXY protocol"),
+        (line.proxy_version().is_some(), "the PROXY protocol"),
         (line.socks4.is_some(), "'socks4'"),
         (line.tfo, "'tfo'"),
         (line.tcp_user_timeout.is_some(), "'tcp-ut'"),

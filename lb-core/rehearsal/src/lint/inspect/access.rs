@@ -127,7 +127,7 @@ impl Inspector<'_> {
         let mut servers = self.layout.backends(frontend).iter().flat_map(|backend| &backend.servers);
         let has_tls_fields =
             |text: &str| text.contains("send-proxy-v2-ssl") || text.contains("proxy-v2-options");
-        servers.any(|server| server.send_proxy.is_some())
+        servers.any(|server| server.proxy_version().is_some())
             && self.subject.source_lines.iter().any(|line| has_tls_fields(&line.text))
     }
 

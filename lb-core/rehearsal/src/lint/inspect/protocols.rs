@@ -145,19 +145,19 @@ impl Inspector<'_> {
 
         let problem = if is_loop {
             "sends every request back to this backend"
-        } else if server.send_proxy.is_some()
+        } else if server.proxy_version().is_some()
             && !may_expect_proxy_header
             && (next_frontend.mode == Mode::Http || bind.options.ssl)
         {
             "lacks 'accept-proxy'"
-        } else if server.send_proxy.is_none() && bind.options.accept_proxy {
+        } else if server.proxy_version().is_none() && bind.options.accept_proxy {
             "expects a PROXY header; add 'send-proxy-v2'"
         } else if server.ssl && !bind.options.ssl && next_frontend.mode == Mode::Http {
             "does not expect TLS"
         } else if !server.ssl && bind.options.ssl && self.has_cleartext(proxy) {
             "expects TLS; add 'ssl'"
         } else if is_tcp(proxy)
-            && server.send_proxy.is_none()
+            && server.proxy_version().is_none()
             && server.source.is_none()
             && proxy.source.is_none()
             && next_frontend.mode == Mode::Http
@@ -257,7 +257,7 @@ fn health_check_mismatch(proxy: &Proxy, server: &ServerLine) -> Option<&'static 
         CheckKind::Http(_)
             if is_separate
                 && is_traffic_port
-                && server.send_proxy.is_some()
+                && server.proxy_version().is_some()
                 && !server.has(setting::CHECK_SEND_PROXY) =>
         {
             "With 'port', the check omits the PROXY header. Add 'check-send-proxy'."
