@@ -46,8 +46,8 @@
 //!   each use, so that the compiler can reject those. A rejected form of an accepted keyword is a row of
 //!   `model::Refusal`.
 //! - Only `setting` reads the keywords in the model's `others` fields, so a misspelt name does not compile.
-//! - A value of the model that is sent, matched or hashed is a [`ByteString`]. A `String` there is a name, or text for
-//!   messages.
+//! - A value of the model that is sent, matched or hashed is a [`ByteString`]. A `String` there is a name or text for
+//!   messages, or belongs to a store that the runtime API edits, like patterns and the paths of certificates.
 //! - Messages that HAProxy also prints keep its wording, including its misspellings.
 //! - The names of the types, fields and variants in `model` feed the pinned hashes, so they must not change.
 #![warn(missing_docs)]

@@ -230,7 +230,7 @@ pub(crate) fn header_value<'a>(line: &'a str, name: &str) -> Option<&'a str> {
 
 /// Returns the value of an `Authorization` header.
 pub fn basic(credentials: &str) -> String {
-    format!("Basic {}", base64::Engine::encode(&base64::prelude::BASE64_STANDARD, credentials))
+    format!("Basic {}", base64::Engine::encode(&base64::prelude::BASE64_STANDARD, raw::bytes(credentials)))
 }
 
 /// Serialises an HTTP/1.1 message. Each header of `defaults` is added unless `headers` has one of that name.

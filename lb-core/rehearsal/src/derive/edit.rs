@@ -5,6 +5,7 @@
 use crate::request::{Request, Url, header_value};
 use crate::stand_in::{is_live_fetch, key};
 use haproxy_cfg_parser::model::{Arg, Call};
+use haproxy_cfg_parser::raw;
 
 /// The host of a request for which no rule suggests one.
 pub(crate) const HOST: &str = "host.example";
@@ -54,7 +55,7 @@ pub(crate) enum Value {
 pub(crate) type Edit = (Field, Value);
 
 pub(crate) fn first_argument(call: &Call) -> String {
-    if let Some(Arg::Str(text)) = call.args.first() { text.display().to_owned() } else { String::new() }
+    if let Some(Arg::Str(text)) = call.args.first() { raw::text(text).into_owned() } else { String::new() }
 }
 
 impl Field {

@@ -13,6 +13,7 @@ use crate::Subject;
 use crate::request::basic;
 use crate::stand_in::{is_live_converter, key};
 use haproxy_cfg_parser::model::{AclTest, ActionArg, Arg, Call, Expr, Place, Proxy, Term, Test};
+use haproxy_cfg_parser::raw;
 use lb_proxy::base::sample::Type;
 use lb_proxy::model::sample::converter::{self, Output};
 use lb_proxy::model::sample::fetch;
@@ -100,8 +101,9 @@ fn embed_for_converters(expr: &Expr, value: Value) -> Value {
     Value::Whole(format!("x{separator}").repeat(count) + text)
 }
 
-fn login(user: &str, password: &str) -> Edit {
-    (Field::Header("Authorization".into()), Value::Whole(basic(&format!("{user}:{password}"))))
+fn login(user: &[u8], password: &[u8]) -> Edit {
+    let credentials = [user, b":", password].concat();
+    (Field::Header("Authorization".into()), Value::Whole(basic(&raw::text(&credentials))))
 }
 
 impl<'a> RuleIndex<'a> {
@@ -264,8 +266,7 @@ impl<'a> RuleIndex<'a> {
         let lists = self.subject.config.userlists.iter().filter(|list| list.name == first_argument(fetch));
         let users: Vec<_> = lists.flat_map(|list| &list.users).collect();
         let with_cleartext = users.iter().filter(|user| user.insecure).take(MAX_PATTERNS);
-        let mut logins: Vec<Edit> =
-            with_cleartext.map(|user| login(user.name.display(), user.password.display())).collect();
+        let mut logins: Vec<Edit> = with_cleartext.map(|user| login(&user.name, &user.password)).collect();
         if logins.is_empty() && !users.is_empty() {
             logins.push((Field::Assumed(key(fetch)), Value::Whole("1".into())));
         }
@@ -444,25 +445,22 @@ impl<'a> RuleIndex<'a> {
 
     /// Lists the edits for what a section does without rules: its own pages, persistence and backup servers.
     pub(crate) fn edits_for_section(proxy: &Proxy) -> Vec<Vec<Edit>> {
-        let target = |uri: &str| (Field::Target, Value::Whole(uri.into()));
+        let target = |uri: &[u8]| (Field::Target, Value::Whole(raw::text(uri).into()));
         let mut edit_sets = Vec::new();
         if let Some(uri) = &proxy.monitor_uri {
-            edit_sets.push(vec![target(uri.display())]);
+            edit_sets.push(vec![target(uri)]);
         }
         if let Some(page) = &proxy.stats {
-            let uri = target(page.uri.as_ref().map_or("/haproxy?stats", |uri| uri.display()));
+            let uri = target(page.uri.as_deref().unwrap_or(b"/haproxy?stats"));
             edit_sets.push(vec![uri.clone()]);
-            edit_sets.extend(
-                page.auth
-                    .iter()
-                    .map(|(user, password)| vec![uri.clone(), login(user.display(), password.display())]),
-            );
+            edit_sets
+                .extend(page.auth.iter().map(|(user, password)| vec![uri.clone(), login(user, password)]));
         }
 
         if let Some(cookie) = &proxy.cookie {
             let values = proxy.servers.iter().filter_map(|server| server.cookie.as_ref()).take(MAX_PATTERNS);
             edit_sets.extend(values.map(|value| {
-                vec![(Field::Cookie(cookie.name.display().into()), Value::Whole(value.display().into()))]
+                vec![(Field::Cookie(raw::text(&cookie.name).into()), Value::Whole(raw::text(value).into()))]
             }));
         }
 

@@ -5,9 +5,9 @@
 
 use crate::base::pattern::{ContentHash, Reference};
 use crate::model::plan::Context;
+use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model::AclTest;
 use haproxy_cfg_parser::raw;
-use std::path::Path;
 
 /// The part of each line that version 0.3 stored, which depended on the first ACL or map that named the file.
 #[derive(Clone, Copy)]
@@ -66,7 +66,7 @@ pub(crate) fn hash_file(list: &Reference, columns: Columns, context: &Context<'_
         Some(("opt" | "file", path)) => path,
         _ => name,
     };
-    let Ok(content) = context.file(Path::new(path)) else { return };
+    let Ok(content) = context.file(ByteString::from(path).as_path()) else { return };
     let hash =
         context.references.cache.former_hash(&content, columns as u8, || hash_content(&content, columns));
     list.former_hash.get_or_init(|| hash);

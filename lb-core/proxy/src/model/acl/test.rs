@@ -300,7 +300,7 @@ fn lists(test: &AclTest, context: &Context<'_>) -> Result<Vec<Arc<Reference>>, S
                 // The parser has already read the patterns. The modification time is queried only for its side effect:
                 // `world` records the file as one that the configuration depends on.
                 if let Some(world) = context.read {
-                    world.modified(crate::model::plan::list_path(name));
+                    world.modified(crate::model::plan::list_path(name).as_path());
                 }
                 Ok(ListFile::patterns(patterns))
             };

@@ -1,7 +1,7 @@
 //! The files that a compilation has read, with a hash of their contents and their modification times. A reload compares
 //! these to detect which files have changed.
 
-use haproxy_cfg_parser::{World, WorldWrapper};
+use haproxy_cfg_parser::{ByteString, World, WorldWrapper, raw};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -26,8 +26,8 @@ pub(super) fn base_name(word: &str) -> &str {
 }
 
 /// Returns the path of the pattern file `name`.
-pub(crate) fn list_path(name: &str) -> &Path {
-    Path::new(name.strip_prefix("opt@").or_else(|| name.strip_prefix("file@")).unwrap_or(name))
+pub(crate) fn list_path(name: &str) -> ByteString {
+    name.strip_prefix("opt@").or_else(|| name.strip_prefix("file@")).unwrap_or(name).into()
 }
 
 impl Inputs {
@@ -45,6 +45,7 @@ impl Inputs {
     fn find(&self, name: &str) -> Option<(&PathBuf, &Input)> {
         let files = self.0.get(base_name(name))?;
         let name = list_path(name);
+        let name = name.as_path();
         let relative = name.strip_prefix(".").unwrap_or(name);
         files.get_key_value(name).or_else(|| files.iter().find(|(path, _)| path.ends_with(relative)))
     }
@@ -81,7 +82,8 @@ impl<'a> Recording<'a> {
         let stamp = since_epoch.map_or(0, |time| time.as_nanos() as u64);
 
         let mut inputs = self.inputs.borrow_mut();
-        let files = inputs.0.entry(base_name(&path.to_string_lossy()).to_owned()).or_default();
+        let name = raw::text(path.as_os_str().as_encoded_bytes());
+        let files = inputs.0.entry(base_name(&name).to_owned()).or_default();
         let input = files.entry(path.to_owned()).or_insert(Input { hash: 0, stamp });
         if let Some(hash) = hash {
             input.hash = hash;
