@@ -15,6 +15,7 @@ pub(crate) const ARGUMENTS: &str = "[string,string,string,string,string]";
 
 /// A keyword that a module implements.
 #[derive(Clone, Copy, Debug)]
+#[allow(missing_docs)] // each variant has the name of a keyword of that kind, and its signature
 pub enum Word {
     Filter(&'static str),
     Service(&'static str),

@@ -69,6 +69,7 @@ pub trait World {
 ///
 /// The methods are those of [`World`], and default to calling [`Self::inner`]. A wrapper that redirects or
 /// restricts paths must therefore consider every method that takes one.
+#[allow(missing_docs)] // `World` documents the methods
 pub trait WorldWrapper {
     /// Returns the wrapped world.
     fn inner(&self) -> &dyn World;

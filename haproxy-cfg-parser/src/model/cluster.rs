@@ -102,6 +102,7 @@ impl Config {
 pub struct Scoped<T> {
     /// The argument of `for`, which selects the group that contains this VIP. `None` selects all groups.
     pub vip: Option<IpAddr>,
+    /// The setting.
     pub value: T,
 }
 
@@ -115,6 +116,7 @@ impl<T> Scoped<T> {
 /// The account under which a script runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptUser {
+    /// The user's name.
     pub user: String,
     /// Defaults to the user's primary group.
     pub group: Option<String>,
@@ -122,6 +124,7 @@ pub struct ScriptUser {
 
 /// The state of a VIP group on one node, in keepalived's terms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)] // the variants are keepalived's states of the same names
 pub enum GroupState {
     Master,
     Backup,
@@ -132,16 +135,20 @@ pub enum GroupState {
 /// A command that runs when a VIP group enters a state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateScript {
+    /// The state that triggers the command.
     pub state: GroupState,
     /// Executable and its arguments.
     pub words: Vec<String>,
+    /// Time after which the command is killed.
     pub timeout: Duration,
+    /// The account, if the line names one.
     pub user: Option<ScriptUser>,
 }
 
 /// A kernel route that exists only on the holder of a VIP group. Without a gateway and an interface, it is
 /// a blackhole route.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs)] // the fields are the arguments of `ip route add`
 pub struct VirtualRoute {
     pub destination: IpAddr,
     pub prefix: u8,

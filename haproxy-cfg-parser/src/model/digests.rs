@@ -6,6 +6,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// The digests by section name, which is empty for `global`. Sections of different kinds may share an entry.
 #[derive(Clone, Debug, Default)]
 pub struct SectionDigests {
+    /// The digest of each section.
     pub by_name: BTreeMap<String, SectionDigest>,
     /// Covers the lines outside the `cluster` section before variables are expanded, and the files read for them.
     pub text_hash: u64,
@@ -13,12 +14,14 @@ pub struct SectionDigests {
     current: (String, Recorded),
 }
 
+/// The digest of the sections that have one name.
 #[derive(Clone, Debug, Default)]
 pub struct SectionDigest {
     /// Covers the lines, and the files that the parser has read for them. A proxy's covers only such files.
     pub hash: u64,
     /// The words that may name a file.
     pub paths: BTreeSet<String>,
+    /// Whether one of the sections is a proxy.
     pub is_proxy: bool,
 }
 

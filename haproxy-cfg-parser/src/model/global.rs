@@ -122,6 +122,7 @@ impl Global {
 
 /// The `httpclient.*` settings.
 #[derive(Clone, Debug, Default)]
+#[allow(missing_docs)] // each field is named after its setting
 pub struct HttpClient {
     pub resolvers_disabled: bool,
     pub resolvers_id: Option<String>,

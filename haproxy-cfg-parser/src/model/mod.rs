@@ -106,7 +106,9 @@ pub struct Config {
     pub mailers: Vec<Mailers>,
     /// The `cluster` section.
     pub cluster: Option<Cluster>,
+    /// The settings of features that HAProxy lacks.
     pub modules: ModuleSettings,
+    /// The conditions of lines that are not rules.
     pub line_conditions: module_settings::LineConditions,
     /// The `healthcheck` sections, each stored as a backend that has only a name and checks.
     pub healthchecks: Vec<Proxy>,

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 /// A syntax of an argument.
 pub trait Kind {
+    /// The parsed argument.
     type Value<'a>;
 
+    /// Returns `None` if `text` is not valid.
     fn parse(text: &str) -> Option<Self::Value<'_>>;
 }
 
@@ -89,6 +91,7 @@ impl Kind for Time {
     }
 }
 
+/// A decimal number.
 pub struct Number<T>(PhantomData<T>);
 
 impl<T: FromStr> Kind for Number<T> {
@@ -102,11 +105,13 @@ impl<T: FromStr> Kind for Number<T> {
 macro_rules! choices {
     ($($name:ident { $($variant:ident = $word:literal),* })*) => {$(
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        #[allow(missing_docs)] // each variant is named after its word
         pub enum $name {
             $($variant),*
         }
 
         impl $name {
+            /// Returns the word that selects this choice.
             pub fn word(self) -> &'static str {
                 match self {
                     $(Self::$variant => $word),*
