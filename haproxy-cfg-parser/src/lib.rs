@@ -36,7 +36,6 @@
 //! | `world`, `rebased` | Access to the host, and to files under `default-path`. |
 //! | `modernise`, `print` | Rewriting of obsolete keywords, and printing in normalised form. |
 //! | `pinned` | Hashes of configuration values that are equal in every version. |
-//! | `fingerprint` | The released hash of `Debug` output, which lb no longer uses. |
 //!
 //! # Invariants
 //!
@@ -61,8 +60,6 @@ mod environment;
 mod expr;
 pub mod extension;
 pub mod file;
-#[doc(hidden)]
-pub mod fingerprint;
 mod language;
 pub mod lex;
 pub mod model;

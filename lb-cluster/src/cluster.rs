@@ -270,7 +270,7 @@ impl Cluster {
     /// Returns whether this node holds all VIPs, could drain their connections, and has no peer to take them over.
     pub fn is_only_holder(&self) -> bool {
         let holds_all = self.observer.report().addresses.iter().all(|address| address.holds);
-        holds_all && self.spares() && self.routes.is_none() && !self.observer.has_successor()
+        holds_all && self.can_drain() && self.routes.is_none() && !self.observer.has_successor()
     }
 
     /// Returns whether this node has handed a VIP over to a node that serves fewer backends.
@@ -291,7 +291,7 @@ impl Cluster {
 
     /// Returns whether established VIP connections would stay open on this node after [`Self::retire`]. In
     /// contrast, [`Self::stop`] always closes them.
-    pub fn spares(&self) -> bool {
+    pub fn can_drain(&self) -> bool {
         self.flags.iter().any(|flags| flags.keeps_connections.load(Ordering::Relaxed))
     }
 
@@ -299,7 +299,7 @@ impl Cluster {
     /// [`Self::retire`]. This includes sockets that the proxy has already closed.
     pub fn is_sending(&self) -> bool {
         let vips: Vec<IpAddr> = self.observer.current_about().addresses.iter().map(|(ip, _)| *ip).collect();
-        self.spares() && kernel::has_unacknowledged_data(&vips).unwrap_or(false)
+        self.can_drain() && kernel::has_unacknowledged_data(&vips).unwrap_or(false)
     }
 
     /// Returns whether this node must keep serving clients after [`Self::retire`] hands over the VIPs.

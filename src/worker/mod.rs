@@ -311,7 +311,7 @@ impl Worker<'_> {
         self.engine.hold_runtime_api(true);
         if let Some(cluster) = self.cluster.take() {
             self.push_state = cluster.observer().export_push();
-            let keeps_connections = cluster.spares() && !hard;
+            let keeps_connections = cluster.can_drain() && !hard;
             cluster.stop();
             if keeps_connections {
                 let plan = self.engine.plan();
@@ -351,7 +351,7 @@ impl Worker<'_> {
     /// Returns whether the VIPs have connections that can finish after a handover to another node.
     fn has_vip_connections(&self) -> bool {
         let Some(cluster) = self.cluster.as_ref() else { return false };
-        let can_drain_after_handover = cluster.spares();
+        let can_drain_after_handover = cluster.can_drain();
         can_drain_after_handover && (self.engine.plan().permits.running() > 0 || cluster.is_sending())
     }
 

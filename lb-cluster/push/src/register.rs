@@ -6,7 +6,7 @@
 //! A node may apply a duplicate of an old entry after newer entries. The record therefore has a revision
 //! number (`turn`), and the highest revision wins.
 //!
-//! Some names in the stored format and the public API differ from the terms that the comments use:
+//! Some names in the stored format differ from the terms that the comments use:
 //!
 //! | Name | Meaning |
 //! |---|---|

@@ -48,7 +48,7 @@ use grace::Grace;
 use handover::OutgoingHandover;
 use lb_consensus::raft::{Node, Role, Status};
 use lb_vip::pair::Pair;
-use lb_vip::{Holder, Lease, VipCommand, VipStatus};
+use lb_vip::{Holder, Lease, VipStatus};
 use lb_wire::process::Severity;
 use pause_recovery::PauseRecovery;
 use ranking::Ranking;
@@ -239,7 +239,7 @@ impl Driver {
                     self.execute(command.unwrap_or(DriverCommand::Stop));
                 }
                 () = flags.catch_up_requested.notified() => self.catch_up_for_anycast(&status),
-                Ok(()) = vips.changed() => self.config.backend.execute(VipCommand::SetVips(&vips.borrow())),
+                Ok(()) = vips.changed() => self.config.backend.set_vips(&vips.borrow()),
                 () = cert_check.tick(), if self.config.parent.is_none() => {
                     if let Some(text) = self.expiry.check(self.config.identity.days_left()) {
                         self.config.events.record(Severity::Warning, text);

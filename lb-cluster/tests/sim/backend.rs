@@ -126,7 +126,7 @@ impl InstrumentedBackend {
         // Safety rule 6: release the VIPs before transferring leadership.
         close(&mut self.inner);
         self.connections.record_release();
-        self.connections.check(self.inner.spares());
+        self.connections.check(self.inner.can_drain());
         self.wake_agent();
         self.announced = false;
     }
@@ -150,25 +150,25 @@ impl InstrumentedBackend {
 }
 
 impl VipBackend for InstrumentedBackend {
-    fn rebuild(&mut self) {
+    fn rebuild_guard(&mut self) {
         self.fault_point("rebuild");
-        self.inner.rebuild();
+        self.inner.rebuild_guard();
         self.wake_agent();
     }
 
-    fn guard(&mut self, until: Instant) {
+    fn open_guard(&mut self, until: Instant) {
         self.fault_point("guard");
         with(|sim| sim.check_renewal(self.machine, until, self.until.is_none()));
         if self.until.replace(until).is_none() {
             self.connections.record_acquisition();
         }
-        self.inner.guard(until);
-        self.connections.check(self.inner.spares());
+        self.inner.open_guard(until);
+        self.connections.check(self.inner.can_drain());
         self.wake_agent();
     }
 
-    fn close(&mut self) {
-        self.release(VipBackend::close);
+    fn close_guard(&mut self) {
+        self.release(VipBackend::close_guard);
         with(|sim| sim.world.connected.take_if(|machine| *machine == self.machine));
     }
 
@@ -181,15 +181,15 @@ impl VipBackend for InstrumentedBackend {
         self.wake_agent();
     }
 
-    fn address(&mut self) {
+    fn add_addresses(&mut self) {
         self.fault_point("address");
-        self.inner.address();
+        self.inner.add_addresses();
         self.wake_agent();
     }
 
-    fn remove(&mut self) {
+    fn remove_addresses(&mut self) {
         self.fault_point("remove");
-        self.inner.remove();
+        self.inner.remove_addresses();
         self.wake_agent();
     }
 
@@ -204,9 +204,9 @@ impl VipBackend for InstrumentedBackend {
         }
     }
 
-    fn sense(&mut self) -> VipStatus {
+    fn status(&mut self) -> VipStatus {
         self.connections.begin_step();
-        let sense = self.inner.sense();
+        let sense = self.inner.status();
         if sense.fenced > self.fenced {
             with(|sim| sim.world.coverage.count("guard set too late"));
         }
@@ -243,8 +243,8 @@ impl VipBackend for InstrumentedBackend {
         self.inner.prober()
     }
 
-    fn route(&mut self, places: &[VipLocation], added: &[Connection], ended: &[Connection]) {
-        self.inner.route(places, added, ended);
+    fn update_relayed(&mut self, places: &[VipLocation], added: &[Connection], ended: &[Connection]) {
+        self.inner.update_relayed(places, added, ended);
         self.wake_agent();
     }
 
@@ -257,7 +257,7 @@ impl VipBackend for InstrumentedBackend {
         self.wake_agent();
     }
 
-    fn lister(&self) -> Box<dyn FnOnce() -> Vec<Connection> + Send> {
+    fn connection_lister(&self) -> Box<dyn FnOnce() -> Vec<Connection> + Send> {
         let mut open = Vec::new();
         if with(|sim| sim.world.connected == Some(self.machine)) {
             open.push(Connection {
@@ -268,11 +268,11 @@ impl VipBackend for InstrumentedBackend {
         Box::new(move || open)
     }
 
-    fn may_leave(&mut self, since: Duration) -> bool {
-        self.inner.may_leave(since)
+    fn advance_retirement(&mut self, since: Duration) -> bool {
+        self.inner.advance_retirement(since)
     }
 
-    fn spares(&self) -> bool {
+    fn can_drain(&self) -> bool {
         true
     }
 
@@ -296,22 +296,22 @@ impl VipBackend for InstrumentedBackend {
         self.wake_agent();
     }
 
-    fn refuse(&mut self, refuses: bool) {
-        self.inner.refuse(refuses);
+    fn set_refusing(&mut self, refuses: bool) {
+        self.inner.set_refusing(refuses);
     }
 
-    fn relay(&mut self, places: &[VipLocation]) {
-        self.inner.relay(places);
+    fn start_relay(&mut self, places: &[VipLocation]) {
+        self.inner.start_relay(places);
         self.wake_agent();
     }
 
-    fn settle(&mut self) {
-        self.inner.settle();
+    fn complete_relay_list(&mut self) {
+        self.inner.complete_relay_list();
         self.wake_agent();
     }
 
-    fn relay_no_more(&mut self, places: &[VipLocation]) {
-        self.inner.relay_no_more(places);
+    fn stop_relay(&mut self, places: &[VipLocation]) {
+        self.inner.stop_relay(places);
         self.wake_agent();
     }
 }

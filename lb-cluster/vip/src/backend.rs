@@ -78,7 +78,7 @@ impl DefaultVipBackend {
     /// Grants the listen lease. If the packet filter blocks the VIPs at `until`, the sockets can safely stay open for
     /// longer, so that their connections survive if this node regains the lease.
     fn grant(&self, until: Instant) {
-        self.listen_lease.grant(if self.spares() { until + MAX_PAUSE } else { until });
+        self.listen_lease.grant(if self.can_drain() { until + MAX_PAUSE } else { until });
     }
 
     /// Adds the group's own scripts and preemption delay.
@@ -104,24 +104,24 @@ impl DefaultVipBackend {
 }
 
 impl VipBackend for DefaultVipBackend {
-    fn rebuild(&mut self) {
+    fn rebuild_guard(&mut self) {
         self.is_lease_late = false;
         if let Some(agent) = &mut self.agent {
-            agent.rebuild();
+            agent.rebuild_guard();
         }
     }
 
     /// Admits VIP traffic until the deadline.
-    fn guard(&mut self, until: Instant) {
+    fn open_guard(&mut self, until: Instant) {
         // Start listening on the VIPs before opening the guard, the packet filter that admits traffic to
         // them.
         self.grant(until);
         if let Some(agent) = &mut self.agent {
-            agent.guard(until);
+            agent.open_guard(until);
         }
         // If the process was paused, the lease just granted may already have expired.
         if now() >= until {
-            if !self.spares() {
+            if !self.can_drain() {
                 self.listen_lease.withdraw();
             }
             self.is_lease_late = true;
@@ -129,29 +129,29 @@ impl VipBackend for DefaultVipBackend {
         }
     }
 
-    fn close(&mut self) {
+    fn close_guard(&mut self) {
         if let Some(agent) = &mut self.agent {
-            agent.close();
+            agent.close_guard();
         }
         self.listen_lease.withdraw();
     }
 
     fn pause(&mut self) {
         if let Some(agent) = &mut self.agent {
-            agent.close();
+            agent.close_guard();
         }
     }
 
     /// Adds the VIPs to their interfaces.
-    fn address(&mut self) {
+    fn add_addresses(&mut self) {
         if let Some(agent) = &mut self.agent {
-            agent.address();
+            agent.add_addresses();
         }
     }
 
-    fn remove(&mut self) {
+    fn remove_addresses(&mut self) {
         if let Some(agent) = &mut self.agent {
-            agent.remove();
+            agent.remove_addresses();
         }
     }
 
@@ -162,9 +162,9 @@ impl VipBackend for DefaultVipBackend {
     }
 
     /// Polls the agent, the track scripts and the listeners, and returns their combined status.
-    fn sense(&mut self) -> VipStatus {
+    fn status(&mut self) -> VipStatus {
         let status = match &mut self.agent {
-            Some(agent) => agent.sense(),
+            Some(agent) => agent.status(),
             None => VipStatus { guarded: true, settled: true, fit: true, ..VipStatus::default() },
         };
         let mut checks = self.failing_scripts();
@@ -190,12 +190,12 @@ impl VipBackend for DefaultVipBackend {
     }
 
     /// Starts a health check of the listeners.
-    fn look(&mut self) {
+    fn check_health(&mut self) {
         self.listen_lease.request_probes();
     }
 
     /// Advances a shutdown that began `since` ago, and returns whether the VIPs may be released.
-    fn may_leave(&mut self, since: Duration) -> bool {
+    fn advance_retirement(&mut self, since: Duration) -> bool {
         let (earlier, all) = self.listen_lease.running();
         let step = self.graceful_drain.step(since, earlier, all);
         if step == Step::Refuse {
@@ -217,8 +217,8 @@ impl VipBackend for DefaultVipBackend {
     }
 
     /// Returns whether established connections can drain after a handover, which requires the packet filter.
-    fn spares(&self) -> bool {
-        self.agent.as_ref().is_some_and(VipBackend::spares)
+    fn can_drain(&self) -> bool {
+        self.agent.as_ref().is_some_and(VipBackend::can_drain)
     }
 
     /// Returns the MAC addresses at which this node receives relayed packets for its VIPs and QUIC sockets.
@@ -270,11 +270,11 @@ impl VipBackend for DefaultVipBackend {
     }
 
     /// Disables keep-alive, so that each client connection closes after its next response.
-    fn part(&mut self) {
+    fn disable_keep_alive(&mut self) {
         self.listen_lease.start_draining();
     }
 
-    fn refuse(&mut self, refuses: bool) {
+    fn set_refusing(&mut self, refuses: bool) {
         if refuses {
             self.listen_lease.refuse();
         } else {
@@ -283,26 +283,26 @@ impl VipBackend for DefaultVipBackend {
     }
 
     /// Returns the number of open connections to the VIPs.
-    fn running(&self) -> usize {
+    fn open_connections(&self) -> usize {
         self.listen_lease.running().1
     }
 
-    fn lister(&self) -> Box<dyn FnOnce() -> Vec<Connection> + Send> {
+    fn connection_lister(&self) -> Box<dyn FnOnce() -> Vec<Connection> + Send> {
         match &self.agent {
-            Some(agent) => agent.lister(),
+            Some(agent) => agent.connection_lister(),
             None => Box::new(Vec::new),
         }
     }
 
-    fn relay(&mut self, locations: &[VipLocation]) {
+    fn start_relay(&mut self, locations: &[VipLocation]) {
         if let Some(agent) = &mut self.agent {
-            agent.relay(locations);
+            agent.start_relay(locations);
         }
     }
 
-    fn route(&mut self, locations: &[VipLocation], added: &[Connection], ended: &[Connection]) {
+    fn update_relayed(&mut self, locations: &[VipLocation], added: &[Connection], ended: &[Connection]) {
         if let Some(agent) = &mut self.agent {
-            agent.route(locations, added, ended);
+            agent.update_relayed(locations, added, ended);
         }
     }
 
@@ -328,15 +328,15 @@ impl VipBackend for DefaultVipBackend {
     }
 
     /// Marks the list of relayed connections as complete.
-    fn settle(&mut self) {
+    fn complete_relay_list(&mut self) {
         if let Some(agent) = &mut self.agent {
-            agent.settle();
+            agent.complete_relay_list();
         }
     }
 
-    fn relay_no_more(&mut self, locations: &[VipLocation]) {
+    fn stop_relay(&mut self, locations: &[VipLocation]) {
         if let Some(agent) = &mut self.agent {
-            agent.relay_no_more(locations);
+            agent.stop_relay(locations);
         }
     }
 }

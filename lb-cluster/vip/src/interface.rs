@@ -9,30 +9,29 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 /// Performs the network operations on the VIPs, such as adding, announcing and removing them. Calls take
-/// effect in order and do not block. Their results are reported later, by the `sense` method.
-///
-/// The methods keep their released names. The cluster calls them through `VipCommand`, whose names are more descriptive.
+/// effect in order and do not block. Their results are reported later, by the `status` method.
 pub trait VipBackend: Send {
-    /// Installs the VIP packet filter. It blocks all VIP traffic until the `guard` method opens it.
-    fn rebuild(&mut self);
+    /// Installs the VIP packet filter. It blocks all VIP traffic until the `open_guard` method opens it.
+    fn rebuild_guard(&mut self);
     /// Lets VIP traffic through the packet filter (the guard) until `until`.
-    fn guard(&mut self, until: Instant);
+    fn open_guard(&mut self, until: Instant);
     /// Closes the guard (the VIP packet filter), blocking VIP traffic, and resets the connections.
-    fn close(&mut self);
-    /// Like [`Self::close`], but keeps the connections until the next `close`, in case the guard opens again.
-    /// Requires [`Self::spares`].
+    fn close_guard(&mut self);
+    /// Like [`Self::close_guard`], but keeps the connections until the next `close_guard`, in case the guard opens again.
+    /// Requires [`Self::can_drain`].
     fn pause(&mut self) {
-        self.close();
+        self.close_guard();
     }
     /// Adds the VIPs to their interfaces or refreshes their lifetime.
-    fn address(&mut self);
+    fn add_addresses(&mut self);
     /// Removes the VIPs from their interfaces.
-    fn remove(&mut self);
+    fn remove_addresses(&mut self);
     /// Announces the VIPs by gratuitous ARP or neighbour advertisement.
     fn announce(&mut self);
-    /// Returns the backend's current status.
-    fn sense(&mut self) -> VipStatus;
-    /// Returns why the last [`Self::sense`] reported this node as unfit, if the backend can tell.
+    /// Polls the backend. This reads from a socket and reports each event only once, so the event loop calls it once per
+    /// iteration.
+    fn status(&mut self) -> VipStatus;
+    /// Returns why the last [`Self::status`] reported this node as unfit, if the backend can tell.
     fn defects(&self) -> Defects {
         Defects::default()
     }
@@ -40,21 +39,26 @@ pub trait VipBackend: Send {
     fn is_unverified(&self) -> bool {
         false
     }
-    /// Starts a check of whether this node can serve traffic. A later `sense` reports the result.
-    fn look(&mut self) {}
+    /// Starts a check of whether this node can serve traffic. A later `status` reports the result.
+    fn check_health(&mut self) {}
     /// Advances a graceful drain requested `_since` ago, and returns true once the VIPs may be
     /// released.
-    fn may_leave(&mut self, _since: Duration) -> bool {
+    fn advance_retirement(&mut self, _since: Duration) -> bool {
         true
     }
     /// Returns whether established connections to the VIPs can continue on this node after another node has
     /// taken over the VIPs.
-    fn spares(&self) -> bool {
+    fn can_drain(&self) -> bool {
         false
     }
     /// Returns each VIP with the MAC address of its interface, or an empty list if unknown.
     fn places(&mut self) -> Vec<VipLocation> {
         Vec::new()
+    }
+    /// Returns [`Self::places`] if connections can survive a handover. The new holder forwards their packets to those MAC
+    /// addresses.
+    fn relay_places(&mut self) -> Vec<VipLocation> {
+        if self.can_drain() { self.places() } else { Vec::new() }
     }
     /// Releases the VIPs but keeps their established connections until `_until`. Call again to
     /// extend the time.
@@ -76,41 +80,41 @@ pub trait VipBackend: Send {
         BTreeSet::new()
     }
     /// Makes each client connection to the VIPs close after its next response.
-    fn part(&mut self) {}
+    fn disable_keep_alive(&mut self) {}
     /// Stops (`true`) or resumes accepting new connections on the VIPs. Established ones continue.
-    fn refuse(&mut self, _refuses: bool) {}
+    fn set_refusing(&mut self, _refuses: bool) {}
     /// Returns the number of open connections to the VIPs.
-    fn running(&self) -> usize {
+    fn open_connections(&self) -> usize {
         0
     }
     /// Returns a closure that lists the VIP connections, to be run on another thread.
-    fn lister(&self) -> Box<dyn FnOnce() -> Vec<Connection> + Send> {
+    fn connection_lister(&self) -> Box<dyn FnOnce() -> Vec<Connection> + Send> {
         Box::new(Vec::new)
     }
     /// Starts forwarding packets to the previous VIP holder if they belong to connections that are not open
     /// on this node. `_places` gives that holder's MAC address for each VIP.
-    fn relay(&mut self, _places: &[VipLocation]) {}
+    fn start_relay(&mut self, _places: &[VipLocation]) {}
     /// Marks the list of connections relayed to the previous VIP holder as complete. Packets of all other
     /// connections are then delivered locally.
-    fn settle(&mut self) {}
+    fn complete_relay_list(&mut self) {}
     /// Stops relaying packets to the previous VIP holder whose MAC addresses are in `_places`. An empty list
     /// stops relaying to all previous holders.
-    fn relay_no_more(&mut self, _places: &[VipLocation]) {}
+    fn stop_relay(&mut self, _places: &[VipLocation]) {}
     /// Starts forwarding the packets of the connections in `_added` to the node that serves them,
     /// identified by its MAC addresses in `_places`. Stops forwarding those of the connections in `_ended`.
     /// If both are empty, starts forwarding to the QUIC sockets in `_places`.
-    fn route(&mut self, _places: &[VipLocation], _added: &[Connection], _ended: &[Connection]) {}
+    fn update_relayed(&mut self, _places: &[VipLocation], _added: &[Connection], _ended: &[Connection]) {}
     /// Returns whether this node can hold the VIPs as a last resort, when no node is healthy. This can be
-    /// true even if [`Self::sense`] reports the node as unhealthy.
+    /// true even if [`Self::status`] reports the node as unhealthy.
     fn is_degraded(&self) -> bool {
         false
     }
-    /// Returns whether updates to the list of relayed connections are still queued. Each call to the `sense`
+    /// Returns whether updates to the list of relayed connections are still queued. Each call to the `status`
     /// method applies more of them.
     fn has_relay_backlog(&self) -> bool {
         false
     }
-    /// Returns whether the last call to the `relay` method has yet to take effect.
+    /// Returns whether the last call to the `start_relay` method has yet to take effect.
     fn is_starting_relay(&self) -> bool {
         false
     }
@@ -144,7 +148,7 @@ pub struct VipStatus {
     /// Whether the VIP packet filter (the guard) is installed and the last command to it succeeded.
     pub guarded: bool,
     /// Whether all commands sent to the VIP backend have taken effect. Only then is VIP traffic certain to
-    /// be blocked after a `close`.
+    /// be blocked after a `close_guard`.
     pub settled: bool,
     /// Whether this node can serve traffic on the VIPs.
     pub fit: bool,

@@ -40,7 +40,6 @@ pub mod agent;
 mod announce;
 mod backend;
 mod drain;
-mod handle;
 pub mod handover;
 mod holder;
 mod interface;
@@ -56,7 +55,6 @@ pub mod track;
 
 pub use announce::Announcer;
 pub use backend::DefaultVipBackend;
-pub use handle::{BackendHandle, VipCommand};
 pub use holder::MAX_PAUSE;
 pub use holder::{Action, Holder, Inputs, Reason};
 pub use interface::{SessionParts, VipBackend, VipStatus};

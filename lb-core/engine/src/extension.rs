@@ -10,7 +10,7 @@ use lb_proxy::model::module::Metric;
 use std::fmt;
 use std::pin::Pin;
 
-/// The commands, metrics and statistics panels added by the embedding program. Empty by default.
+/// The commands, metrics and statistics panels added by the program. Empty by default.
 #[derive(Default)]
 pub struct Extension {
     /// Additional runtime API commands. If several match a command line, the longest name wins.
@@ -45,7 +45,7 @@ pub type CommandResult = Result<String, String>;
 /// any, as one extra argument.
 pub type Run = Box<dyn Fn(Vec<String>) -> Pin<Box<dyn Future<Output = CommandResult> + Send>> + Send + Sync>;
 
-/// A runtime API command added by the embedding program.
+/// A runtime API command added by the program.
 pub struct Command {
     /// The keywords that form the command name.
     pub words: &'static [&'static str],

@@ -11,7 +11,7 @@
 //! | `listen` | Binds sockets, accepts connections, and passes the sockets to a new process or worker. |
 //! | `admin` | The runtime API. `admin::broadcast` has the commands that bypass the Raft log, and `admin::console` serves scripts. |
 //! | `stats` | `show stat`, the statistics page and the Prometheus exporter. |
-//! | `extension` | The commands, metrics and panels that the embedding program adds. |
+//! | `extension` | The commands, metrics and panels that the program adds. |
 //! | `status` | Samples the counters, and lists the problems that tasks and modules report. |
 //! | `judge` | Decides without I/O whether service was lost, for the status and for the trial of a push. |
 //! | `syslog` | Relays for `log-forward` sections, and writes the `backing-file` of rings. |

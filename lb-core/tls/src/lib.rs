@@ -3,9 +3,6 @@
 //! The TLS library is used here and in [`lb_wire::net::Tls`], which performs the I/O; other code sees
 //! only [`SessionInfo`]. `sys::library` hides the differences between OpenSSL and AWS-LC.
 //!
-//! Programs that embed lb use this crate as `lb_core::tls`. Its hidden items exist only for lb's other
-//! crates and may change in any release.
-//!
 //! # Code map
 //!
 //! | Modules | Contents |
@@ -85,7 +82,6 @@ pub use ocsp::text as response_text;
 pub use pair::CertifiedKey;
 pub use passphrase::{decrypt_key, has_encrypted_key};
 pub use pem::{PemError, pem_text};
-#[doc(hidden)]
 pub use protocols::{InvalidProtocolName, Protocols};
 pub use provenance::{OrderOptions, Provenance};
 pub use session_info::SessionInfo;

@@ -1,7 +1,6 @@
 //! Low-level building blocks of lb-core: connections, HTTP messages and related protocols.
 //!
-//! This crate has no notion of rules, proxies or servers. lb-core exposes the modules that embedders need under
-//! the same names.
+//! This crate has no notion of rules, proxies or servers.
 //!
 //! # Code map
 //!

@@ -36,7 +36,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "directive extension language pinned render setting value",
             "diagnostic lex model",
             "byte_string",
-            "environment file fingerprint raw regex source suggest world",
+            "environment file raw regex source suggest world",
         ],
     ),
     (
@@ -76,7 +76,7 @@ const CRATES: &[(&str, &[&str])] = &[
     (
         "lb-cluster/vip",
         &[
-            "agent announce backend drain handle handover holder interface kernel lease pair preference route tie_breaker",
+            "agent announce backend drain handover holder interface kernel lease pair preference route tie_breaker",
             "track notify",
             "sys",
         ],

@@ -6,7 +6,6 @@ use crate::runtime::{now, timeout};
 use crate::state::{Record, State};
 use lb_consensus::raft::{Error, Node, Role};
 use lb_proxy::base::operation;
-use lb_vip::VipCommand;
 use lb_wire::process::Severity;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +63,7 @@ impl Driver {
     fn retire(&mut self) {
         if self.retiring_since.is_none() {
             self.retiring_since = Some(now());
-            self.config.backend.execute(VipCommand::DisableKeepAlive);
+            self.config.backend.disable_keep_alive();
         }
     }
 

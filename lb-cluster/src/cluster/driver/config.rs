@@ -12,7 +12,7 @@ use crate::replication::tables::TableReplicator;
 use crate::transport::Identity;
 use lb_consensus::raft::Replica;
 use lb_vip::notify::Sender;
-use lb_vip::{BackendHandle, Preference, VipBackend, VipCommand};
+use lb_vip::{Preference, VipBackend};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -43,7 +43,7 @@ pub struct DriverConfig {
     /// keep responding on them after its lease has expired.
     pub(super) succession: Duration,
     pub(super) identity: Identity,
-    pub(super) backend: BackendHandle,
+    pub(super) backend: Box<dyn VipBackend>,
     pub(super) notify: Option<Sender>,
     /// Whether this node keeps serving clients after a VIP handover, even without packet relaying. Clients
     /// still reach this node until the new holder's `notify` command has rerouted the VIPs.
@@ -71,7 +71,7 @@ impl DriverConfig {
     /// Creates a driver configuration from the node's settings and its VIP backend.
     pub fn new(
         settings: &Settings,
-        backend: Box<dyn VipBackend>,
+        mut backend: Box<dyn VipBackend>,
         notify: Option<Sender>,
         view_tx: watch::Sender<Option<View>>,
     ) -> Self {
@@ -80,7 +80,6 @@ impl DriverConfig {
         // setting cannot break the tie, because it may differ between the nodes during a configuration
         // change.
         let senior = settings.listed.iter().min_by_key(|member| &member.name);
-        let mut backend = BackendHandle::new(backend);
         let is_pair = backend.prober().is_some_and(|prober| prober.is_pair()).into();
         Self {
             sessions: backend.take_sessions().map(replication::sessions::Prepared::new),
@@ -147,11 +146,11 @@ impl DriverConfig {
     /// Removes the VIPs and packet relay rules left over from a previous run. Also reinstalls the packet
     /// filter, set to block all VIP traffic.
     pub(in crate::cluster) fn clean_up(&mut self) {
-        self.backend.execute(VipCommand::StopRelay(&[]));
-        self.backend.execute(VipCommand::RebuildGuard);
+        self.backend.stop_relay(&[]);
+        self.backend.rebuild_guard();
         self.inherits_drain = self.backend.can_drain() && self.backend.open_connections() > 0;
-        self.backend.execute(if self.inherits_drain { VipCommand::Pause } else { VipCommand::CloseGuard });
-        self.backend.execute(VipCommand::RemoveAddresses);
+        if self.inherits_drain { self.backend.pause(); } else { self.backend.close_guard(); }
+        self.backend.remove_addresses();
     }
 
     pub(in crate::cluster) fn events(&self) -> Events {

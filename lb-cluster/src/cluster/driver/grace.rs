@@ -12,7 +12,7 @@ use super::Driver;
 use crate::runtime::now;
 use crate::state::LeaseTerm;
 use lb_consensus::raft::Status;
-use lb_vip::{MAX_PAUSE, VipCommand};
+use lb_vip::MAX_PAUSE;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -115,7 +115,7 @@ impl Driver {
 
     fn start_period(&mut self, predecessor: Option<String>, stage: Stage) {
         self.grace.period = Some(Period { until: now() + self.grace.length, predecessor, stage });
-        self.config.backend.execute(VipCommand::SetSparing(true));
+        self.config.backend.set_sparing(true);
     }
 
     pub(super) fn advance_grace(&mut self) {
@@ -143,7 +143,7 @@ impl Driver {
             // reset while the predecessor is still transferring them.
             self.start_period(predecessor, Stage::Listed);
         } else {
-            self.config.backend.execute(VipCommand::SetSparing(false));
+            self.config.backend.set_sparing(false);
         }
     }
 

@@ -15,7 +15,6 @@ use crate::runtime::{self, now, since, sleep, timeout};
 use crate::state::NodeId;
 use lb_consensus::raft::{HandoverMessage, Line, Node, Status};
 use lb_proxy::base::operation;
-use lb_vip::VipCommand;
 use lb_vip::handover::{Action, Cause, Handover, Inputs, Preparation, Takeover};
 use lb_vip::kernel::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
 use lb_wire::process::Severity;
@@ -134,9 +133,9 @@ impl Driver {
                     self.report_failed_preparation(cause, &status.name(successor), inputs.preparation)
                 }
                 Action::ExtendDrain => self.extend_drain(),
-                Action::Divert => self.config.backend.execute(VipCommand::Divert),
+                Action::Divert => self.config.backend.divert(),
                 Action::Refuse => {
-                    self.config.backend.execute(VipCommand::StopAccepting);
+                    self.config.backend.set_refusing(true);
                     self.start_verification(Duration::ZERO);
                 }
                 Action::List => self.start_listing(),
@@ -229,7 +228,7 @@ impl Driver {
     pub(super) fn start_drain_after_pause(&mut self, term: u64) {
         self.handover.machine.returned(since(self.origin));
         self.handover.drain = Some(Drain { term, takeover: Takeover::Serving, ..Drain::default() });
-        self.config.backend.execute(VipCommand::StopAccepting);
+        self.config.backend.set_refusing(true);
         self.extend_drain();
         // Delay the check of the relay. TCP's retransmission timeout has grown to about the length of the pause, so a
         // working connection may stay silent for that long again.
@@ -237,7 +236,7 @@ impl Driver {
     }
 
     pub(super) fn extend_drain(&mut self) {
-        self.config.backend.execute(VipCommand::Drain { until: now() + DRAIN_EXTENSION });
+        self.config.backend.drain( now() + DRAIN_EXTENSION );
     }
 
     /// Cancels any drain because this node has reacquired the VIPs.
@@ -245,7 +244,7 @@ impl Driver {
         self.handover.machine.acquired(since(self.origin));
         self.handover.drain = None;
         self.handover.verification.cancel();
-        self.config.backend.execute(VipCommand::ResumeAccepting);
+        self.config.backend.set_refusing(false);
     }
 
     /// Ends the drain and cuts off any remaining connections.
@@ -258,8 +257,8 @@ impl Driver {
         self.collect_verdicts();
         self.handover.verification.cancel();
         self.reset_connections(reason);
-        self.config.backend.execute(VipCommand::RemoveAddresses);
-        self.config.backend.execute(VipCommand::ResumeAccepting);
+        self.config.backend.remove_addresses();
+        self.config.backend.set_refusing(false);
     }
 
     fn observe_takeover(&mut self) -> Takeover {

@@ -18,7 +18,7 @@ use lb_consensus::raft::{Rank, Role, Status};
 use lb_proxy::base::operation;
 use lb_vip::handover::Cause;
 use lb_vip::notify::Notice;
-use lb_vip::{Action, Inputs, Lease, Moment, Reason, VipCommand, VipStatus};
+use lb_vip::{Action, Inputs, Lease, Moment, Reason, VipStatus};
 use lb_wire::process::Severity;
 use std::sync::Weak;
 use std::time::Duration;
@@ -115,30 +115,30 @@ impl Driver {
         self.sessions.set_holder(self.holds_vips());
         for action in actions {
             match action {
-                Action::Rebuild => self.config.backend.execute(VipCommand::RebuildGuard),
+                Action::Rebuild => self.config.backend.rebuild_guard(),
                 Action::Guard(until) => {
                     if let Some(previous_expiry) = previous_expiry {
                         self.count_renewal(previous_expiry.saturating_sub(inputs.now));
                     }
-                    self.config.backend.execute(VipCommand::OpenGuard { until: self.origin + until });
+                    self.config.backend.open_guard( self.origin + until );
                 }
                 Action::Close if drains => self.extend_drain(),
                 Action::Close if self.config.backend.can_drain() => {
                     self.holder.pause(inputs.now);
-                    self.config.backend.execute(VipCommand::Pause);
+                    self.config.backend.pause();
                 }
-                Action::Close => self.config.backend.execute(VipCommand::CloseGuard),
+                Action::Close => self.config.backend.close_guard(),
                 Action::Address => {
-                    self.config.backend.execute(VipCommand::AddAddresses);
+                    self.config.backend.add_addresses();
                     // If this process dies, the VIP agent sends the farewell message to the peers, which then elect a
                     // leader at once. This action recurs, so the message also reaches new members.
                     self.config
                         .backend
-                        .execute(VipCommand::SetFarewell(&self.node.farewell(status).to_bytes()));
+                        .set_farewell(&self.node.farewell(status).to_bytes());
                 }
                 Action::Remove if drains => {}
-                Action::Remove => self.config.backend.execute(VipCommand::RemoveAddresses),
-                Action::Announce => self.config.backend.execute(VipCommand::Announce),
+                Action::Remove => self.config.backend.remove_addresses(),
+                Action::Announce => self.config.backend.announce(),
                 Action::Acquired(term) => self.on_acquired(status, term),
                 Action::Released(term, reason) => {
                     let cause = if is_planned_release {
@@ -240,7 +240,7 @@ impl Driver {
             let text = format!("closed {left} connections to {}: {reason}.", self.config.vip_label);
             self.config.events.record(Severity::Warning, text);
         }
-        self.config.backend.execute(VipCommand::CloseGuard);
+        self.config.backend.close_guard();
         self.abandon_closed_sockets();
     }
 

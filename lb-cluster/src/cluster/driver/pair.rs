@@ -8,7 +8,7 @@ use super::Driver;
 use crate::state::NodeId;
 use lb_consensus::raft::{Rank, Status};
 use lb_vip::pair::{Findings, Hindrance, Situation};
-use lb_vip::{Moment, VipCommand, pair};
+use lb_vip::{Moment, pair};
 use lb_wire::process::Severity;
 use std::sync::atomic::Ordering;
 
@@ -89,7 +89,7 @@ impl Driver {
         if probe.is_some_and(|probe| probe.offer.is_some()) {
             // An offer to take over carries this node's rank. The holder compares it with its own, so refresh the
             // health checks.
-            self.config.backend.execute(VipCommand::CheckHealth);
+            self.config.backend.check_health();
         }
         self.send_probe(probe);
 

@@ -18,7 +18,6 @@ use crate::runtime::{now, since};
 use crate::status::restart_flag_name;
 use lb_consensus::raft::HandoverMessage;
 use lb_consensus::raft::Status;
-use lb_vip::VipCommand;
 use lb_vip::kernel::{Connection, VipLocation};
 use lb_wire::process::Severity;
 use std::collections::HashSet;
@@ -234,7 +233,7 @@ impl Driver {
                 // The sender repeats its request while the agent is slow, and the copies could fill the agent's socket.
                 let is_repeated = relay.awaits_list && relay.places == places && backend.is_starting_relay();
                 if !is_repeated {
-                    backend.execute(VipCommand::StartRelay(&places));
+                    backend.start_relay(&places);
                 }
                 relay.places = places;
                 relay.awaits_list = true;
@@ -244,17 +243,17 @@ impl Driver {
                 if update.first && !update.added.is_empty() {
                     // The backend sets up QUIC relaying only for an update without connections, so send an empty one
                     // first.
-                    backend.execute(VipCommand::UpdateRelayed {
-                        places: &update.places,
-                        added: &[],
-                        ended: &[],
-                    });
+                    backend.update_relayed(
+                        &update.places,
+                        &[],
+                        &[],
+                    );
                 }
-                backend.execute(VipCommand::UpdateRelayed {
-                    places: &update.places,
-                    added: &update.added,
-                    ended: &update.ended,
-                });
+                backend.update_relayed(
+                    &update.places,
+                    &update.added,
+                    &update.ended,
+                );
                 relay.listed = relay.listed.saturating_add(update.added.len());
                 if update.first {
                     relay.has_list = false;
@@ -271,7 +270,7 @@ impl Driver {
             }
             HandoverMessage::Stays if relay.awaits_list => {
                 relay.awaits_list = false;
-                backend.execute(VipCommand::CompleteRelayList);
+                backend.complete_relay_list();
                 if relay.listed > 0 {
                     let text =
                         format!("relaying {} connections to {from}, which is draining them.", relay.listed);
@@ -292,9 +291,9 @@ impl Driver {
         // `StopRelay`, because that would stop relaying to all nodes.
         if let Some(relay) = self.relays.remove(name).filter(|relay| !relay.places.is_empty()) {
             if relay.awaits_list {
-                self.config.backend.execute(VipCommand::CompleteRelayList);
+                self.config.backend.complete_relay_list();
             }
-            self.config.backend.execute(VipCommand::StopRelay(&relay.places));
+            self.config.backend.stop_relay(&relay.places);
         }
     }
 }

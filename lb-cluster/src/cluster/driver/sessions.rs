@@ -13,7 +13,7 @@ use super::{Driver, DriverConfig};
 use crate::replication::sessions::{Handle, Reroute, RerouteRequest, Role, report_failure};
 use crate::runtime::{now, run_blocking, since};
 use lb_consensus::raft::{Node, Status};
-use lb_vip::{VipCommand, VipStatus, kernel};
+use lb_vip::{VipStatus, kernel};
 use lb_wire::process::Severity;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -138,7 +138,7 @@ impl Driver {
 
     fn mute_resets_for_arrival(&mut self) {
         self.sessions.record_arrival();
-        self.config.backend.execute(VipCommand::MuteResets);
+        self.config.backend.mute_resets();
     }
 
     /// Returns whether sessions have arrived so recently that the VIPs should not move again.
@@ -161,7 +161,7 @@ impl Driver {
             Reroute::Reclaim if keeps_vips => self.sessions.record_arrival(),
             Reroute::Reclaim => return,
             // This node is sending the sessions away, and stops delivering local packets to their sockets.
-            Reroute::Disown => self.config.backend.execute(VipCommand::Disown(&connections)),
+            Reroute::Disown => self.config.backend.disown(&connections),
             // A node that is returning from a pause has no relayed connections yet, so there are none to remove from
             // the relay.
             Reroute::Claim(from) if keeps_vips && self.is_returning(&from) => {
@@ -175,11 +175,11 @@ impl Driver {
                 let Some(places) = self.listed_locations(&from) else { return };
                 if !connections.is_empty() {
                     self.mute_resets_for_arrival();
-                    self.config.backend.execute(VipCommand::UpdateRelayed {
-                        places: &places,
-                        added: &[],
-                        ended: &connections,
-                    });
+                    self.config.backend.update_relayed(
+                        &places,
+                        &[],
+                        &connections,
+                    );
                     self.record_claim(&from, connections);
                 }
             }

@@ -13,7 +13,7 @@
 use super::Driver;
 use crate::runtime::{Interval, now, since};
 use lb_consensus::raft::{DEFAULT_ELECTION_TIMEOUT, Role, Status};
-use lb_vip::{Inputs, Lease, VipCommand};
+use lb_vip::{Inputs, Lease};
 use std::time::{Duration, Instant};
 
 /// Tick interval while a VIP transition may be in progress.
@@ -104,7 +104,7 @@ impl Driver {
     /// Handles a health query from the leader by starting a check of whether this node can hold the VIPs.
     /// To pick up the result promptly, the event loop skips no ticks for `HEALTH_QUERY_WINDOW`.
     pub(super) fn on_health_query(&mut self) {
-        self.config.backend.execute(VipCommand::CheckHealth);
+        self.config.backend.check_health();
         self.no_skip_until = now() + HEALTH_QUERY_WINDOW;
     }
 

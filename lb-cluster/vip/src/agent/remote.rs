@@ -220,25 +220,25 @@ impl Drop for Remote {
 }
 
 impl VipBackend for Remote {
-    fn rebuild(&mut self) {
+    fn rebuild_guard(&mut self) {
         self.send_order(&Order::Rebuild);
         self.last_rebuild = Some(SentCommand { sequence: self.sent, sent_at: now() });
     }
 
-    fn guard(&mut self, until: Instant) {
+    fn open_guard(&mut self, until: Instant) {
         self.open_until = self.open_until.max(Some(until));
         self.send_order(&Order::Guard(on_clock(until)));
     }
 
-    fn close(&mut self) {
+    fn close_guard(&mut self) {
         self.send_order(&Order::Close);
     }
 
-    fn address(&mut self) {
+    fn add_addresses(&mut self) {
         self.send_order(&Order::Address);
     }
 
-    fn remove(&mut self) {
+    fn remove_addresses(&mut self) {
         self.send_order(&Order::Remove);
     }
 
@@ -249,7 +249,7 @@ impl VipBackend for Remote {
     fn set_farewell(&mut self, farewell: &[u8]) {
         // The message lets the peers take over at once, which is safe only if the guard blocks all VIPs. The same
         // condition enables draining.
-        if self.spares() && self.farewell != farewell {
+        if self.can_drain() && self.farewell != farewell {
             self.farewell = farewell.to_vec();
             self.send_now(&Command::Farewell(farewell.to_vec()));
         }
@@ -262,7 +262,7 @@ impl VipBackend for Remote {
     }
 
     /// Returns whether established connections can drain after a handover.
-    fn spares(&self) -> bool {
+    fn can_drain(&self) -> bool {
         !self.is_disconnected && !self.vips.is_empty()
     }
 
@@ -271,7 +271,7 @@ impl VipBackend for Remote {
         places(&self.vips)
     }
 
-    fn lister(&self) -> Box<dyn FnOnce() -> Vec<Connection> + Send> {
+    fn connection_lister(&self) -> Box<dyn FnOnce() -> Vec<Connection> + Send> {
         let addresses: Vec<_> = self.vips.iter().map(|vip| vip.ip).collect();
         Box::new(move || {
             connections(&addresses, MAX_RELAYED_CONNECTIONS).unwrap_or_else(|error| {
@@ -309,12 +309,12 @@ impl VipBackend for Remote {
         self.vips.iter().map(|vip| vip.ip).collect()
     }
 
-    fn relay(&mut self, locations: &[VipLocation]) {
+    fn start_relay(&mut self, locations: &[VipLocation]) {
         self.send_relay_command(Command::Order(Order::Relay(self.known_locations(locations))));
     }
 
     /// Starts relaying `added`, and stops relaying `ended`, to the node at `locations`.
-    fn route(&mut self, locations: &[VipLocation], added: &[Connection], ended: &[Connection]) {
+    fn update_relayed(&mut self, locations: &[VipLocation], added: &[Connection], ended: &[Connection]) {
         for (connections, relays) in [(ended, false), (added, true)] {
             for chunk in connections.chunks(CONNECTIONS_PER_COMMAND) {
                 // Send only the locations of this chunk's VIPs, so that the command stays small.
@@ -351,11 +351,11 @@ impl VipBackend for Remote {
     }
 
     /// Marks the list of relayed connections as complete.
-    fn settle(&mut self) {
+    fn complete_relay_list(&mut self) {
         self.send_relay_command(Command::Order(Order::Settle));
     }
 
-    fn relay_no_more(&mut self, locations: &[VipLocation]) {
+    fn stop_relay(&mut self, locations: &[VipLocation]) {
         // The agent needs only the distinct MAC addresses.
         let mut macs = BTreeSet::new();
         let locations =
@@ -364,7 +364,7 @@ impl VipBackend for Remote {
     }
 
     /// Reads the agent's reports, sends queued relay commands, and returns the current status.
-    fn sense(&mut self) -> VipStatus {
+    fn status(&mut self) -> VipStatus {
         self.receive_reports();
         self.flush_relay_backlog();
         let must_announce = self.last_report.stirred != self.announcement_requests;
@@ -397,27 +397,27 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn guard_counts_as_built_until_the_agent_reports() {
         let (mut remote, agent) = pair().unwrap();
-        assert!(!remote.sense().guarded && !remote.sense().fit);
-        remote.close();
-        remote.rebuild();
-        remote.guard(now() + Duration::from_secs(60));
-        assert!(remote.sense().guarded);
+        assert!(!remote.status().guarded && !remote.status().fit);
+        remote.close_guard();
+        remote.rebuild_guard();
+        remote.open_guard(now() + Duration::from_secs(60));
+        assert!(remote.status().guarded);
         let send_report = |report: Report| {
             crate::agent::serve::channel(&agent).send(&report).unwrap();
         };
         // The agent sends this report before it executes `rebuild`, so it shows no VIP packet filter. The
         // client must still assume that `rebuild` will install the filter.
         send_report(Report { done: 1, carrier: true, able: true, ..Report::default() });
-        assert!(remote.sense().guarded && remote.sense().fit);
+        assert!(remote.status().guarded && remote.status().fit);
         send_report(Report { done: 2, ..Report::default() });
-        assert!(!remote.sense().guarded && !remote.sense().fit);
+        assert!(!remote.status().guarded && !remote.status().fit);
         send_report(Report { done: 3, guarded: true, stirred: 1, ..Report::default() });
-        assert!(remote.sense().guarded && remote.sense().settled);
-        remote.close();
-        assert!(!remote.sense().settled);
+        assert!(remote.status().guarded && remote.status().settled);
+        remote.close_guard();
+        assert!(!remote.status().settled);
         drop(agent);
         // A child process of a concurrent test shares the socket until it executes its program.
-        wait::until("the agent's exit is detected", || !remote.sense().guarded);
+        wait::until("the agent's exit is detected", || !remote.status().guarded);
     }
 
     /// A dead agent cannot confirm that the VIPs are released. The client must wait for the lease to expire,
@@ -426,14 +426,14 @@ mod tests {
     async fn dead_agent_is_settled_once_its_lease_expires() {
         let (mut remote, agent) = pair().unwrap();
         let until = now() + Duration::from_secs(1);
-        remote.guard(until);
+        remote.open_guard(until);
         drop(agent);
-        remote.close();
-        assert!(!remote.sense().fit);
+        remote.close_guard();
+        assert!(!remote.status().fit);
         advance(until + MAX_GUARD_DELAY - TICK - now()).await;
-        assert!(!remote.sense().settled);
+        assert!(!remote.status().settled);
         advance(TICK).await;
-        assert!(remote.sense().settled);
+        assert!(remote.status().settled);
     }
 
     #[tokio::test(start_paused = true)]
@@ -444,22 +444,22 @@ mod tests {
             crate::agent::serve::channel(&agent).send(&report).unwrap();
         };
         send_report(0);
-        remote.address();
+        remote.add_addresses();
         advance(ACK_TIMEOUT - TICK).await;
-        assert!(remote.sense().fit);
+        assert!(remote.status().fit);
         advance(TICK).await;
-        assert!(!remote.sense().fit);
+        assert!(!remote.status().fit);
         send_report(1);
-        assert!(remote.sense().fit);
+        assert!(remote.status().fit);
     }
 
     #[test]
     fn renewals_do_not_break_the_channel_to_a_stalled_agent() {
         let (mut remote, _stalled_agent) = pair().unwrap();
         for _ in 0..10_000 {
-            remote.guard(now());
+            remote.open_guard(now());
         }
-        remote.close();
+        remote.close_guard();
         assert!(!remote.is_disconnected);
     }
 
@@ -468,15 +468,15 @@ mod tests {
         let (mut remote, agent) = pair().unwrap();
         let report = Report { stirred: 2, ..Report::default() };
         crate::agent::serve::channel(&agent).send(&report).unwrap();
-        assert!(remote.sense().stirred && !remote.sense().stirred);
+        assert!(remote.status().stirred && !remote.status().stirred);
     }
 
     #[test]
     fn long_connection_list_leaves_room_for_lease_renewals() -> std::io::Result<()> {
         let (mut remote, _stalled_agent) = crate::agent::pair()?;
         let end = std::net::SocketAddr::from(([0xfd00; 8], 443));
-        remote.route(&[], &vec![Connection { client: end, address: end }; 100_000], &[]);
-        remote.guard(now());
+        remote.update_relayed(&[], &vec![Connection { client: end, address: end }; 100_000], &[]);
+        remote.open_guard(now());
         assert!(!remote.is_disconnected && remote.sent == RELAY_WINDOW + 1);
         Ok(())
     }

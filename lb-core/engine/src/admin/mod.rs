@@ -57,7 +57,7 @@ pub struct Context {
     pub(crate) timeout: Duration,
     /// Maximum length of a command line including its payload (`tune.bufsize`), until the first reload.
     pub(crate) bufsize: usize,
-    /// Commands and statistics added by the embedding program.
+    /// Commands and statistics added by the program.
     pub(crate) extension: Arc<Extension>,
 }
 

@@ -60,7 +60,6 @@ pub use variable::evaluate;
 pub use vip::Vip;
 
 pub use crate::model::plan::{BindSpec, Context, Directory, Plan, Saved, Variables};
-pub use haproxy_cfg_parser::fingerprint::fingerprint;
 pub use haproxy_cfg_parser::pinned;
 
 use crate::base::http::case::Cases;

@@ -338,13 +338,13 @@ fn new_vip_list_applies_in_place() {
         let mut remote = remote.with(service);
         let far = Far::new(ARP);
 
-        remote.rebuild();
-        remote.guard(Instant::now() + 5 * TIMEOUT);
+        remote.rebuild_guard();
+        remote.open_guard(Instant::now() + 5 * TIMEOUT);
         let mut guarded_vips = || {
-            remote.address();
+            remote.add_addresses();
             let shown = output("ip addr");
             let placed = ["10.9.8.1/", "10.9.8.2/", "10.9.8.7/"].map(|ip| shown.contains(ip));
-            remote.sense().guarded.then_some(placed)
+            remote.status().guarded.then_some(placed)
         };
         wait::for_value(Some([true, true, false]), &mut guarded_vips);
         updates.send(vec![kept, on(IP.into())], VipOptions::default());
@@ -352,8 +352,8 @@ fn new_vip_list_applies_in_place() {
         assert!(
             far.receives(TIMEOUT, |frame| parse_claim(frame).is_some_and(|(_, ip)| ip == IpAddr::from(IP)))
         );
-        remote.close();
-        wait::until("the guard is closed", || remote.sense().settled);
+        remote.close_guard();
+        wait::until("the guard is closed", || remote.status().settled);
         assert!(!far.probe_is_answered(FRAME_WAIT), "the guard covers the new VIP");
     });
 }

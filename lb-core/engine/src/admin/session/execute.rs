@@ -1,6 +1,6 @@
 //! Runs one runtime API command: looks it up, checks the client's privileges and applies its change.
 //!
-//! A command is built in, or comes from a module, a script or the *extension* (the embedding program's `cluster`
+//! A command is built in, or comes from a module, a script or the *extension* (the program's `cluster`
 //! commands). Before a command uses *shared* state, which Raft replicates, this node catches up with the leader's log.
 
 use super::{DENIED, MessageLevel, NEEDS_CLUSTER_WRITE, Session};
@@ -243,7 +243,7 @@ impl Session<'_> {
         Ok(output)
     }
 
-    /// Runs a command added by the embedding program.
+    /// Runs a command added by the program.
     async fn execute_extension(
         &self,
         command: &extension::Command,

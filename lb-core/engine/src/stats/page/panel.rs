@@ -1,4 +1,4 @@
-//! Renders the extra sections (panels) that the program embedding lb-core adds to the statistics page.
+//! Renders the extra sections (panels) that the program adds to the statistics page.
 
 use super::html::escaped;
 use crate::extension::{Panel, RowStatus};

@@ -1,4 +1,4 @@
-//! Converts the extension metrics, which the program embedding lb-core supplies, into Prometheus metric
+//! Converts the extension metrics, which the program supplies, into Prometheus metric
 //! families.
 
 use super::family::{Content, Sample, histogram, label};

@@ -225,7 +225,6 @@ pub enum ServerOutcome {
 
 /// A filter's access to a body or byte stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::manual_non_exhaustive)] // the attribute would break embedders that match on the released variants
 pub enum Access {
     /// The filter does not see the data.
     None,

@@ -1,4 +1,4 @@
-//! Prometheus metrics of modules and of the embedding program.
+//! Prometheus metrics of modules and of the program.
 
 /// A Prometheus metric family.
 #[derive(Clone, Debug)]

@@ -22,8 +22,6 @@ pub use context::Context;
 pub(crate) use context::SharedObjects;
 pub use dependencies::{Dependencies, DependencyIndex};
 pub use directory::Directory;
-pub use haproxy_cfg_parser::fingerprint::canonical_text;
-pub use haproxy_cfg_parser::fingerprint::fingerprint;
 pub use inheritance::{Inheritance, keeps_changes};
 pub(crate) use inheritance::{ReloadState, Setting};
 pub use inputs::Inputs;
