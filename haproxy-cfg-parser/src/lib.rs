@@ -88,7 +88,7 @@ pub use model::Config;
 pub use modernise::modernise;
 pub use parse::parse;
 pub use print::print;
-pub use render::{errors_found, fatal_errors, render, render_caret, render_carets, warnings_found};
+pub use render::{errors_found, render, render_caret, render_carets};
 pub use source::{LoadError, Source, load};
 pub use world::{SystemWorld, World};
 pub use {

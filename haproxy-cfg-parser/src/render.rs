@@ -129,16 +129,6 @@ pub fn errors_found(file: &str) -> String {
     format!("Error(s) found in configuration file : {file}")
 }
 
-/// Returns the last line printed when a configuration is rejected.
-pub fn fatal_errors() -> &'static str {
-    "Fatal errors found in configuration."
-}
-
-/// Returns the line printed for a valid configuration that has warnings.
-pub fn warnings_found() -> &'static str {
-    "Warnings were found."
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

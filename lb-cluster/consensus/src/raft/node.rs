@@ -234,12 +234,6 @@ impl Node {
         let _ = self.raft.trigger().elect(true).await;
     }
 
-    /// Sets whether this node is healthy enough to hold the VIPs, as reported to the leader.
-    pub fn set_fit(&self, fit: bool) {
-        let rank = if fit { Rank::Healthy } else { Rank::Unable };
-        self.eligibility.publish(SelfReport { rank, ..SelfReport::default() }, !fit);
-    }
-
     /// Returns this node's and its peers' reports on their ability to hold the VIPs.
     pub fn eligibility(&self) -> &Eligibility {
         &self.eligibility

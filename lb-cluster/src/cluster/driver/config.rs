@@ -149,7 +149,11 @@ impl DriverConfig {
         self.backend.stop_relay(&[]);
         self.backend.rebuild_guard();
         self.inherits_drain = self.backend.can_drain() && self.backend.open_connections() > 0;
-        if self.inherits_drain { self.backend.pause(); } else { self.backend.close_guard(); }
+        if self.inherits_drain {
+            self.backend.pause();
+        } else {
+            self.backend.close_guard();
+        }
         self.backend.remove_addresses();
     }
 

@@ -236,7 +236,7 @@ impl Driver {
     }
 
     pub(super) fn extend_drain(&mut self) {
-        self.config.backend.drain( now() + DRAIN_EXTENSION );
+        self.config.backend.drain(now() + DRAIN_EXTENSION);
     }
 
     /// Cancels any drain because this node has reacquired the VIPs.

@@ -120,7 +120,7 @@ impl Driver {
                     if let Some(previous_expiry) = previous_expiry {
                         self.count_renewal(previous_expiry.saturating_sub(inputs.now));
                     }
-                    self.config.backend.open_guard( self.origin + until );
+                    self.config.backend.open_guard(self.origin + until);
                 }
                 Action::Close if drains => self.extend_drain(),
                 Action::Close if self.config.backend.can_drain() => {
@@ -132,9 +132,7 @@ impl Driver {
                     self.config.backend.add_addresses();
                     // If this process dies, the VIP agent sends the farewell message to the peers, which then elect a
                     // leader at once. This action recurs, so the message also reaches new members.
-                    self.config
-                        .backend
-                        .set_farewell(&self.node.farewell(status).to_bytes());
+                    self.config.backend.set_farewell(&self.node.farewell(status).to_bytes());
                 }
                 Action::Remove if drains => {}
                 Action::Remove => self.config.backend.remove_addresses(),

@@ -243,17 +243,9 @@ impl Driver {
                 if update.first && !update.added.is_empty() {
                     // The backend sets up QUIC relaying only for an update without connections, so send an empty one
                     // first.
-                    backend.update_relayed(
-                        &update.places,
-                        &[],
-                        &[],
-                    );
+                    backend.update_relayed(&update.places, &[], &[]);
                 }
-                backend.update_relayed(
-                    &update.places,
-                    &update.added,
-                    &update.ended,
-                );
+                backend.update_relayed(&update.places, &update.added, &update.ended);
                 relay.listed = relay.listed.saturating_add(update.added.len());
                 if update.first {
                     relay.has_list = false;

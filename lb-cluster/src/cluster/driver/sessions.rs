@@ -175,11 +175,7 @@ impl Driver {
                 let Some(places) = self.listed_locations(&from) else { return };
                 if !connections.is_empty() {
                     self.mute_resets_for_arrival();
-                    self.config.backend.update_relayed(
-                        &places,
-                        &[],
-                        &connections,
-                    );
+                    self.config.backend.update_relayed(&places, &[], &connections);
                     self.record_claim(&from, connections);
                 }
             }

@@ -19,15 +19,13 @@ use super::view::{MapView, View};
 use super::{ContentHash, ListFile};
 use crate::base::sample::Type;
 use haproxy_cfg_parser::model;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, LazyLock, OnceLock, Weak};
 
-/// The standard library's lock, because its guard is in the public API.
-type VersionsLock = std::sync::Mutex<Versions>;
-type LoadVersions = Box<dyn FnOnce() -> VersionsLock + Send>;
+type LoadVersions = Box<dyn FnOnce() -> Mutex<Versions> + Send>;
 
 /// A pattern list, as shown by `show acl` and `show map`.
 pub struct Reference {
@@ -65,7 +63,7 @@ pub struct Reference {
     /// Serialises writers. Held until a change has been applied to every compiled form (view) of the list.
     write_lock: Mutex<()>,
     /// Lazy, because validation needs no entries of a file that it has checked before.
-    versions: LazyLock<VersionsLock, LoadVersions>,
+    versions: LazyLock<Mutex<Versions>, LoadVersions>,
     views: Mutex<Vec<Weak<dyn View>>>,
     observers: Mutex<Vec<Weak<ListObserver>>>,
 }
@@ -90,7 +88,7 @@ impl Reference {
 
     /// Creates an empty list. `title` is the sample expression of the `acl` line.
     pub(super) fn new(file: Option<&str>, title: &str, place: model::Place) -> Self {
-        let empty: LoadVersions = Box::new(VersionsLock::default);
+        let empty: LoadVersions = Box::new(Mutex::default);
         Self {
             file: file.map(str::to_owned),
             title: title.to_owned(),
@@ -174,7 +172,7 @@ impl Reference {
 
     /// Locks the list's versioned entries for reading.
     pub fn versions(&self) -> MutexGuard<'_, Versions> {
-        self.versions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.versions.lock()
     }
 
     /// Describes the list's origin and versions in the format of `show map` and `show acl`.
@@ -416,7 +414,7 @@ impl References {
             let file = self.cache.load(name, read()?);
             warning = file.warning;
             let entries = file.entries;
-            let load: LoadVersions = Box::new(move || VersionsLock::new(Versions::from_base(entries())));
+            let load: LoadVersions = Box::new(move || Mutex::new(Versions::from_base(entries())));
             let empty = Reference::new(Some(name), "", place.clone());
             Ok(Reference { source: Some(file.source), versions: LazyLock::new(load), ..empty })
         })?;

@@ -238,17 +238,6 @@ pub struct Lookup {
     pub(crate) address: oneshot::Receiver<IpAddr>,
 }
 
-impl Exchange {
-    /// Waits for the pending `do-resolve` lookup and stores the address in its variable. A failed
-    /// lookup leaves the variable unchanged.
-    pub async fn finish_lookup(&mut self) {
-        let Some(lookup) = self.lookup.take() else { return };
-        if let Ok(address) = lookup.address.await {
-            self.set_var(lookup.variable, Some(Sample::Ip(address)));
-        }
-    }
-}
-
 /// Information about the server connection, for sample fetches and logs.
 #[derive(Clone, Debug, Default)]
 pub struct ServerConnection {
@@ -631,12 +620,6 @@ impl Exchange {
         if rule.is_some() {
             self.last_rule = rule.cloned();
         }
-    }
-
-    /// Returns the termination cause for a server-side abort: `D` or `U` if a server state change
-    /// killed the connection, otherwise `S`.
-    pub fn by_server(&self) -> Cause {
-        self.severed.as_ref().and_then(|kill_status| kill_status.cause()).unwrap_or(Cause::Server)
     }
 
     /// Returns the client address, including any override by a rule.
