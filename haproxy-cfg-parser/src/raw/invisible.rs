@@ -15,6 +15,8 @@ impl Invisible {
                 ' ' | '\t' => false,
                 // The end-of-file mark of DOS, the soft hyphen, and the characters without a width.
                 '\x1a' | '\u{ad}' | '\u{180e}' | '\u{200b}'..='\u{200d}' | '\u{2060}' | '\u{feff}' => true,
+                // The start of a terminal's colour code, as in the saved output of `grep --color`.
+                '\x1b' => true,
                 // The controls of the writing direction.
                 '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => true,
                 _ => c.is_whitespace(),

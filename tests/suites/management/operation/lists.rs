@@ -79,7 +79,7 @@ fn spaces_after_an_address_or_a_number_are_ignored() {
 fn patterns_that_are_unlikely_to_match_cause_a_warning() {
     let site = Site::new();
     let check = |test: &str| site.check(&format!("{FRONTEND} http-request deny if {{ {test} }}")).unwrap();
-    for entry in ["/b ", "/b\t", "/b # old", "/b\u{a0}"] {
+    for entry in ["/b ", "/b\t", "/b # old", "\x1b[32m/b", "/b\u{a0}"] {
         site.write("list", format!("/a\n\n{entry}\n"));
         assert!(check("path -f list").contains("line 3 of file 'list'"), "{entry:?}");
         assert_eq!(check("path -f list --"), "");
