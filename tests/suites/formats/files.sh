@@ -7,7 +7,7 @@ applies() { true; }
 
 # configuration [GLOBAL_LINE...]
 configuration() {
-    [ "$format" -lt 2 ] || set -- expose-experimental-directives "httpclient.ssl.verify none" "$@"
+    [ "$format" -lt 2 ] || set -- expose-experimental-directives "$@"
     preamble "$@"
     cat <<END
 frontend site
@@ -25,8 +25,8 @@ backend app
 ring requests
     size 16384
 END
+    [ "$format" -lt 3 ] || echo "    backing-file ring.log"
     [ "$format" -lt 2 ] || cat <<END
-    backing-file ring.log
 acme working
     directory https://$net.2:14000/dir
     map virt@acme
@@ -44,7 +44,8 @@ END
 
 # Starts a CA that accepts every challenge, and whose certificates last for a century.
 start_pebble() {
-    self_signed ca.test 1 >"$work/ca.pem"
+    self_signed ca.test 1 -addext "subjectAltName=IP:$net.2" >"$work/ca.pem"
+    export SSL_CERT_FILE=$work/ca.pem
     cat >"$work/pebble.json" <<END
 {"pebble": {"listenAddress": "$net.2:14000", "certificate": "$work/ca.pem", "privateKey": "$work/ca.pem",
     "certificateValidityPeriod": $((100 * 365 * 86400))}}
@@ -61,7 +62,8 @@ create() {
     eventually prints ^Pid admin 1 "show info"
 
     admin 1 "set weight app/weighted 7; set server app/stopped state maint; set server app/moved state drain" >/dev/null
-    admin 1 "set server app/moved addr 127.0.0.8 port 8" >/dev/null
+    # Format 1 ignores a port in its own state file.
+    [ "$format" -lt 2 ] || admin 1 "set server app/moved addr 127.0.0.8 port 8" >/dev/null
     for path in /one /two /three; do
         prints ^200 get 1 $path
     done
@@ -71,7 +73,7 @@ create() {
     configuration "server-state-file servers.state" "stats-file counters.stats" >lb1/haproxy.cfg
     [ "$format" -ge 2 ] || return 0
 
-    eventually prints /three cat lb1/ring.log
+    [ "$format" -lt 3 ] || eventually prints /three cat lb1/ring.log
     eventually prints "^Issuer:.*Pebble" admin 1 "show ssl cert issued.pem"
     # Format 2 leaves it to the operator to write the certificate.
     [ "$format" -ge 3 ] || admin 1 "dump ssl cert issued.pem" >lb1/issued.pem
@@ -92,7 +94,7 @@ facts() {
     statistics 1 stot req_tot hrsp_2xx bin bout | grep ^site/
     [ "$format" -ge 2 ] || return 0
 
-    sed 's/^/ring.log.bak: /' lb1/ring.log.bak
+    [ "$format" -lt 3 ] || sed 's/^/ring.log.bak: /' lb1/ring.log.bak
     certificate 1 issued.pem
     # lb would create a second account key if it did not find the first.
     find lb1 -name '*.key' -exec cksum {} + | sort -k3

@@ -116,10 +116,10 @@ certificate() {
     admin "$1" "show ssl cert $2" | sed -n "s|^Serial:|$2: serial|p"
 }
 
-# self_signed NAME SERIAL: prints a certificate and its key. A higher serial number expires later, after a century.
+# self_signed NAME SERIAL [OPTION...]: prints a key, and a certificate that lasts for a century and SERIAL days.
 self_signed() {
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - -subj "/CN=$1" \
-        -addext "subjectAltName=DNS:$1" -set_serial "$2" -days $((36500 + $2)) 2>/dev/null
+        -set_serial "$2" -days $((36500 + $2)) "${@:3}" 2>/dev/null
 }
 
 # preamble [LINE...]: prints the start of a configuration, with further lines for the `global` section.
