@@ -3,8 +3,13 @@
 
 use crate::{Database, EXIT_TIMEOUT, PASSWORD, connect, launch};
 use lb_harness::loopback;
+use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
+use tokio_postgres::SimpleQueryMessage;
+
+/// Has a directory for each release, with its database and the rows that it showed to `psql`.
+const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/suites/formats/recorded");
 
 fn copy(database: &Database, flag: &str, file: &Path) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lb-example-db"));
@@ -30,7 +35,7 @@ async fn restore_replaces_the_database_with_the_backup() {
     assert_eq!(crate::code(&client.query("SELECT a FROM later", &[]).await.unwrap_err()), "42P01");
 
     // Restoring from an invalid or missing file changes nothing.
-    std::fs::write(&file, "no database, but a text that is long enough to be taken for a header".repeat(20))
+    fs::write(&file, "no database, but a text that is long enough to be taken for a header".repeat(20))
         .unwrap();
     for wrong in [file, database.dir.path().join("absent")] {
         let refused = copy(&database, "--restore", &wrong);
@@ -45,16 +50,31 @@ async fn restore_replaces_the_database_with_the_backup() {
 }
 
 #[tokio::test]
-async fn a_file_of_the_first_version_opens() {
-    let folder = tempfile::tempdir().unwrap();
-    let addr = loopback::free_port().unwrap();
-    std::fs::write(folder.path().join("test.db"), include_bytes!("earlier.db")).unwrap();
-    let mut program = launch(addr, folder.path(), &[]);
-    let client = connect(addr, "app", PASSWORD).await.unwrap();
-    let row = client.query_one("SELECT title, version FROM notes", &[]).await.unwrap();
-    assert_eq!((row.get::<_, &str>(0), row.get::<_, i64>(1)), ("kept", 1));
-    client.batch_execute("UPDATE notes SET version = 2").await.unwrap();
-    drop(client);
-    program.stop();
-    program.wait(EXIT_TIMEOUT).unwrap();
+async fn the_file_of_every_release_opens() {
+    let formats: Vec<_> = fs::read_dir(RECORDED).unwrap().map(|entry| entry.unwrap().path()).collect();
+    assert!(!formats.is_empty());
+    for format in formats {
+        let folder = tempfile::tempdir().unwrap();
+        let mut tar = Command::new("tar");
+        tar.arg("-xzf").arg(format.join("database.tar.gz")).current_dir(&folder);
+        assert!(tar.status().unwrap().success());
+
+        let addr = loopback::free_port().unwrap();
+        let mut program = launch(addr, folder.path(), &[]);
+        let client = connect(addr, "app", PASSWORD).await.unwrap();
+        let mut rows = Vec::new();
+        for message in client.simple_query("SELECT * FROM notes ORDER BY id").await.unwrap() {
+            if let SimpleQueryMessage::Row(row) = message {
+                let values: Vec<_> = (0..row.len()).map(|index| row.get(index).unwrap_or_default()).collect();
+                rows.push(values.join("|"));
+            }
+        }
+        let recorded = fs::read_to_string(format.join("database.txt")).unwrap();
+        assert_eq!(rows.join("\n"), recorded.trim_end(), "{}", format.display());
+
+        client.batch_execute("UPDATE notes SET title = 'changed'").await.unwrap();
+        drop(client);
+        program.stop();
+        program.wait(EXIT_TIMEOUT).unwrap();
+    }
 }
