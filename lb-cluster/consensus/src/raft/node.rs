@@ -22,7 +22,7 @@ use super::proposals::{LinkPool, ProposalError};
 use super::relay_inbox::RelayInbox;
 use super::role_changes::RoleChanges;
 use super::round::Round;
-use super::{Machine, Raft, Rank, Replica, Role, SelfReport, Status, Types, membership};
+use super::{Machine, Raft, Rank, Replica, Role, Status, Types, membership};
 use crate::events::Events;
 use crate::runtime::{Tasks, timeout};
 use crate::state::{Decision, LeaseTerm, Member, NodeId, Outcome, State, Verdicts};

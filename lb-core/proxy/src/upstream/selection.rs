@@ -623,7 +623,6 @@ fn new_upstream<P>(
     };
     let kill_handle =
         slot.server().filter(|server| !is_deliberate(server)).and_then(|server| server.kill_handle());
-    exchange.severed = kill_handle.as_ref().map(|kill_handle| Arc::clone(kill_handle.kill_status()));
     if let Some(kill_handle) = &kill_handle
         && let Some(entry) = waiter.entry()
     {

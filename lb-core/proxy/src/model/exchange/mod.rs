@@ -17,7 +17,6 @@ pub use times::Times;
 
 use crate::base::http::error_reason::ErrorReason;
 use crate::base::peeked::Peeked;
-use crate::base::sample::Sample;
 use crate::base::table::{Key, Table, Tracked};
 use crate::model::connect::{Attachment, ConnectFailure};
 use crate::model::filter::Chain;
@@ -25,7 +24,7 @@ use crate::model::proxy::deliveries::Delivery;
 use crate::model::proxy::{Backend, Frontend, Listener, Persist, ProxyCounters};
 use crate::model::rule::Room;
 use crate::model::sample::{VarKey, Vars};
-use crate::model::server::{KillStatus, Priority, Server};
+use crate::model::server::{Priority, Server};
 use haproxy_cfg_parser::model::{Mode, Place as RulePlace};
 use lb_tls::SessionInfo;
 use lb_wire::http::{Request, Response, h2};
@@ -369,8 +368,6 @@ pub struct Exchange {
     pub peeked: Option<Box<Peeked>>,
     /// The state of content rules in `mode http`.
     pub(crate) inspection: Inspection,
-    /// Records whether `on-marked-down` or `on-marked-up` shut down this exchange's server connection.
-    pub severed: Option<Arc<KillStatus>>,
     /// Packet mark and TOS from `set-fc-mark` and `set-fc-tos` rules, waiting to be applied to the client
     /// socket.
     pub marking: Marking,
@@ -466,7 +463,6 @@ impl Exchange {
             dst_override: None,
             peeked: None,
             inspection: Inspection::default(),
-            severed: None,
             request_room: Room::default(),
             response_room: Room::default(),
             lenient: false,

@@ -32,11 +32,6 @@ pub struct KillRegistry {
 pub struct KillStatus(KillFlag);
 
 impl KillStatus {
-    /// Returns the termination cause, or `None` if no state change has ended the session.
-    pub(crate) fn cause(&self) -> Option<Cause> {
-        self.0.reason().and_then(Self::cause_of)
-    }
-
     /// Decodes the reason of a server's [`KillFlag`].
     pub(crate) fn cause_of(reason: u8) -> Option<Cause> {
         [Cause::Down, Cause::Up].into_iter().find(|cause| *cause as u8 == reason)
@@ -46,18 +41,12 @@ impl KillStatus {
 /// Handle that lets a server's state changes end a session, until it is dropped.
 #[derive(Debug)]
 pub(crate) struct KillHandle {
-    status: Arc<KillStatus>,
     /// A clone of the status's flag in an `Arc` of its own. The session table holds a weak reference to that `Arc`,
     /// so dropping this handle protects the session from later kills.
     flag: Arc<KillFlag>,
 }
 
 impl KillHandle {
-    /// Returns the shared status that records whether `on-marked-down` or `on-marked-up` has ended the session.
-    pub(crate) fn kill_status(&self) -> &Arc<KillStatus> {
-        &self.status
-    }
-
     /// Links the session `entry` to this handle, so that raising the flag kills that session.
     pub(crate) fn attach(&self, entry: &Entry) {
         entry.follow(&self.flag);
@@ -74,7 +63,7 @@ impl Server {
         if !self.up() {
             self.apply_on_marked_down();
         }
-        Some(KillHandle { flag: Arc::new(status.0.clone()), status })
+        Some(KillHandle { flag: Arc::new(status.0.clone()) })
     }
 
     /// Makes this server's state changes also end the connections of `previous`, which a reload has replaced.
