@@ -29,7 +29,7 @@ pub(super) trait Keywords {
 }
 
 /// The keywords that have no effect in a `defaults` section, although HAProxy accepts them there.
-pub(super) const NOT_INHERITED: [&str; 2] = [COMPRESSION_OFFLOAD.name, SERVER_STATE_FILE_NAME.name];
+pub(super) const NOT_INHERITED: [&str; 1] = [SERVER_STATE_FILE_NAME.name];
 
 keys! { Global in Global;
     ACME_SCHEDULER: Switch, Replaces = "acme.scheduler",

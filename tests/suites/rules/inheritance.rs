@@ -151,8 +151,9 @@ fn the_last_state_file_name_counts_and_is_not_inherited() {
     });
 }
 
+/// HAProxy warns that it ignores the line in `defaults`, but applies it.
 #[test]
-fn compression_offload_is_not_inherited() {
+fn compression_offload_is_inherited() {
     let origin =
         Origin::start(|request| response(200, "", request.header("accept-encoding").unwrap_or("none")));
     on_both(|mut site| {
@@ -162,16 +163,10 @@ fn compression_offload_is_not_inherited() {
                  compression offload
              listen inherited
                  bind <0>
-                 server s {0}
-             listen own
-                 bind <1>
-                 compression offload
-                 server s {0}",
+                 server s {}",
             origin.address
         ));
-        let forwarded = |at: usize| get(site.at[at], "/", &[("accept-encoding", "gzip")]).text();
-        assert_eq!([forwarded(0), forwarded(1)], ["gzip", "none"]);
-        assert!(site.messages().contains("'offload' ignored in 'defaults' section"));
+        assert_eq!(get(site.at[0], "/", &[("accept-encoding", "gzip")]).text(), "none");
     });
 }
 

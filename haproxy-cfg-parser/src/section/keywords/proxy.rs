@@ -41,7 +41,7 @@ pub(crate) const KEYWORDS: &[Keyword<Draft>] = &[
     row(setting::COMPRESSION_DIRECTION.name, Missing, BOTH, compression::direction, "Whether requests, responses or both are compressed.", "compression direction response"),
     row(setting::COMPRESSION_MINSIZE_REQ.name, Missing, BOTH, compression::min_size, "Minimum size of a request body to compress.", "compression minsize-req 100"),
     row(setting::COMPRESSION_MINSIZE_RES.name, Missing, BOTH, compression::min_size, "Minimum size of a response body to compress.", "compression minsize-res 100"),
-    row(setting::COMPRESSION_OFFLOAD.name, Missing, BOTH, compression::offload, "Removes Accept-Encoding from requests so that servers do not compress.", "compression offload"),
+    row(setting::COMPRESSION_OFFLOAD.name, Missing, BOTH, verbatim::store_verbatim, "Removes Accept-Encoding from requests so that servers do not compress.", "compression offload"),
     row(setting::COMPRESSION_TYPE.name, Missing, BOTH, verbatim::store_with_argument, "Content types to compress.", "compression type text/html"),
     row(setting::COMPRESSION_TYPE_REQ.name, Missing, BOTH, verbatim::store_with_argument, "Request content types to compress.", "compression type-req text/html"),
     row(setting::COMPRESSION_TYPE_RES.name, Missing, BOTH, verbatim::store_with_argument, "Response content types to compress.", "compression type-res text/html"),

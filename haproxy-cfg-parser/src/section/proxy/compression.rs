@@ -34,14 +34,6 @@ pub(crate) fn direction(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     store_verbatim(cx, draft, args);
 }
 
-/// Parses `compression offload`.
-pub(crate) fn offload(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    if draft.is_defaults {
-        cx.advise(args, 1, "'compression' : 'offload' ignored in 'defaults' section.");
-    }
-    store_verbatim(cx, draft, args);
-}
-
 /// Parses `compression minsize-req` and `minsize-res`.
 pub(crate) fn min_size(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     match value::size(args.get(2)) {
