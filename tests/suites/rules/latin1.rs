@@ -139,7 +139,10 @@ fn persistence_cookies() {
         );
         assert_contains(&get(site.at[0], "/", ""), "set-cookie: clé=un; path=/; thé=é\r\n");
         assert_contains(&get(site.at[0], "/", "cookie: clé=café\r\n"), "x-server: two\r\n");
-        assert_eq!(site.stat("dynamic", "one", "cookie"), "f33eb37009abf05c");
+        let statistics = decode(&site.cli_bytes(b"show stat"));
+        for value in [",f33eb37009abf05c,", ",clé,", ",café,"] {
+            assert_contains(&statistics, value);
+        }
     });
 }
 

@@ -10,6 +10,7 @@ use super::health::{active, code, duration, enabled, info, result};
 use super::row::Row;
 use super::value::{Tags, Value};
 use haproxy_cfg_parser::model::Mode;
+use haproxy_cfg_parser::raw;
 use lb_proxy::model::proxy::{Backend, Frontend, Listener};
 use lb_proxy::model::server::{Operational, Server};
 use lb_wire::clock;
@@ -376,7 +377,9 @@ pub static COLUMNS: &[Column] = &[
         .private()
         .listener(|_, listener| text(&listener.address)),
     column("cookie", b"CNS", "Cookie value of a server, or cookie name of a backend")
-        .backend(|backend| backend.cookie.as_ref().map_or(Value::None, |cookie| text(cookie.name.display())))
+        .backend(|backend| {
+            backend.cookie.as_ref().map_or(Value::None, |cookie| text(&raw::text(&cookie.name)))
+        })
         .server(|_, server| server.cookie_text().map_or(Value::None, |value| Value::Str(value.into())))
         .private(),
     column("mode", b"CGS", "Proxy mode: tcp or http")

@@ -59,7 +59,7 @@ pub(crate) fn cookie_value(server: &Server) -> Option<Cow<'_, [u8]>> {
 impl Server {
     /// Returns the configured or dynamic cookie value, for statistics.
     pub fn cookie_text(&self) -> Option<String> {
-        cookie_value(self).map(|value| String::from_utf8_lossy(&value).into_owned())
+        cookie_value(self).map(|value| raw::text(&value).into_owned())
     }
 }
 
