@@ -60,7 +60,9 @@ fn url_parameters_select_the_format_and_the_servers() {
         for (target, marker, expected) in CASES {
             let body = get(site.at[0], target, &[]).text();
             assert!(body.contains(marker), "{target}: {body}");
-            let listed = SERVERS.into_iter().filter(|name| body.contains(name));
+            // The global scope names a server that is down as a problem, once the status has sampled it.
+            let rows: Vec<&str> = body.lines().filter(|line| !line.starts_with("lb_problem{")).collect();
+            let listed = SERVERS.into_iter().filter(|name| rows.iter().any(|row| row.contains(name)));
             let listed: Vec<&str> = listed.map(|name| name.trim_start_matches("srv_")).collect();
             assert_eq!(listed.join(" "), *expected, "{target}");
         }
