@@ -291,10 +291,13 @@ pub(super) fn execute(
     let mut buffer = vec![0; 64 << 10];
     let mut status = Vec::new();
     loop {
-        let length = socket.read(&mut buffer)?;
-        if length == 0 {
-            break;
-        }
+        let length = match socket.read(&mut buffer) {
+            Ok(0) => break,
+            Ok(length) => length,
+            // The kernel does not restart a read with a timeout when a suspended process continues.
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            Err(error) => return Err(error),
+        };
         let output_len = if status.is_empty() {
             buffer[..length].iter().position(|byte| *byte == 0).unwrap_or(length)
         } else {

@@ -1,9 +1,14 @@
 //! `lb servers`.
 
+use crate::support::compare::read_until;
 use crate::support::site::Site;
 use lb_harness::wait;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
-use std::process::Command;
+use std::io::Write;
+use std::os::unix::net::UnixListener;
+use std::process::{Command, Stdio};
 
 /// Runs the command, and checks its exit code. Returns the standard output, followed by the standard error.
 #[track_caller]
@@ -58,4 +63,28 @@ fn servers_are_listed_as_a_table_and_as_json() {
     assert!(servers(&site, &["origin"], 1).contains("no backend 'origin'"));
     assert!(servers(&site, &["--socket", "absent.sock"], 2).contains("Is lb running"));
     assert!(servers(&site, &["web", "surplus"], 2).contains("surplus"));
+}
+
+#[test]
+fn a_command_that_is_suspended_and_continued_still_receives_its_response() {
+    let site = Site::new();
+    let listener = UnixListener::bind(site.path("mock.sock")).unwrap();
+    let mut command = Command::new(&site.program);
+    command.args(["servers", "--socket"]).arg(site.path("mock.sock"));
+    let child = command.stderr(Stdio::piped()).spawn().unwrap();
+    let (mut stream, _) = listener.accept().unwrap();
+    read_until(&mut stream, "\n");
+    lb_harness::wait_until_idle(child.id());
+
+    let pid = Pid::from_raw(child.id().cast_signed());
+    kill(pid, Signal::SIGSTOP).unwrap();
+    wait::for_text(") T ", || std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap());
+    kill(pid, Signal::SIGCONT).unwrap();
+    lb_harness::wait_until_idle(child.id());
+
+    // No output, followed by the message of a failure.
+    stream.write_all(b"\0late refusal\0").unwrap();
+    drop(stream);
+    let errors = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
+    assert!(errors.contains("late refusal"), "{errors}");
 }

@@ -35,7 +35,10 @@ pub fn take(path: &Path) -> io::Result<Offered> {
     let mut buffer = Vec::new();
     while sockets.len() < count || metadata.len() < count {
         let before = sockets.len();
-        receive(&stream, &mut buffer, &mut sockets)?;
+        match receive(&stream, &mut buffer, &mut sockets) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            result => result?,
+        }
         let mut rest = &buffer[..];
         while let Some(record) = SocketMetadata::read(&mut rest) {
             metadata.push(record);
