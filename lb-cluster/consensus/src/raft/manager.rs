@@ -42,7 +42,7 @@ impl ManagerLink {
         match response {
             Ok(Response::Managed(result)) => result.map_err(QueryError::Failed),
             Ok(_) => Err(QueryError::Failed("unexpected response type".to_owned())),
-            Err(transport::Error::TooOld) => Err(QueryError::TooOld),
+            Err(_) if self.link.is_peer_too_old() => Err(QueryError::TooOld),
             Err(error) => Err(QueryError::Failed(error.to_string())),
         }
     }
