@@ -6,6 +6,8 @@
 use super::tables::check_or_update;
 use haproxy_cfg_parser::model::{Class, Refusal};
 use haproxy_cfg_parser::tables::{self, Row};
+// Links the built-in modules, whose keywords the list includes.
+use lb_core as _;
 use lb_proxy::compile::{Support, supports};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
