@@ -14,7 +14,8 @@ use crate::load::fixed::compare;
 use crate::sys::reason;
 use copy::Installation;
 use curl::Curl;
-use haproxy_cfg_parser::file::{text, unicode_text};
+use haproxy_cfg_parser::file::unicode_text;
+use haproxy_cfg_parser::raw::list;
 use lb_rehearsal::{Comparison, Report, Subject};
 use lexopt::prelude::*;
 use revision::Revision;
@@ -315,21 +316,15 @@ pub(crate) fn diff(words: &[String]) -> u8 {
     run_or_show_help(words, Subcommand::Diff, || {
         let mut options = Comparison::default();
         let mut revision = None;
-        let common =
-            CommonArguments::parse(words, Subcommand::Diff, 0..=2, |name, value| {
-                match name {
-                    "--git" => revision = Some(value()?),
-                    "--log" => {
-                        let log = input::read(&value()?, |file| {
-                            Ok(String::from_utf8_lossy(&text(file)?).into_owned())
-                        })?;
-                        options.log = Some(log);
-                    }
-                    "--examples" => options.examples = value()?.parse()?,
-                    _ => return Ok(false),
-                }
-                Ok(true)
-            })?;
+        let common = CommonArguments::parse(words, Subcommand::Diff, 0..=2, |name, value| {
+            match name {
+                "--git" => revision = Some(value()?),
+                "--log" => options.log = Some(input::read(&value()?, list::decode)?),
+                "--examples" => options.examples = value()?.parse()?,
+                _ => return Ok(false),
+            }
+            Ok(true)
+        })?;
 
         let Sides { old, new } = match (revision, &common.operands[..]) {
             (None, [old, new]) => common.load_sides(Path::new(old), Path::new(new), None)?,

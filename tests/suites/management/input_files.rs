@@ -169,3 +169,19 @@ fn an_oversized_file_is_refused_with_the_limit() {
     let error = lb(&site, &["explain", "-f", "haproxy.cfg", "-d", "@/dev/zero", "http://a/"]).unwrap_err();
     assert!(error.contains("the limit of 64 MiB"), "{error}");
 }
+
+#[test]
+fn a_log_has_the_same_requests_with_any_line_end() {
+    let site = Site::new();
+    let frontend = "frontend f\n mode http\n timeout client 5s\n bind 127.0.0.1:8000\n";
+    std::fs::write(site.path("old.cfg"), frontend).unwrap();
+    std::fs::write(site.path("new.cfg"), format!("{frontend} http-request deny if {{ path /c }}\n")).unwrap();
+    let start =
+        "192.0.2.1:1000 [01/Jan/2027:00:00:00.000] f f/<NOSRV> 0/-1/-1/-1/0 200 50 - - LR-- 1/1/0/0/0 0/0";
+    for end in ["\n", "\r\n", "\r"] {
+        let lines = ["a", "b", "c"].map(|path| format!("{start} \"GET /{path} HTTP/1.1\"{end}"));
+        std::fs::write(site.path("log"), lines.concat()).unwrap();
+        let report = lb(&site, &["diff", "--log", "log", "old.cfg", "new.cfg"]).unwrap_err();
+        assert!(report.contains("1 of 3 requests differ"), "{end:?}: {report}");
+    }
+}
