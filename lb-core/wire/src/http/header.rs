@@ -154,7 +154,6 @@ impl Headers {
     }
 
     /// Returns whether the peer sent a well-known header, even if a rule has removed it since.
-    #[doc(hidden)]
     #[inline]
     pub fn was_received(&self, id: HeaderId) -> bool {
         self.received_ids & id.bit() != 0

@@ -121,13 +121,11 @@ pub struct Request {
 impl Request {
     /// Returns whether the request arrived over HTTP/3. Its [`Self::version`] is then [`Version::Http2`], whose
     /// semantics it shares.
-    #[doc(hidden)]
     pub fn is_http3(&self) -> bool {
         self.version == Version::Http2 && self.protocol.is_some()
     }
 
     /// Returns the version as rules and logs show it, such as `HTTP/3.0`.
-    #[doc(hidden)]
     pub fn version_name(&self) -> &'static str {
         if self.is_http3() { "HTTP/3.0" } else { self.version.as_str() }
     }
@@ -214,7 +212,6 @@ impl Request {
     /// Returns the method that rules match against, with its text. As in HAProxy, this remains the received method
     /// after a rewrite, unless the received method was non-standard.
     #[inline]
-    #[doc(hidden)]
     pub fn method_for_rules(&self) -> (Method, &[u8]) {
         match self.received_method {
             Some(method) => {
@@ -232,7 +229,6 @@ impl Request {
 
     /// Returns the part of the target that an HTTP/1 server receives, before [`Self::encode_target`].
     #[inline]
-    #[doc(hidden)]
     pub fn h1_target(&self) -> &[u8] {
         if !self.is_abridged {
             return self.target();
@@ -461,7 +457,6 @@ impl Response {
 
     /// Returns the version as rules and logs show it. A response over HTTP/3 has [`Version::Http2`], whose semantics
     /// it shares.
-    #[doc(hidden)]
     pub fn version_name(&self) -> &'static str {
         if self.is_http3 && self.version == Version::Http2 { "HTTP/3.0" } else { self.version.as_str() }
     }

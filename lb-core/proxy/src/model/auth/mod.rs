@@ -23,13 +23,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 impl Exchange {
     /// Records that a rule has used the client's credentials, so that the response may be personal.
-    #[doc(hidden)]
     pub fn mark_authenticated(&self) {
         self.vars.is_authenticated.store(true, Relaxed);
     }
 
     /// Returns whether the request arrived with `Authorization`, or a rule has used other credentials.
-    #[doc(hidden)]
     #[inline]
     pub fn is_authenticated(&self) -> bool {
         self.request.headers.was_received(HeaderId::Authorization) || self.vars.is_authenticated.load(Relaxed)

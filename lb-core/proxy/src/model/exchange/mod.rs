@@ -564,7 +564,6 @@ impl Exchange {
 
     /// Returns whether the exchange has no HTTP request: either it is a TCP session, or the client sent
     /// something other than HTTP.
-    #[doc(hidden)]
     pub fn has_no_request(&self) -> bool {
         self.peeked.is_some()
     }

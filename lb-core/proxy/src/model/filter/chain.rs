@@ -465,7 +465,6 @@ impl Exchange {
     }
 
     /// Returns, during [`FilterState::on_head`], whether an earlier filter may change the length of the body.
-    #[doc(hidden)]
     pub fn is_body_rewritten(&self) -> bool {
         self.filters.as_ref().is_some_and(|chain| chain.is_rewritten)
     }

@@ -48,7 +48,6 @@ impl Exchange {
 
     /// Sets the reply or rejection with which the exchange ends when the calling filter aborts a body. It has no
     /// effect once the client has received a response head.
-    #[doc(hidden)]
     pub fn abort_with(&mut self, verdict: Verdict) {
         self.filters.get_or_insert_default().abort_verdict = Some(Box::new(verdict));
     }
@@ -68,14 +67,12 @@ impl Exchange {
     }
 
     /// Enables [`Self::has_whole_body`] for the checkpoints that follow.
-    #[doc(hidden)]
     pub fn track_bodies(&mut self) {
         self.filters.get_or_insert_default().has_whole_body = Some(false);
     }
 
     /// Returns whether the whole body has already arrived. Valid at the `RequestHead` and `ResponseHead` checkpoints,
     /// after a call to [`Self::track_bodies`].
-    #[doc(hidden)]
     pub fn has_whole_body(&self) -> bool {
         self.filters.as_ref().is_some_and(|chain| chain.has_whole_body == Some(true))
     }

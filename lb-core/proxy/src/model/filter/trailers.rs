@@ -30,7 +30,6 @@ impl TrailerFilter {
 
 impl Exchange {
     /// Withholds from servers the request's trailers whose lower-case name `matches`.
-    #[doc(hidden)]
     pub fn remove_request_trailers(&mut self, matches: impl Fn(&[u8]) -> bool + Send + Sync + 'static) {
         if self.request.framing != Framing::None {
             let chain = self.filters.get_or_insert_default();

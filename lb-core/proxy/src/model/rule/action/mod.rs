@@ -148,7 +148,6 @@ impl<'b> ActionBuilder<'b, '_> {
         Format::styled(format, self.context, self.place, Style::Plain).ok_or(Error::Reported)
     }
 
-    #[doc(hidden)]
     pub fn expr(&mut self, index: usize) -> Result<Expr, Error> {
         match self.args.get(index) {
             Some(ActionArg::Expr(expr)) => {
