@@ -543,6 +543,6 @@ impl Authority for CommandReplicator {
 }
 
 #[cfg(test)]
-mod released_tests;
+mod stored_tests;
 #[cfg(test)]
 mod tests;

@@ -10,7 +10,7 @@ use lb_proxy::compile::{Options, Plan, sections};
 use std::path::Path;
 use std::sync::Arc;
 
-const CONFIG: &str = include_str!("testdata/released.cfg");
+const CONFIG: &str = include_str!("testdata/stored.cfg");
 /// The `maxconn` that 0.4 computed.
 const AUTOMATIC_MAXCONN: u64 = 1973;
 
