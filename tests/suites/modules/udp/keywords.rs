@@ -99,6 +99,15 @@ impl Rig {
         self.client("127.0.0.1", address).send(text);
     }
 
+    /// Waits until `server` is the only one and has a session of `client`. It is listed before the balancer selects it.
+    fn wait_for_discovered(&self, server: &str, client: &Client) {
+        wait::for_value([server], || self.site.servers("u"));
+        wait::until("the server gets a session", || {
+            client.send("q");
+            self.stat(server, "lbtot") != "0"
+        });
+    }
+
     /// Returns the names of the servers that respond to `count` new sessions from `source`.
     #[track_caller]
     fn servers_for(&mut self, source: &str, count: usize) -> String {
@@ -224,8 +233,8 @@ fn static_servers(rig: &mut Rig) {
 fn discovered_servers(rig: &mut Rig) {
     rig.site.write("servers", rig.expand("a <a>\n"));
     rig.start("discover file servers\n timeout client 1h");
-    wait::for_value(["a"], || rig.site.servers("u"));
     let client = Client::to(rig.site.at[0]);
+    rig.wait_for_discovered("a", &client);
     assert_eq!(client.ask("q").0, "a");
 
     // The running session leaves a server that the source no longer lists, so that the server can be deleted.
@@ -502,7 +511,7 @@ fn kubernetes_supplies_the_udp_port() {
         response(200, "", &json!({"metadata": {"resourceVersion": "1"}, "items": [slice]}).to_string())
     });
     rig.start(&format!("discover kubernetes http://{} system/names", api.address));
-    wait::for_value(["pod"], || rig.site.servers("u"));
+    rig.wait_for_discovered("pod", &Client::to(rig.site.at[0]));
     assert_eq!(rig.servers(1), "a");
 }
 
