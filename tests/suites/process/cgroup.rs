@@ -5,10 +5,13 @@ use crate::support::compare::connect;
 use crate::support::site::Site;
 use lb_harness::host::Need;
 use lb_harness::{skip, wait};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 const LIMIT_MB: u64 = 96;
@@ -169,7 +172,29 @@ fn shedding_ends_if_the_usage_stays_below_the_limit() {
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn a_burst_of_http2_streams_stays_below_the_limit() {
-    let Some(cgroups) = Cgroups::create("burst") else { return };
+    assert_survives_http2_burst("burst", 300);
+}
+
+/// The memory suffices for opening all these streams, but not for running their rules.
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn http2_streams_that_grow_after_the_burst_stay_below_the_limit() {
+    assert_survives_http2_burst("growth", 50);
+}
+
+/// Gives the thread that samples the memory the lowest priority, as if the machine were overloaded.
+fn starve_sampling_thread(worker: i32) {
+    let mut threads = fs::read_dir(format!("/proc/{worker}/task")).unwrap().map(Result::unwrap);
+    let is_sampler =
+        |path: PathBuf| fs::read_to_string(path.join("comm")).is_ok_and(|name| name == "lb-memory\n");
+    let sampler = threads.find(|thread| is_sampler(thread.path())).unwrap();
+    let status = Command::new("chrt").args(["--idle", "--pid", "0"]).arg(sampler.file_name()).status();
+    assert!(status.unwrap().success());
+}
+
+/// Opens 100 streams at once on each of so many `connections`.
+fn assert_survives_http2_burst(name: &str, connections: usize) {
+    let Some(cgroups) = Cgroups::create(name) else { return };
     cgroups.set_limit(64);
     let mut site = cgroups.site();
     site.threads = 16;
@@ -182,6 +207,7 @@ fn a_burst_of_http2_streams_stays_below_the_limit() {
              http-request return",
     );
     let worker = site.pid_of("worker");
+    starve_sampling_thread(worker);
 
     let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
         [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
@@ -189,16 +215,17 @@ fn a_burst_of_http2_streams_stays_below_the_limit() {
     let preface = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, b"")].concat();
     let requests: Vec<u8> =
         (1..200).step_by(2).flat_map(|id| frame(1, 5, id, b"\x83\x86\x84\x01\x01a")).collect();
-    let mut clients: Vec<TcpStream> = (0..300).map(|_| connect(site.at[0])).collect();
+    let mut clients: Vec<TcpStream> = (0..connections).map(|_| connect(site.at[0])).collect();
     for client in &mut clients {
         client.write_all(&preface).unwrap();
         // Wait for the first byte of lb's settings.
         client.read_exact(&mut [0]).unwrap();
     }
+    kill(Pid::from_raw(worker), Signal::SIGSTOP).unwrap();
     for client in &mut clients {
-        // lb closes some of the connections.
-        let _ = client.write_all(&requests);
+        client.write_all(&requests).unwrap();
     }
+    kill(Pid::from_raw(worker), Signal::SIGCONT).unwrap();
 
     wait::for_text("Out of memory", || site.messages());
     drop(clients);

@@ -21,6 +21,8 @@ pub struct Work {
     pub(super) out: Vec<u8>,
     /// Allocations that each request reuses, such as its header lists. `None` while a request is using them.
     pub(super) parts: Option<Parts>,
+    /// Whether this value was allocated for a request whose task has yet to start.
+    is_new: bool,
 }
 
 /// Maximum length of the pool `WORK_WITH_BUFFERS`. A thread with more requests in progress counts as busy: its waiting
@@ -114,7 +116,13 @@ pub(super) fn take_bare() -> Box<Work> {
     IN_USE.set(IN_USE.get() + 1);
     BARE_WORK.with_borrow_mut(FreeList::take).unwrap_or_else(|| {
         shortage::record_growth();
-        Box::new(Work { client: Buffer::none(), server: Buffer::none(), out: Vec::new(), parts: None })
+        Box::new(Work {
+            client: Buffer::none(),
+            server: Buffer::none(),
+            out: Vec::new(),
+            parts: None,
+            is_new: true,
+        })
     })
 }
 
@@ -195,6 +203,11 @@ impl Work {
     /// Undoes [`Self::pause`]: takes two buffers of `bufsize` bytes from the pool. Bytes already received
     /// from the client are kept.
     pub(super) fn resume(&mut self, bufsize: usize) {
+        // A thread may open thousands of streams before their tasks start and allocate the rest of their memory.
+        if self.is_new {
+            self.is_new = false;
+            shortage::record_growth();
+        }
         let (client, server) = take_buffer_pair(bufsize);
         let small = std::mem::replace(&mut self.client, client);
         self.client.fill(small.filled());
