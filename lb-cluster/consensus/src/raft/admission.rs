@@ -10,6 +10,7 @@
 use super::network::{Request, Response, send_request};
 use super::node::LeaderContact;
 use super::role_changes::RoleChanges;
+use super::status::seats_of;
 use super::{Role, Status, Types, listing};
 use crate::events::Events;
 use crate::runtime::{self, since};
@@ -39,7 +40,6 @@ type PeerKey = (String, SocketAddr);
 /// Keeps the list of nodes allowed to connect in sync with the Raft membership, and warns if the membership
 /// differs from the configured nodes.
 pub(super) async fn follow_membership(
-    metrics: Metrics,
     mut changes: RoleChanges,
     roster: Roster,
     configured_nodes: Option<Vec<Member>>,
@@ -48,7 +48,8 @@ pub(super) async fn follow_membership(
     let mut previous_seats = Vec::new();
     let mut logged_differences = Vec::new();
     loop {
-        let seats = Status::from_metrics(&metrics.borrow_watched()).seats;
+        // openraft publishes its other metrics after these, so they could still have the old membership.
+        let seats = seats_of(&changes.membership());
         if !seats.is_empty() && seats != previous_seats {
             roster.replace(seats.iter().map(|seat| seat.member.clone()).collect());
 

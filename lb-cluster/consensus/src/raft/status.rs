@@ -5,6 +5,7 @@ use crate::runtime;
 use crate::simulation::{is_rule_disabled, rule};
 use crate::state::{LeaseTerm, Member, NodeId};
 use crate::transport::Counted;
+use openraft::alias::StoredMembershipOf;
 use openraft::{RaftMetrics, ServerState};
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -104,11 +105,7 @@ impl Status {
             ServerState::Leader => Role::Leader,
             ServerState::Shutdown => Role::Stopped,
         };
-        let seats: Vec<_> = metrics
-            .membership_config
-            .nodes()
-            .map(|(node, member)| Seat { node: *node, member: member.clone(), voter: voters.contains(node) })
-            .collect();
+        let seats = seats_of(&metrics.membership_config);
 
         // Treat this node as removed as soon as a joint consensus configuration omits it from the new voter
         // set. A removed node rarely receives the final configuration that follows.
@@ -140,6 +137,14 @@ impl Status {
             applied: metrics.last_applied.as_ref().map(|id| id.index),
         }
     }
+}
+
+pub(super) fn seats_of(membership: &StoredMembershipOf<Types>) -> Vec<Seat> {
+    let voters: Vec<_> = membership.voter_ids().collect();
+    membership
+        .nodes()
+        .map(|(node, member)| Seat { node: *node, member: member.clone(), voter: voters.contains(node) })
+        .collect()
 }
 
 fn follower_ack_times(metrics: &RaftMetrics<Types>) -> BTreeMap<NodeId, Instant> {

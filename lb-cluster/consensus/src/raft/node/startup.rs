@@ -242,7 +242,6 @@ impl Node {
             self.election_timeout,
         ));
         self.tasks.spawn(admission::follow_membership(
-            self.raft.metrics(),
             RoleChanges::new(&self.raft),
             roster,
             // With pinned keys (`membership invited`), there are no `node` lines to compare the membership with.

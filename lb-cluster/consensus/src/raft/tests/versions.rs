@@ -12,6 +12,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
 
 /// Refuses all requests, except for the probe once the flag is set.
 struct OldNode {
@@ -50,6 +51,20 @@ fn refusal(node: &Node) -> Option<String> {
         .map(|problem| problem.text)
 }
 
+/// Returns the reason for which a request is refused. A new member can connect only once the node's roster has
+/// followed the membership, so this repeats the request after a failed connection.
+async fn refusal_of_request(link: &mut Link) -> String {
+    let deadline = Instant::now() + wait::TIMEOUT;
+    loop {
+        match send_request(link, None, Request::Members, wait::TIMEOUT).await {
+            Ok(_) => panic!("the request was accepted"),
+            Err(Error::Refused(reason)) => return reason,
+            Err(error) => assert!(Instant::now() < deadline, "{error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
 #[test]
 fn probe_is_a_request_that_is_new_in_0_7() {
     let request = Request::Config(ConfigRequest::Observations(0));
@@ -67,8 +82,8 @@ async fn member_is_refused_by_name_until_it_runs_0_7() {
 
     let text = wait::for_some("the refusal is reported", || refusal(&node));
     assert!(text.starts_with("lb1: lb2 is refused") && text.contains("Upgrade all nodes to 0.7"), "{text}");
-    let response = send_request(&mut incoming, None, Request::Members, wait::TIMEOUT).await;
-    assert!(matches!(response, Err(Error::Refused(reason)) if reason.contains("before 0.7")));
+    let reason = refusal_of_request(&mut incoming).await;
+    assert!(reason.contains("before 0.7"), "{reason}");
     assert!(matches!(outgoing.call(&PROBE, wait::TIMEOUT).await, Err(Error::TooOld)));
 
     is_0_7.store(true, Relaxed);
