@@ -138,17 +138,18 @@ fn insert_servers(plan: &Plan, backend: &Backend, pending_servers: Vec<PendingSe
         claim.register(plan);
     }
     check::enable_session_shutdown(backend);
-    if is_live {
-        for pending in &pending_servers {
-            events::publish(&pending.server, events::Event::Added);
-        }
-    }
     backend.watches.rcu(|existing| {
         let mut all = Vec::clone(existing);
         all.extend(pending_servers.iter().flat_map(|new| &new.checks).cloned().map(Arc::new));
         all
     });
     backend.pool.list_changed();
+    // Only now can the servers be selected, which a subscriber may rely on.
+    if is_live {
+        for pending in &pending_servers {
+            events::publish(&pending.server, events::Event::Added);
+        }
+    }
     // Notify the background tasks, which start the new servers' checks.
     for pending in &pending_servers {
         plan.revise_server(&pending.server);
