@@ -67,7 +67,7 @@ pub struct BindOptions {
     pub level: Option<Level>,
     /// `expose-fd listeners`: allow passing listening sockets to a new process.
     pub expose_fd: bool,
-    /// `cluster-write`: allow commands on this stats socket to change cluster-wide state.
+    /// `cluster-write`: allow this stats socket to run the commands that manage the cluster.
     pub cluster_write: bool,
     /// `severity-output`: format of the severity prefix in runtime API responses.
     pub severity_output: Option<&'static str>,

@@ -144,7 +144,6 @@ impl Call {
             by: &self.requester(),
             origin: Origin::Request,
             role: self.request.user.role,
-            may_write_cluster: !self.is_local(),
             is_local: self.is_local(),
         };
         execute(&self.context, &actor, changes).await

@@ -184,7 +184,7 @@ impl From<AdminError> for Error {
     fn from(error: AdminError) -> Self {
         let status = match error {
             AdminError::Invalid(_) => 400,
-            AdminError::Denied | AdminError::NeedsRole(_) | AdminError::Reserved => 403,
+            AdminError::NeedsRole(_) | AdminError::Reserved => 403,
             AdminError::VersionTaken | AdminError::Overtaken(_) => 409,
             AdminError::Unavailable(_) => 503,
         };

@@ -55,7 +55,7 @@ pub struct Command {
     pub doc: &'static str,
     /// The minimum privilege level required to run the command.
     pub level: Level,
-    /// Whether the command modifies cluster state. Such a command needs a stats socket with `cluster-write`.
+    /// Whether the command manages the cluster. Such a command needs a stats socket with `cluster-write`.
     /// It cannot be limited to one node with the `@local` prefix.
     pub writes: bool,
     /// The handler that executes the command.

@@ -82,7 +82,7 @@ pub(crate) const OPTIONS: &[BindOption] = &[
     one("ciphers", Full, store_verbatim, "Cipher suites for TLS 1.2 and earlier.", "HIGH"),
     one("ciphersuites", Full, store_verbatim, "Cipher suites for TLS 1.3.", "TLS_AES_128_GCM_SHA256"),
     one("client-sigalgs", Full, store_verbatim, "Signature algorithms allowed for client authentication.", "RSA+SHA256"),
-    flag("cluster-write", Full, set::cluster_write, "Allows runtime API commands on this socket to change cluster-wide state."),
+    flag("cluster-write", Full, set::cluster_write, "Allows the commands that start with 'cluster', such as pushes, on this socket."),
     one("crl-file", Full, store_verbatim, "Certificate revocation list used to verify client certificates.", "f.pem"),
     one(setting::CRT.name, Full, store_verbatim, "Certificate file, or directory of certificates.", "f.pem"),
     one("crt-ignore-err", Full, store_verbatim, "Verification errors to ignore in the client certificate itself.", "all"),

@@ -51,7 +51,7 @@ pub(crate) async fn add_entries(
         let words = ["add".to_owned(), kind.to_owned(), list.name()];
         let origin = Origin::Command { words: &words, name_length: 2 };
         // The caller was allowed to run `lb cluster store`, so it has these rights.
-        let actor = Actor { by: &by, origin, role: Role::Admin, may_write_cluster: true, is_local: false };
+        let actor = Actor { by: &by, origin, role: Role::Admin, is_local: false };
         // After a failure, the entries take effect with the store.
         let result = execute_on(active_plan, authority, &actor, vec![command]).await;
         has_added |= result.is_ok();

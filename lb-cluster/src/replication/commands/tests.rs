@@ -85,7 +85,6 @@ async fn entries_of_a_request(server: &str) -> Vec<Decision> {
             by: &by,
             origin: Origin::Request,
             role: Role::Admin,
-            may_write_cluster: true,
             is_local: false,
         };
         execute_on(&active_plan, &replicator, &actor, changes).await.unwrap();

@@ -25,9 +25,6 @@ use lb_proxy::model::plan::Plan;
 use lb_tls::Edit;
 use std::time::Instant;
 
-/// Error for a socket that is not allowed to change cluster state.
-pub(super) const NEEDS_CLUSTER_WRITE: &str =
-    "This command changes other nodes too, which requires 'cluster-write' on the 'stats socket' line.";
 /// The remedy for a change that cannot be replicated.
 const LOCAL_HINT: &str = "Prefix a command with '@local' to change this node only.";
 
@@ -40,8 +37,6 @@ pub struct Actor<'a> {
     /// The requester's role. A socket or statistics page counts as an admin, because its own `level` or `stats admin`
     /// check has already passed.
     pub role: Role,
-    /// Whether the requester may change other nodes.
-    pub may_write_cluster: bool,
     /// Whether the changes are for this node only.
     pub is_local: bool,
 }
@@ -49,9 +44,6 @@ pub struct Actor<'a> {
 /// Why changes have failed. The text is the runtime API's.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
-    /// The actor may not change other nodes. Nothing was changed.
-    #[error("{NEEDS_CLUSTER_WRITE} {LOCAL_HINT}")]
-    Denied,
     /// The actor's role is lower than this one. Nothing was changed.
     #[error("This needs the role '{}'.", .0.name())]
     NeedsRole(Role),
@@ -119,13 +111,11 @@ pub(super) async fn execute_until(
     let plan = active_plan.plan();
     let is_shared = !actor.is_local && authority.is_shared();
     validate(&plan, actor.role, &changes)?;
-    if is_shared && changes.iter().any(Change::is_shared) {
-        if !actor.may_write_cluster {
-            return Err(AdminError::Denied);
-        }
-        if let Some(reason) = catch_up_error {
-            return Err(CommitError::NotCommitted(reason.to_owned()).into());
-        }
+    if is_shared
+        && changes.iter().any(Change::is_shared)
+        && let Some(reason) = catch_up_error
+    {
+        return Err(CommitError::NotCommitted(reason.to_owned()).into());
     }
 
     let record = Record::new(actor, &changes);
@@ -247,7 +237,7 @@ impl Batch<'_> {
 
         // Pass the changed TLS files to the authority for replication, unless the request is limited to this node.
         if let Change::Tls(edit) = change
-            && (!authority.is_shared() || self.is_shared && self.actor.may_write_cluster)
+            && (!authority.is_shared() || self.is_shared)
         {
             authority.spread(active_plan.plan().store.copies(edit));
         }

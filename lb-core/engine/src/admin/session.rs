@@ -6,7 +6,6 @@ mod nodes;
 mod script;
 
 use super::command::{Action, Outcome, RestrictedMode, RingSubscription, Severity};
-use super::execute::NEEDS_CLUSTER_WRITE;
 use super::{Context, line};
 use crate::extension::LONGEST_PAYLOAD;
 use haproxy_cfg_parser::model::Level;
@@ -47,7 +46,7 @@ pub(crate) enum End {
 pub(crate) struct ClientInfo {
     /// The privilege level, which determines the permitted commands.
     pub(crate) level: Level,
-    /// Whether the client may change replicated cluster state (`cluster-write`).
+    /// Whether the client may run the commands that manage the cluster itself (`cluster-write`).
     pub(crate) may_write_cluster: bool,
     /// The socket and peer that identify the client.
     pub(crate) by: Requester,
@@ -58,6 +57,8 @@ const TOO_BIG: &str = "The command line is too big for the buffer size. Please c
                        configuration to use a bigger command.\n";
 /// Error for a client whose privilege level is too low.
 const DENIED: &str = "Permission denied";
+const NEEDS_CLUSTER_WRITE: &str =
+    "This command manages the cluster, which requires 'cluster-write' on the 'stats socket' line.";
 /// How long to keep discarding client input after the last response.
 const LINGER: Duration = Duration::from_secs(1);
 

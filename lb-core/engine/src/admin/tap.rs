@@ -128,9 +128,7 @@ pub fn start(context: &Context, options: Options) -> super::command::Deferred<mp
         };
         tokio::spawn(async move {
             if is_local && nodes.len() > 1 {
-                let note =
-                    "this node only; a tap on all nodes needs a socket with 'cluster-write', and no '@local'";
-                stream.send(read.note(note)).await;
+                stream.send(read.note("this node only")).await;
             }
 
             let mut readers = vec![stream.follow(read.clone(), None)];

@@ -165,13 +165,13 @@ fn a_reload_with_a_wrong_secret_does_not_isolate_the_node() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
-fn the_existing_socket_changes_this_node_but_not_the_cluster() {
+fn the_existing_socket_changes_all_nodes_but_does_not_manage_the_cluster() {
     let ([first, second], _) = first_node(PROXY);
     second.join(&first);
     assert_eq!(query(&second, "old.sock", "set weight web/a 7"), "\n");
     second.expect("lb ctl get weight web/a", 0, "7 (initial 1)");
-    first.expect("lb ctl get weight web/a", 0, "1 (initial 1)");
-    for line in ["cluster invite lb3", "cluster maintenance on", "@lb1 set weight web/a 7"] {
+    first.expect("lb ctl get weight web/a", 0, "7 (initial 1)");
+    for line in ["cluster invite lb3", "cluster maintenance on", "@lb1 cluster invite lb3"] {
         assert!(query(&second, "old.sock", line).contains("cluster-write"), "{line}");
     }
 }

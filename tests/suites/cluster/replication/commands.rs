@@ -78,19 +78,12 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
     assert_same_state(&trio);
     assert!(trio.state(0).starts_with("x 2\n"), "{}", trio.state(0));
 
-    // A command prefixed with `@local` changes only one node. Without the prefix, the change is replicated,
-    // which requires a socket with the `cluster-write` option.
+    // A command prefixed with `@local` changes only one node. Without the prefix, any socket changes all.
     assert_eq!(trio.command(0, "@local set weight b/s1 3"), "\n");
     assert_eq!(trio.command(0, "get weight b/s1"), "3 (initial 1)\n\n");
     assert_eq!(trio.command(1, "get weight b/s1"), "7 (initial 1)\n\n");
-    let local_only = trio.local_only_socket(1);
-    let refused = socket_command(&local_only, "set weight b/s1 1").unwrap();
-    assert!(refused.contains("'cluster-write'") && refused.contains("'@local'"), "{refused}");
-    assert_eq!(socket_command(&local_only, "get weight b/s1").unwrap(), "7 (initial 1)\n\n");
-    assert_eq!(
-        socket_command(&local_only, "@local set weight b/s1 2;get weight b/s1").unwrap(),
-        "\n2 (initial 1)\n\n"
-    );
+    assert_eq!(socket_command(&trio.plain_socket(1), "set weight b/s1 2").unwrap(), "\n");
+    assert_eq!(trio.command(0, "get weight b/s1"), "2 (initial 1)\n\n");
     send_to_all(&trio, "set weight b/s1 7", "\n");
 
     let events = trio.command(layout::last(), "show cluster events");

@@ -57,11 +57,9 @@ fn every_form_of_clear_table_acts_on_all_nodes() {
     ban(&trio, 1);
     assert_clears("b", &clear_by_pointer(&trio, "b"));
 
-    // `@local` and a socket without `cluster-write` change one node. A node without the entry still reaches the others.
+    // `@local` changes one node. A node without the entry still reaches the others.
     ban(&trio, 1);
     assert_eq!(trio.command(1, "@local clear table b key k"), "\n");
-    let response = socket_command(&trio.local_only_socket(1), "clear table b").unwrap();
-    assert!(response.contains("this node only"), "{response}");
     assert_eq!(nodes_with_entries(&trio, "b"), members().filter(|index| *index != 1).collect::<Vec<_>>());
     assert_clears("b", "clear table b key k");
 }

@@ -75,9 +75,8 @@ impl Trio {
         self.path("keys.map").display().to_string()
     }
 
-    /// Returns the path of a node's second runtime API socket. It lacks the `cluster-write` option, so it
-    /// rejects commands that would change the whole cluster.
-    pub(crate) fn local_only_socket(&self, index: usize) -> PathBuf {
+    /// Returns the path of a node's second runtime API socket. It has none of lb's own options.
+    pub(crate) fn plain_socket(&self, index: usize) -> PathBuf {
         self.node_file(index, "local").into()
     }
 
@@ -98,7 +97,7 @@ impl Trio {
              backend b\n balance roundrobin\n server s1 127.0.0.1:1\n server s2 127.0.0.1:2\n server s3 127.0.0.3:3\n{}\
              {}{timers}{}",
             self.global_section(index),
-            self.local_only_socket(index).display(),
+            self.plain_socket(index).display(),
             self.map(),
             self.node_file(index, "front"),
             self.lines[index],

@@ -126,7 +126,7 @@ fn any_node_serves_the_whole_cluster_and_names_a_dead_one() {
 #[ignore = "runs with ./tests/run --all"]
 fn a_tap_covers_all_nodes_and_names_a_dead_one() {
     let [a, b, c] = start();
-    assert!(a.cli("tap for 1ms").contains("this node only"));
+    assert!(a.cli("@local tap for 1ms").contains("this node only"));
     let mut tap = Tap::start(&a.path("cluster.sock"), "if { path /tapped }");
     drop(c);
     tap.read_until("# c: no answer");

@@ -5,7 +5,7 @@ mod access;
 mod consistency;
 mod users;
 
-use crate::cluster::replication::trio::{ALL, Trio, socket_command};
+use crate::cluster::replication::trio::{ALL, Trio};
 use crate::http::http2::rfc9113::frame::{
     END_HEADERS, END_STREAM, HEADERS, PREFACE, SETTINGS, fields, frame,
 };
@@ -764,11 +764,6 @@ fn purge_reaches_all_nodes_and_names_those_it_misses() {
     assert_eq!(trio.command(1, "purge cache c url site.test/"), "Purged objects: 1\n\n");
     assert_eq!(fetch(), ["4", "5", "6"]);
 
-    assert!(
-        socket_command(&trio.local_only_socket(0), "purge cache c prefix /")
-            .unwrap()
-            .contains("cluster-write")
-    );
     trio.command(0, "@local purge cache c prefix /");
     assert_eq!(fetch(), ["7", "5", "6"]);
 

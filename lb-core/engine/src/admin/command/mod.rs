@@ -96,8 +96,6 @@ pub(super) struct Call<'a> {
     /// Whether changes apply cluster-wide, in which case another node may already have made the
     /// same change.
     pub(super) shared: bool,
-    /// Whether the socket has `cluster-write`.
-    pub(super) may_write_cluster: bool,
     /// Generation of the configuration that was active when the client connected.
     pub(super) generation_at_connect: u64,
     /// The arguments after the command name.

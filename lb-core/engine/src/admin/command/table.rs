@@ -2,7 +2,7 @@
 
 use super::{Call, Command, Outcome};
 use crate::admin::Invocation;
-use crate::admin::execute::{NEEDS_CLUSTER_WRITE, Role};
+use crate::admin::execute::Role;
 use crate::admin::remote::{self, Query};
 use crate::hold;
 use haproxy_cfg_parser::model::{KeyType, Level};
@@ -195,16 +195,11 @@ fn clear(call: &Call<'_>) -> CommandResult {
     check_write_access(call, &table)?;
     let query = clear_query(call, &table)?;
     let local = run(call, TableOp::Clear)?;
-    // Whoever may change a table with `cluster` changes it on all nodes.
-    let may_write_cluster = call.may_write_cluster || table.spec.cluster;
     Ok(Outcome::Deferred(Box::pin(async move {
         if let Outcome::Chunks(mut scan) = local {
             while scan.next(&mut String::new()) {
                 tokio::task::yield_now().await;
             }
-        }
-        if !may_write_cluster {
-            return Ok("Done on this node only, because the socket lacks 'cluster-write'.\n".to_owned());
         }
         clear_on_other_nodes(&nodes, &query).await.map(|()| String::new())
     })))
@@ -268,14 +263,10 @@ async fn clear_on_other_nodes(nodes: &Arc<dyn Peers>, query: &Query) -> Result<(
     Err(format!("Done on this node, but not confirmed by {}. Repeat the command later.", failures.join(", ")))
 }
 
-/// Checks that an operator's change affects neither the other nodes of a cluster nor who can reach the HTTP API.
+/// Checks that an operator's change does not affect who can reach the HTTP API.
 fn check_write_access(call: &Call<'_>, table: &Table) -> Result<(), String> {
     if call.level == Level::Admin {
         return Ok(());
-    }
-    // `call.shared` does not apply, because even `@local` cannot keep a change to such a table on one node.
-    if table.spec.cluster && call.context.authority.is_shared() && !call.may_write_cluster {
-        return Err(NEEDS_CLUSTER_WRITE.to_owned());
     }
     if Role::Operator.check_table(call.plan, &table.spec.name).is_err() {
         return Err("Permission denied: a table that guards the HTTP API needs 'level admin'.".to_owned());

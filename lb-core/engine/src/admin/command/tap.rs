@@ -14,9 +14,7 @@ pub(super) const TAP: Command =
     });
 
 fn options(call: &Call<'_>) -> Option<Options> {
-    // Tapping other nodes exposes their traffic, so it requires `cluster-write`. Otherwise only this node is tapped.
-    let is_local = !(call.shared && call.may_write_cluster);
-    let mut options = Options { is_local, ..Options::default() };
+    let mut options = Options { is_local: !call.shared, ..Options::default() };
 
     let mut words = call.args.iter();
     while let Some(word) = words.next() {

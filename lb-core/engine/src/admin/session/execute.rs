@@ -53,10 +53,9 @@ impl Session<'_> {
             return Ok(false);
         }
 
-        let has_local_prefix = words.first().is_some_and(|word| word == LOCAL_PREFIX);
-        let words = if has_local_prefix { words.get(1..).unwrap_or_default() } else { words };
+        let is_local = words.first().is_some_and(|word| word == LOCAL_PREFIX);
+        let words = if is_local { words.get(1..).unwrap_or_default() } else { words };
         let extension = &self.context.extension;
-        let is_local = has_local_prefix || self.changes_only_this_node(words);
 
         // A built-in command takes precedence over a module's command of the same name, unless it is only a
         // stub that reports "not supported". A longer name wins over a shorter one.
@@ -81,7 +80,7 @@ impl Session<'_> {
             }
             match extension.command(words) {
                 Some(command) => {
-                    match self.execute_extension(command, has_local_prefix, words, payload).await {
+                    match self.execute_extension(command, is_local, words, payload).await {
                         Ok(text) => out.push_str(&text),
                         Err(text) => self.message(MessageLevel::Error, &text, out),
                     }
@@ -141,17 +140,6 @@ impl Session<'_> {
         }
     }
 
-    /// Returns whether a change through this socket implies [`LOCAL_PREFIX`]. That is so for a socket without
-    /// `cluster-write` in a cluster made by `lb cluster init` or `join`, so that a site's existing scripts keep working
-    /// instead of being denied.
-    fn changes_only_this_node(&self, words: &[String]) -> bool {
-        let is_read = words.first().is_some_and(|word| matches!(word.as_str(), "show" | "get" | "wait"));
-        let is_invited = || {
-            self.context.active_plan.plan().config.cluster.as_ref().is_some_and(|cluster| cluster.is_invited)
-        };
-        !self.cluster_write && !is_read && is_invited()
-    }
-
     /// Runs a command that a module provides. If the command is marked `is_broadcast` and succeeds, also runs
     /// it on the other cluster nodes.
     async fn run_module_command(
@@ -165,9 +153,6 @@ impl Session<'_> {
         let is_broadcast = spec.is_broadcast && !is_local && authority.is_shared();
         if spec.level > self.level {
             return Outcome::Error(DENIED.into());
-        }
-        if is_broadcast && !self.cluster_write {
-            return Outcome::Error(AdminError::Denied.to_string());
         }
 
         let output = label(spec.words).run(|| (spec.run)(&self.context.active_plan.plan(), args));
@@ -205,7 +190,6 @@ impl Session<'_> {
             plan: &plan,
             level: self.level,
             shared,
-            may_write_cluster: self.cluster_write,
             generation_at_connect: self.generation_at_connect,
             args,
             payload,
@@ -225,7 +209,6 @@ impl Session<'_> {
             by: &self.by,
             origin: Origin::Command { words, name_length: command.words.len() },
             role: Role::Admin,
-            may_write_cluster: self.cluster_write,
             is_local: !shared,
         };
         execute_until(

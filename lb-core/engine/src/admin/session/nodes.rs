@@ -4,10 +4,9 @@
 //! nodes' statistics added to its own. A *witness* is a node that only votes, and has no proxies.
 
 use super::execute::LOCAL_PREFIX;
-use super::{MessageLevel, NEEDS_CLUSTER_WRITE, Session};
+use super::{MessageLevel, Session};
 use crate::admin::remote::{self, Query};
 use crate::admin::{Invocation, matches_command};
-use haproxy_cfg_parser::model::Level;
 use lb_proxy::change::peers::Peers;
 use std::io;
 use std::sync::Arc;
@@ -81,16 +80,11 @@ impl Session<'_> {
             .filter(|word| !word.starts_with('@'))
             .ok_or_else(|| format!("'@{target}' expects a command."))?;
         let is_read = matches!(verb.as_str(), "show" | "get");
-        if !self.cluster_write && !is_read {
-            return Err(NEEDS_CLUSTER_WRITE.into());
-        }
-
         let is_cluster_command = self.context.extension.command(words).is_some_and(|command| command.writes);
         let mut command = Invocation {
             words: words.to_vec(),
             payload: payload.map(str::to_owned),
-            // Without `cluster-write`, the level is capped so that the client cannot read other nodes' private keys.
-            level: if self.cluster_write { self.level } else { self.level.min(Level::Operator) },
+            level: self.level,
             may_write_cluster: self.cluster_write,
             is_expert: self.expert,
             is_experimental: self.experimental,

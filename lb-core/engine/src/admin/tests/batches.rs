@@ -15,7 +15,7 @@ const BACKEND: &str = "backend b
 
 async fn submit(context: &Context, role: Role, changes: Vec<Change>) -> Result<(), AdminError> {
     let by = Requester::default();
-    let actor = Actor { by: &by, origin: Origin::Request, role, may_write_cluster: true, is_local: false };
+    let actor = Actor { by: &by, origin: Origin::Request, role, is_local: false };
     execute(context, &actor, changes).await
 }
 

@@ -106,22 +106,18 @@ async fn versions_are_numbered_once_and_entries_are_named_by_their_keys() {
 }
 
 #[tokio::test]
-async fn cluster_write_is_enforced_and_local_commands_bypass_log() {
+async fn any_socket_replicates_its_changes_unless_they_are_local() {
     let cluster = Arc::<Cluster>::default();
     let context = site(&cluster);
-    let refused = run_line(&context, false, "set weight b/s 5").await;
-    assert!(refused.contains("'cluster-write'") && refused.contains("'@local'"), "{refused}");
-    assert_eq!(run_line(&context, false, "get weight b/s").await, "1 (initial 1)\n\n");
     assert_eq!(
         run_line(&context, false, "@local set weight b/s 5;get weight b/s").await,
         "\n5 (initial 1)\n\n"
     );
-    assert_eq!(run_line(&context, false, "clear counters all;shutdown frontend f").await, "\n\n");
-    assert_eq!(
-        run_line(&context, true, "@local disable frontend f").await,
-        "Frontend was previously shut down, cannot disable.\n\n"
-    );
+    assert_eq!(run_line(&context, false, "clear counters all").await, "\n");
     assert!(cluster.proposals.lock().unwrap().is_empty());
+
+    assert_eq!(run_line(&context, false, "set weight b/s 6;get weight b/s").await, "\n6 (initial 1)\n\n");
+    assert_eq!(cluster.proposals.lock().unwrap().len(), 1);
 }
 
 #[tokio::test]
@@ -164,26 +160,4 @@ async fn stale_reads_carry_a_warning_where_the_format_allows() {
     );
     assert!(!run_line(&context, true, "show servers state").await.contains("old"));
     assert_eq!(run_line(&context, true, "@local get weight b/s").await, "1 (initial 1)\n\n");
-}
-
-#[tokio::test]
-async fn an_operator_needs_cluster_write_to_change_a_cluster_table() {
-    let context = compiled(
-        "backend shared
-            stick-table type string size 10 expire 1m store gpc0 cluster
-        backend own
-            stick-table type string size 10 store gpc0\n",
-    );
-    let context = Context { authority: Arc::new(Cluster::default()), ..context };
-    for (may_write_cluster, line, is_allowed) in [
-        (false, "operator; set table shared key k data.gpc0 1", false),
-        (false, "operator; @local clear table shared", false),
-        (false, "operator; set table own key k data.gpc0 1", true),
-        (true, "operator; set table shared key k data.gpc0 1", true),
-        (false, "set table shared key k data.gpc0 1", true),
-    ] {
-        let answer = run_line(&context, may_write_cluster, line).await;
-        assert_eq!(answer.trim().is_empty(), is_allowed, "{line}: {answer}");
-        assert_eq!(answer.contains("'cluster-write'"), !is_allowed, "{line}: {answer}");
-    }
 }

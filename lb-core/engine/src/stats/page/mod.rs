@@ -155,7 +155,6 @@ async fn apply_changes(action: &str, changes: Vec<Change>, context: &admin::Cont
         by,
         origin: Origin::Form(action),
         role: Role::Admin,
-        may_write_cluster: true,
         is_local: false,
     };
     admin::execute(context, &actor, changes).await.is_ok()

@@ -15,8 +15,8 @@ pub struct CommandSpec {
     pub doc: &'static str,
     /// The minimum privilege level required to run the command.
     pub level: Level,
-    /// Whether the command also runs on the other cluster nodes after it succeeds on this one. Such a command
-    /// requires a `cluster-write` socket, unless the `@local` prefix limits it to this node.
+    /// Whether the command also runs on the other cluster nodes after it succeeds on this one. The `@local`
+    /// prefix limits it to this node.
     ///
     /// Unreachable nodes are listed in the response, and run the command when they return or restart, so it
     /// must be safe to repeat.

@@ -78,8 +78,7 @@ pub struct Listener {
     pub reverse_http: Option<Calls>,
     /// Whether clients of this `stats socket` may retrieve all listening sockets (`expose-fd listeners`).
     pub exposes: bool,
-    /// Whether clients of this `stats socket` may make changes that are replicated to the other cluster nodes
-    /// (`cluster-write`).
+    /// Whether clients of this `stats socket` may run the commands that manage the cluster (`cluster-write`).
     pub may_write_cluster: bool,
     /// Current connection count and the listener's own `maxconn` (0 if unset).
     pub connections: Arc<Limit>,
