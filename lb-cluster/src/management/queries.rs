@@ -142,15 +142,20 @@ impl Peers for Management {
         let members = || seats.iter().map(|seat| &seat.member).chain(&self.observer.about.listed);
         let is_witness =
             |name: &str| members().find(|member| member.name == name).is_some_and(|member| member.witness);
+        let is_vip = |ip| report.addresses.iter().any(|address| address.ip == ip);
+        let has_anycast = self.observer.routes().iter().any(|(ip, _)| !is_vip(*ip));
+        let holders = || report.addresses.iter().map(|address| &address.holder).chain([&report.holder]).flatten();
+        let has_clients = |name: &str| has_anycast || holders().any(|holder| holder == name);
 
         report
             .nodes
-            .into_iter()
+            .iter()
             .map(|node| Node {
                 is_local: node.name == me.name,
                 is_witness: is_witness(&node.name),
                 may_serve: is_isolated || node.reachable != Some(false),
-                name: node.name,
+                is_serving: node.reachable != Some(false) && !is_witness(&node.name) && has_clients(&node.name),
+                name: node.name.clone(),
             })
             .collect()
     }

@@ -80,6 +80,8 @@ struct Inner {
     has_synced: AtomicBool,
     /// Current peers with which this node has completed a sync since its start.
     synced_peers: Mutex<BTreeSet<NodeId>>,
+    /// The digest of each peer's records in its last response.
+    peer_digests: watch::Sender<BTreeMap<NodeId, u64>>,
 }
 
 struct PendingRecord {
@@ -241,6 +243,19 @@ impl SecretReplicator {
             && self.0.processed.load(Ordering::Acquire) >= self.0.queued.load(Ordering::Acquire)
     }
 
+    /// Waits until `peer` has the same records as this node. Cancel safe.
+    pub(super) async fn wait_until_received_by(&self, peer: NodeId) {
+        let mut digests = self.0.peer_digests.subscribe();
+        loop {
+            let peer_digest = digests.borrow_and_update().get(&peer).copied();
+            if peer_digest == Some(self.0.records.lock().digest()) {
+                return;
+            }
+            // This cannot fail, because `self` owns the sender.
+            let _ = digests.changed().await;
+        }
+    }
+
     /// Merges a peer's sync message and returns the response.
     pub(crate) fn handle_sync(&self, message: &SyncMessage) -> SyncMessage {
         self.merge(message);
@@ -387,6 +402,7 @@ pub(crate) async fn run(node: Arc<Node>, replicator: SecretReplicator, view: wat
 
             let others = status.proxy_peers();
             replicator.0.synced_peers.lock().retain(|id| others.contains_key(id));
+            replicator.0.peer_digests.send_modify(|digests| digests.retain(|id, _| others.contains_key(id)));
             peer_tasks.update(&others, |id, member| {
                 ((), sync_peer(node.line(id, member.clone()), replicator.clone()))
             });
@@ -425,6 +441,7 @@ async fn sync_peer(mut line: Line, replicator: SecretReplicator) {
         match line.sync_secrets(message, REQUEST_TIMEOUT).await {
             Ok(answer) => {
                 replicator.merge(&answer);
+                replicator.0.peer_digests.send_modify(|digests| _ = digests.insert(line.to(), answer.digest));
                 let own_digest = replicator.0.records.lock().digest();
                 if own_digest == answer.digest {
                     last_response = None;

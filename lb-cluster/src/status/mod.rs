@@ -113,7 +113,7 @@ impl Observer {
     }
 
     /// Returns each `routed` and `anycast` address, with the reason if this node does not announce it.
-    fn routes(&self) -> Vec<(IpAddr, Result<(), &'static str>)> {
+    pub(crate) fn routes(&self) -> Vec<(IpAddr, Result<(), &'static str>)> {
         self.routes.lock().clone()
     }
 

@@ -47,7 +47,7 @@ pub struct Report {
     /// Name of the Raft leader, if known.
     pub leader: Option<String>,
     /// Name of the VIP holder, if known.
-    pub(super) holder: Option<String>,
+    pub(crate) holder: Option<String>,
     /// Whether this node holds the VIPs.
     pub(super) holds: bool,
     /// Whether `spread on` is in effect, so that different nodes can hold different VIPs.

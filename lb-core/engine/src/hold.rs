@@ -34,9 +34,8 @@ pub(crate) fn is_active() -> bool {
     HOLDS.load(Ordering::Acquire) != 0
 }
 
-/// Waits until a newly started node is in contact with its peers, or has given up on them. A write to a cluster table
-/// reaches no other node before that, so its response must wait.
-pub async fn wait_for_table_replication() {
+/// Waits until a newly started node is in contact with its peers, or has given up on them.
+pub(crate) async fn wait_until_ended() {
     while is_active() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }

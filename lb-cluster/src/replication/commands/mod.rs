@@ -447,6 +447,10 @@ impl Authority for CommandReplicator {
         Err(format!("Done on this node, but {reason}. It is safe to repeat the command."))
     }
 
+    async fn wait_until_received_by(&self, name: &str) {
+        self.replication.wait_until_received_by(name).await;
+    }
+
     fn peers(&self) -> Option<Arc<dyn Peers>> {
         self.peers.clone()
     }

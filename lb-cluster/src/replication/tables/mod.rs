@@ -23,13 +23,14 @@ use crate::replication::records::SecretReplicator;
 use crate::runtime::{incarnation_id, timeout, wall_millis};
 use crate::state::NodeId;
 use access::TableAccess;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use lb_proxy::base::table::Tables;
 use lb_proxy::change::ActivePlan;
 use lb_push::Files;
 use parking_lot::Mutex;
 use peers::Peers;
 pub(crate) use sender::run;
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -61,6 +62,8 @@ struct Inner {
     /// Stick tables for tests in which a cluster node runs without a proxy.
     test_tables: OnceLock<Arc<Tables>>,
     peers: Mutex<Peers>,
+    /// The IDs of the other members that run proxies, by name.
+    members: Mutex<BTreeMap<String, NodeId>>,
 }
 
 impl TableReplicator {
@@ -77,6 +80,7 @@ impl TableReplicator {
             active_plan: Mutex::default(),
             test_tables: OnceLock::new(),
             peers: Mutex::default(),
+            members: Mutex::default(),
         };
         Self { inner: Some(Arc::new(inner)), witness_files: None }
     }
@@ -151,6 +155,16 @@ impl TableReplicator {
             // This cannot fail, because `inner` owns the sender.
             let _ = answers.changed().await;
         }
+    }
+
+    /// Waits until the member `name` has this node's table changes and TLS files. Never returns while it is unreachable.
+    /// Cancel safe.
+    pub(super) async fn wait_until_received_by(&self, name: &str) {
+        let Some(inner) = &self.inner else { return };
+        let peer = inner.members.lock().get(name).copied();
+        // A member that has only just joined is unknown here, and is catching up anyway.
+        let Some(peer) = peer else { return };
+        join(self.catch_up_with(peer), inner.secrets.wait_until_received_by(peer)).await;
     }
 
     /// Waits until the peers have received the last changes of this node, which is about to stop.

@@ -55,6 +55,7 @@ pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watc
             poll_at = now() + if is_member { KEEPALIVE_INTERVAL } else { JOIN_POLL_INTERVAL };
             let others = status.map(|status| status.proxy_peers()).unwrap_or_default();
             inner.peers.lock().expire(|peer| others.contains_key(&peer), now());
+            *inner.members.lock() = others.iter().map(|(id, member)| (member.name.clone(), *id)).collect();
             senders.update(&others, |id, member| {
                 let outbox = Arc::<Outbox>::default();
                 let line = node.line(id, member.clone());

@@ -6,7 +6,7 @@ use crate::message::{Error, Result, empty, list, reply};
 use crate::record::{Line, UpTo, fields, record, schema};
 use crate::route::{Route, Scope, change, read};
 use haproxy_cfg_parser::model::KeyType;
-use lb_engine::admin::{TableValue, set_table_entry, wait_for_table_replication};
+use lb_engine::admin::{AdminError, TableValue, confirm_table_writes, set_table_entry};
 use lb_proxy::base::table::{Cell, Data, Entry, Table, parse_key, write_key};
 use serde_json::{Value, json};
 use std::cmp::Ordering;
@@ -193,7 +193,7 @@ async fn set(call: &Call) -> Result {
     plan.tuning.install();
     set_table_entry(&plan, call.request.user.role, &table, text(&call.json, "key"), &values)?;
     if table.spec.cluster {
-        wait_for_table_replication().await;
+        confirm_table_writes(&*call.context.authority).await.map_err(AdminError::from)?;
     }
     empty()
 }

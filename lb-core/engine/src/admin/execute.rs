@@ -16,6 +16,7 @@ pub use role::Role;
 pub use table::{TableValue, set_table_entry};
 
 use super::Context;
+use super::confirm::{Route, Unconfirmed, confirm};
 use audit::{Origin, Record};
 use lb_proxy::change::{
     ActivePlan, Authority, COMMIT_TIMEOUT, Change, CommitError, PatternEdit, Requester, VERSION_CONFLICT,
@@ -75,7 +76,13 @@ impl From<CommitError> for AdminError {
     }
 }
 
-/// Applies `changes` in order, once this node has caught up with the cluster.
+impl From<Unconfirmed> for AdminError {
+    fn from(error: Unconfirmed) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
+/// Applies `changes` in order, once this node has caught up with the cluster. Returns once every serving node has them.
 ///
 /// # Errors
 /// See [`AdminError`].
@@ -118,6 +125,7 @@ pub(super) async fn execute_until(
         return Err(CommitError::NotCommitted(reason.to_owned()).into());
     }
 
+    let route = if is_shared { route_of(&changes) } else { None };
     let record = Record::new(actor, &changes);
     let mut batch = Batch {
         active_plan,
@@ -134,7 +142,20 @@ pub(super) async fn execute_until(
     {
         record.write(&plan);
     }
-    result
+    result?;
+
+    if let Some(route) = route {
+        confirm(authority, route).await?;
+    }
+    Ok(())
+}
+
+/// Returns how `changes` reach the other nodes, or `None` if they stay on this one.
+fn route_of(changes: &[Change]) -> Option<Route> {
+    if changes.iter().any(Change::is_shared) {
+        return Some(Route::RaftLog);
+    }
+    changes.iter().any(|change| matches!(change, Change::Tls(_))).then_some(Route::Memory)
 }
 
 fn validate(plan: &Plan, role: Role, changes: &[Change]) -> Result<(), AdminError> {

@@ -6,6 +6,7 @@
 
 pub mod broadcast;
 mod command;
+mod confirm;
 pub(crate) mod console;
 mod execute;
 mod line;
@@ -15,10 +16,10 @@ mod session;
 mod suggest;
 pub mod tap;
 
-pub use crate::hold::wait_for_table_replication;
 pub use command::show::servers::ServerRecord;
 pub use command::wait::WaitError;
 pub use command::wait::until_server_is_removable;
+pub use confirm::{Unconfirmed, confirm_table_writes};
 pub(crate) use execute::ApiAccessInputs;
 pub use execute::{Actor, AdminError, Role, TableValue, audit, execute, execute_on, set_table_entry};
 pub(crate) use line::matches_command;

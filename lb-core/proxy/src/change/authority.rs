@@ -102,6 +102,10 @@ pub trait Authority: Send + Sync {
     /// changed them on this node.
     fn spread(&self, _copies: Vec<FileCopy>) {}
 
+    /// Waits until the cluster node `name` has what this node has written to stick tables and TLS files so far. Never
+    /// returns while that node is unreachable. Cancel safe.
+    async fn wait_until_received_by(&self, _name: &str) {}
+
     /// Repeats a runtime API command on all other cluster nodes, after it has succeeded on this node. Used
     /// for commands that extension modules define.
     ///

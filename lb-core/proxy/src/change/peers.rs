@@ -14,6 +14,8 @@ pub struct Node {
     pub is_witness: bool,
     /// Whether the node has answered recent heartbeats, or could hold the VIPs behind a partition.
     pub may_serve: bool,
+    /// Whether the node is reachable, and holds a VIP or announces an anycast address.
+    pub is_serving: bool,
 }
 
 #[derive(Clone, Debug, thiserror::Error)]

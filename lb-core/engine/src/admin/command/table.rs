@@ -1,10 +1,9 @@
 //! Commands for stick tables.
 
 use super::{Call, Command, Outcome};
-use crate::admin::Invocation;
+use crate::admin::{Invocation, confirm_table_writes};
 use crate::admin::execute::Role;
 use crate::admin::remote::{self, Query};
-use crate::hold;
 use haproxy_cfg_parser::model::{KeyType, Level};
 use haproxy_cfg_parser::raw;
 use lb_proxy::base::table::{Cell, Column, Data, Entry, Table, parse_key, write_key};
@@ -156,12 +155,13 @@ fn run(call: &Call<'_>, operation: TableOp) -> CommandResult {
     }
 }
 
-/// Runs `set table` or `clear table`. For an entry of a cluster table, responds once the write can be replicated.
+/// Runs `set table` or `clear table`. For an entry of a cluster table, responds once the serving nodes have the write.
 fn run_write(call: &Call<'_>, operation: TableOp) -> CommandResult {
     let is_cluster_table = call.plan.tables.get(call.arg(0)).is_some_and(|table| table.spec.cluster);
+    let authority = Arc::clone(&call.context.authority);
     match run(call, operation)? {
         Outcome::Dump(text) if is_cluster_table => Ok(Outcome::Deferred(Box::pin(async move {
-            hold::wait_for_table_replication().await;
+            confirm_table_writes(&*authority).await.map_err(|error| error.to_string())?;
             Ok(text)
         }))),
         outcome => Ok(outcome),
