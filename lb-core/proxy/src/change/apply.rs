@@ -12,7 +12,6 @@ use crate::model::server::ServerSetting;
 use crate::model::server::{Cause, Operational, Server, admin, report};
 use crate::upstream::check::retarget::apply_targets;
 use haproxy_cfg_parser::Severity;
-use haproxy_cfg_parser::model::Mode;
 use lb_wire::net::ServerAddress;
 use lb_wire::process;
 use std::net::{IpAddr, SocketAddr};
@@ -76,8 +75,7 @@ impl Change {
                 set_server_address(&backend, &server, *ip, *port)?;
             }
             Self::AddBackend { backend, defaults, http, guid } => {
-                let mode = http.map(|http| if http { Mode::Http } else { Mode::Tcp });
-                compile::add_backend(plan, backend, defaults, mode, guid.as_deref())?;
+                compile::add_backend(plan, backend, defaults, *http, guid.as_deref())?;
             }
             Self::DeleteBackend { backend } => compile::delete_backend(plan, backend)?,
             Self::AddServer { backend, server, words } => {

@@ -74,6 +74,11 @@ impl Change {
                 let server = find(plan, backend, server)?;
                 compile::removable(plan, &server).map_err(DeleteBlocker::message).map_err(str::to_owned)
             }
+            Self::AddBackend { backend, defaults, http, guid } => {
+                compile::check_backend(plan, backend, defaults, *http, guid.as_deref()).map(drop)
+            }
+            Self::DeleteBackend { backend } => compile::backend_removable(plan, &*super::backend(plan, backend)?)
+                .map_err(|blocker| blocker.message().to_owned()),
             Self::Address { backend, server, ip: None, .. } => {
                 match find(plan, backend, server)?.address().ip() {
                     Some(_) => Ok(()),

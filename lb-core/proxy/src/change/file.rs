@@ -50,6 +50,7 @@ impl Change {
             Self::Checks { agent: false, .. } => {
                 hash_server_setting(|server| pinned::hash(&server.config.check.enabled))
             }
+            Self::Encryption { .. } => hash_server_setting(|server| pinned::hash(&server.config.ssl)),
             // The address, port or `agent-send` string of a check.
             Self::Aim { .. } => hash_server_setting(|server| pinned::hash(&server.config.check)),
             // `del server` overrides the whole `server` line, so hash all of it. A server added at runtime
@@ -79,7 +80,6 @@ impl Change {
             | Self::Frontend { .. }
             | Self::AddBackend { .. }
             | Self::DeleteBackend { .. }
-            | Self::Encryption { .. }
             | Self::Tls(_)
             | Self::ClearServer { .. }
             | Self::ClearCounters { .. } => 0,

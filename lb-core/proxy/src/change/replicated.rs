@@ -4,11 +4,11 @@
 //! To *settle* a change means to apply it idempotently: repeating it has no further effect.
 
 use super::{Applied, Change, PatternEdit, find, find_list};
-use crate::base::lease::FrontendState;
 use crate::base::pattern::Versions;
 use crate::compile;
 use crate::model::plan::Plan;
 use crate::model::server::admin;
+use std::sync::atomic::Ordering::Relaxed;
 
 impl Change {
     /// Returns true if the change is replicated to the other nodes through the Raft log. These changes are
@@ -16,20 +16,8 @@ impl Change {
     /// - Clearing counters, because each node has its own.
     /// - Editing certificates, because private keys must never enter the log. See
     ///   [`Authority::spread`](crate::change::Authority::spread).
-    /// - `set server ... ssl on|off`.
-    /// - Shutting down a frontend, because that lasts for the lifetime of this node's process.
-    /// - Adding or deleting a backend.
     pub fn is_shared(&self) -> bool {
-        !matches!(
-            self,
-            Self::ClearCounters { .. }
-                | Self::ClearServer { .. }
-                | Self::AddBackend { .. }
-                | Self::DeleteBackend { .. }
-                | Self::Tls(_)
-                | Self::Encryption { .. }
-                | Self::Frontend { entrance: FrontendState::Shut, .. }
-        )
+        !matches!(self, Self::ClearCounters { .. } | Self::ClearServer { .. } | Self::Tls(_))
     }
 
     /// Rewrites the change so that it means the same on every node. Pattern entry IDs are
@@ -68,6 +56,15 @@ impl Change {
                 // received `del server`, but may not be on this node, so force it.
                 target.set_admin(admin::FORCED_MAINT, 0);
                 compile::delete_server(plan, &*super::backend(plan, backend)?, server)
+            }
+            Self::AddBackend { backend, .. } if is_added_backend(plan, backend) => Ok(()),
+            Self::DeleteBackend { backend } => {
+                let Some(target) = plan.backends.find(backend) else { return Ok(()) };
+                // A node that was behind has missed the `unpublish backend` that preceded the deletion.
+                if target.section.is_some() {
+                    target.published.store(false, Relaxed);
+                }
+                compile::delete_backend(plan, backend)
             }
             Self::Patterns { list, edit } => settle_patterns(plan, list, [edit]).pop().unwrap_or(Ok(())),
             change => change.apply(plan),
@@ -111,10 +108,15 @@ impl Change {
             | Self::Checks { backend, server, .. }
             | Self::Aim { backend, server, .. }
             | Self::Agent { backend, server, .. }
+            | Self::Encryption { backend, server, .. }
             | Self::Fqdn { backend, server, .. } => Some((backend, server)),
             _ => None,
         }
     }
+}
+
+fn is_added_backend(plan: &Plan, name: &str) -> bool {
+    plan.backends.find(name).is_some_and(|backend| backend.section.is_some())
 }
 
 /// Returns the backend and server names of all servers created by `add server`.

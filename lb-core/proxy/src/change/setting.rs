@@ -4,6 +4,7 @@
 //! whose effect the plan has already inherited from its predecessor.
 
 use super::{Change, find};
+use crate::base::lease::FrontendState;
 use crate::model::plan::{Plan, Setting};
 use crate::model::server::{Server, ServerSetting, admin};
 use haproxy_cfg_parser::pinned;
@@ -33,6 +34,8 @@ impl Change {
             Self::FrontendMaxconn { frontend, .. } => {
                 plan_inherited(Setting::FrontendMaxconn(frontend.clone()))
             }
+            // A reload reopens such a frontend.
+            Self::Frontend { entrance: FrontendState::Shut, .. } => false,
             Self::Frontend { frontend, .. } => plan_inherited(Setting::FrontendState(frontend.clone())),
             Self::Publish { backend, .. } => plan_inherited(Setting::Published(backend.clone())),
             Self::Patterns { list, .. } => plan_inherited(Setting::List(
@@ -88,7 +91,7 @@ impl Change {
             Self::FrontendMaxconn { frontend: name, .. } => {
                 number(&format!("frontend {name} maxconn"), plan.frontend_named(name)?.connections.max())
             }
-            Self::Frontend { frontend: name, .. } if self.is_shared() => {
+            Self::Frontend { frontend: name, .. } => {
                 number(&format!("frontend {name} state"), plan.frontend_named(name)?.gate.is_open().into())
             }
             Self::Publish { backend, .. } => number(

@@ -22,9 +22,21 @@ pub(crate) fn add_backend(
     plan: &Plan,
     name: &str,
     defaults: &str,
-    mode: Option<Mode>,
+    is_http: Option<bool>,
     guid: Option<&str>,
 ) -> Result<(), String> {
+    insert(plan, &check_backend(plan, name, defaults, is_http, guid)?, defaults, None)
+}
+
+/// Returns the section that [`add_backend`] would compile. Changes nothing.
+pub(crate) fn check_backend(
+    plan: &Plan,
+    name: &str,
+    defaults: &str,
+    is_http: Option<bool>,
+    guid: Option<&str>,
+) -> Result<Proxy, String> {
+    let mode = is_http.map(|is_http| if is_http { Mode::Http } else { Mode::Tcp });
     let in_file = plan.sections_named(name).next();
     if let Some(kind) = in_file.map(|proxy| proxy.kind.name()) {
         return Err(name_in_use(kind, name));
@@ -43,7 +55,7 @@ pub(crate) fn add_backend(
         guid::check_unused(plan, guid)?;
         guid::set(&mut proxy, guid);
     }
-    insert(plan, &proxy, defaults, None)
+    Ok(proxy)
 }
 
 /// Adds and deletes backends in the reloaded `plan`, so that it reflects the `add backend` and `del backend` commands

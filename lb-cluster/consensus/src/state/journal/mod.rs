@@ -213,6 +213,7 @@ impl Journal {
             // replay it.
             Change::ClearCounters { .. } => Admission::Skip,
             Change::AddServer { words, .. } => self.admit_add_server(words, related),
+            Change::AddBackend { .. } if self.addition_of_backend(related) == Some(change) => Admission::Skip,
             Change::Patterns { list, edit } => self.admit_edit(list, edit, base),
             Change::Health { .. } if self.is_in_maintenance(related) => Admission::Skip,
             _ => Admission::Record,
@@ -234,6 +235,8 @@ impl Journal {
             | (Change::Publish { .. }, Change::Publish { .. })
             | (Change::Variable { .. }, Change::Variable { .. })
             | (Change::GlobalMaxconn { .. }, Change::GlobalMaxconn { .. }) => true,
+            // A backend from the file can be deleted only after its `unpublish backend`, which must then stay.
+            (Change::DeleteBackend { .. }, _) => self.addition_of_backend(related).is_some(),
             (Change::RateLimit { sessions, .. }, Change::RateLimit { sessions: before, .. }) => {
                 sessions == before
             }
@@ -247,6 +250,12 @@ impl Journal {
             (new, old) => server::supersedes(new, old),
         };
         if superseded { Compaction::Remove } else { Compaction::Keep }
+    }
+
+    /// Returns the `add backend` among the entries of a backend.
+    fn addition_of_backend(&self, backend_entries: &[Position]) -> Option<&Change> {
+        let changes = backend_entries.iter().filter_map(|position| self.entries.get(position));
+        changes.map(|entry| &entry.change).find(|change| matches!(change, Change::AddBackend { .. }))
     }
 
     /// Returns the changes after log index `index` with their indexes, oldest first. The journal eventually
@@ -296,6 +305,11 @@ impl Journal {
         match change {
             Change::AddServer { backend, server, words } => {
                 self.add_server_arguments(self.index.for_server(backend, server)) == Some(words)
+            }
+            Change::AddBackend { .. } => self.addition_of_backend(&self.index.related(change, 0)) == Some(change),
+            Change::DeleteBackend { .. } => {
+                let last = self.index.related(change, 0).pop().and_then(|position| self.entries.get(&position));
+                last.is_some_and(|entry| entry.change == *change)
             }
             Change::DeleteServer { backend, server } => self.is_deleted(backend, server),
             Change::Patterns { list, edit: PatternEdit::Commit { version } } => {

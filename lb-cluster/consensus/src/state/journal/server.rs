@@ -16,6 +16,7 @@ pub(super) fn supersedes(new: &Change, old: &Change) -> bool {
         | (C::Health { .. }, C::Health { .. })
         | (C::Fqdn { .. }, C::Fqdn { .. })
         | (C::Agent { .. }, C::Agent { .. })
+        | (C::Encryption { .. }, C::Encryption { .. })
         | (C::ServerMaxconn { .. }, C::ServerMaxconn { .. }) => true,
         // The new state must overwrite every flag that the older one did.
         (C::State { state, .. }, C::State { state: before, .. }) => {

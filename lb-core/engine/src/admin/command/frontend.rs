@@ -65,9 +65,9 @@ fn set_state(
     };
 
     match refusal(current) {
-        // In a cluster, it is not an error if the frontend is already in the requested state, because tools
-        // often send the same command to every node.
-        Some(reason) if !call.shared || current == FrontendState::Shut => Err(reason.into()),
+        // In a cluster, tools often send the same command to every node. A shutdown outlasts reloads there, so only
+        // `enable frontend` ends it.
+        Some(reason) if !call.shared || found.is_none() => Err(reason.into()),
         _ => Ok(Outcome::Change(Change::Frontend { frontend: name.clone(), entrance: state })),
     }
 }

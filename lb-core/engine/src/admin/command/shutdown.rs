@@ -1,9 +1,11 @@
-//! The `shutdown session` and `shutdown sessions server` commands. They terminate sessions on this node
-//! only and are never replicated to other cluster nodes.
+//! The `shutdown session` and `shutdown sessions server` commands. In a cluster, the latter runs on all nodes,
+//! because a former holder may still be draining sessions.
 
 use super::server::server_arg;
 use super::show::sess::id;
 use super::{Call, Command, Outcome};
+use crate::admin::Invocation;
+use crate::admin::remote::{self, Query};
 use lb_wire::sessions;
 
 pub(super) const SESSION: Command =
@@ -30,10 +32,16 @@ fn session(call: &Call<'_>) -> Result<Outcome, String> {
 }
 
 fn server(call: &Call<'_>) -> Result<Outcome, String> {
-    let (_, _, server) = server_arg(call)?;
+    let (backend, name, server) = server_arg(call)?;
     let ended = call.context.end_sessions(&[server]);
+    let peers = if call.shared { call.context.authority.peers() } else { None };
+    let words = ["@local", "shutdown", "sessions", "server", &format!("{backend}/{name}")].map(str::to_owned);
+    let query = Query::Command(Invocation::new(words.to_vec(), call.level));
     Ok(Outcome::Deferred(Box::pin(async move {
         ended.await;
+        if let Some(peers) = peers {
+            remote::repeat_on_other_nodes(&peers, |node| node.may_serve, &query).await?;
+        }
         Ok(String::new())
     })))
 }

@@ -7,7 +7,6 @@ use crate::admin::remote::{self, Query};
 use haproxy_cfg_parser::model::{KeyType, Level};
 use haproxy_cfg_parser::raw;
 use lb_proxy::base::table::{Cell, Column, Data, Entry, Table, parse_key, write_key};
-use lb_proxy::change::peers::Peers;
 use lb_proxy::model::service::{PIECE, Pieces};
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -201,7 +200,7 @@ fn clear(call: &Call<'_>) -> CommandResult {
                 tokio::task::yield_now().await;
             }
         }
-        clear_on_other_nodes(&nodes, &query).await.map(|()| String::new())
+        remote::repeat_on_other_nodes(&nodes, |_| true, &query).await.map(|()| String::new())
     })))
 }
 
@@ -241,26 +240,6 @@ fn clear_query(call: &Call<'_>, table: &Table) -> Result<Query, &'static str> {
         return Ok(Query::ClearClusterTable(Invocation { may_write_cluster: true, ..invocation }));
     }
     Ok(Query::Command(invocation))
-}
-
-/// Sends `query` to the other nodes that run proxies. The error names each node that has not confirmed it.
-async fn clear_on_other_nodes(nodes: &Arc<dyn Peers>, query: &Query) -> Result<(), String> {
-    let answers =
-        remote::query_all::<Result<String, String>>(nodes, |node| !node.is_local && !node.is_witness, query);
-    let mut failures = Vec::new();
-    for (name, answer) in answers.await {
-        let reason = match answer {
-            Ok(Ok(_)) => continue,
-            Ok(Err(text)) => text,
-            Err(error) => error.to_string(),
-        };
-        failures.push(format!("{name} ({})", reason.trim_end().trim_end_matches('.')));
-    }
-
-    if failures.is_empty() {
-        return Ok(());
-    }
-    Err(format!("Done on this node, but not confirmed by {}. Repeat the command later.", failures.join(", ")))
 }
 
 /// Checks that an operator's change does not affect who can reach the HTTP API.
