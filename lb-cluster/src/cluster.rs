@@ -166,8 +166,9 @@ impl Cluster {
         };
 
         let management = Arc::new(Management::new(observer.clone(), Arc::clone(&main_node)));
-        let replicator =
-            replicator.with_management(Arc::clone(&management) as _, Arc::new(observer.files.clone()));
+        let replicator = replicator
+            .with_management(Arc::clone(&management) as _, Arc::new(observer.files.clone()))
+            .with_flags(Arc::clone(&observer.flags));
 
         let starting = start_main_node(prepared, main_node, Arc::clone(&management));
         let main_task = run_node(starting, driver_config, commands_rx);

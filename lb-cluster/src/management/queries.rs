@@ -144,7 +144,8 @@ impl Peers for Management {
             |name: &str| members().find(|member| member.name == name).is_some_and(|member| member.witness);
         let is_vip = |ip| report.addresses.iter().any(|address| address.ip == ip);
         let has_anycast = self.observer.routes().iter().any(|(ip, _)| !is_vip(*ip));
-        let holders = || report.addresses.iter().map(|address| &address.holder).chain([&report.holder]).flatten();
+        let holders =
+            || report.addresses.iter().map(|address| &address.holder).chain([&report.holder]).flatten();
         let has_clients = |name: &str| has_anycast || holders().any(|holder| holder == name);
 
         report
@@ -154,7 +155,9 @@ impl Peers for Management {
                 is_local: node.name == me.name,
                 is_witness: is_witness(&node.name),
                 may_serve: is_isolated || node.reachable != Some(false),
-                is_serving: node.reachable != Some(false) && !is_witness(&node.name) && has_clients(&node.name),
+                is_serving: node.reachable != Some(false)
+                    && !is_witness(&node.name)
+                    && has_clients(&node.name),
                 name: node.name.clone(),
             })
             .collect()

@@ -19,7 +19,7 @@ impl CommandReplicator {
         let mut parts = self.validate_batch(plan, changes)?.into_iter();
         let Some((change, base)) = parts.next() else { return Ok(Some(Ok(()))) };
         let pending = self.shared.waiting.register();
-        let first = self.proposal(&pending, change, base, by);
+        let first = self.shared.proposal(&pending, change, base, by);
         let decision = Decision::Batch(Box::new(Batch { first, rest: parts.collect() }));
 
         if !fits_in_entry(&decision) {

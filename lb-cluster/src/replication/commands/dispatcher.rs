@@ -4,6 +4,7 @@
 //! which runtime edits of each ACL or map file (a *list*) are replayed after a restart.
 
 use super::config_drift::{DRIFT_CHECK_INTERVAL, DriftDetector};
+use super::deferred::commit_deferred;
 use super::list_history::ListHistory;
 use super::{RequestQueue, SharedState};
 use crate::replication::records::broadcasts::Broadcasts;
@@ -55,12 +56,14 @@ pub(crate) async fn serve(node: Arc<Node>, queue: RequestQueue) {
     let mut has_joined = false;
     let mut drift_detection = pin!(detect_drift(&node, &shared));
     let mut history_storage = pin!(store_list_history(&node, &shared, &files));
+    let mut deferred_commits = pin!(commit_deferred(&node, &shared));
 
     loop {
         tokio::select! {
             () = &mut joining, if !has_joined => has_joined = true,
             () = &mut drift_detection => {}
             () = &mut history_storage => {}
+            () = &mut deferred_commits => {}
             request = requests.recv(), if in_flight.len() < MAX_CONCURRENT_REQUESTS => match request {
                 Some(request) => in_flight.push(handle_request(&node, request)),
                 None => return,

@@ -208,6 +208,7 @@ impl CommandReplicator {
             replication: self.replication.clone(),
             peers: None,
             store: None,
+            flags: Arc::clone(&self.flags),
         }
     }
 

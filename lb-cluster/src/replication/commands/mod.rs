@@ -19,6 +19,7 @@
 mod applier;
 mod batch;
 mod config_drift;
+mod deferred;
 mod differences;
 mod dispatcher;
 mod ended_keys;
@@ -35,6 +36,7 @@ use applier::Applier;
 use dispatcher::SessionRequest;
 pub(crate) use dispatcher::serve;
 
+use crate::control::DriverFlags;
 use crate::counts::Counts;
 use crate::events::Events;
 use crate::messages::secrets::Record;
@@ -44,6 +46,7 @@ use crate::replication::tables::TableReplicator;
 use crate::runtime::{incarnation_id, wall_millis};
 use crate::state::{Decision, Entry, NodeId, Outcome, Proposal, RequestId, is_gone};
 use async_trait::async_trait;
+use deferred::DeferredChange;
 use differences::{Differences, LocalChange};
 use lb_consensus::raft::{Replica, Undecided};
 use lb_proxy::change::deploy::ConfigStore;
@@ -55,7 +58,7 @@ use list_history::{ListHistory, LoadReason};
 use parking_lot::{Mutex, MutexGuard};
 use pending::{PendingRequest, PendingRequests};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -104,6 +107,8 @@ pub(crate) struct SharedState {
     /// The changes that the previous worker had applied before a reload. They replace the journal until this worker's
     /// replica has caught up.
     inherited_entries: Mutex<Option<Vec<(u64, Entry)>>>,
+    /// The changes that this node has applied without a quorum, oldest first.
+    deferred: watch::Sender<VecDeque<DeferredChange>>,
 }
 
 /// The state that a worker passes to the one that replaces it at a reload, as JSON.
@@ -124,6 +129,7 @@ struct ExportedState {
     secrets: Vec<(String, Record)>,
     tls_command_states: CommandStates,
     broadcasts: broadcasts::Inherited,
+    deferred: VecDeque<DeferredChange>,
 }
 
 impl SharedState {
@@ -139,6 +145,11 @@ impl SharedState {
 
     fn inherited_entries(&self) -> MutexGuard<'_, Option<Vec<(u64, Entry)>>> {
         self.inherited_entries.lock()
+    }
+
+    fn proposal(&self, pending: &PendingRequest<'_>, change: Change, base: u64, by: &Requester) -> Proposal {
+        let id = RequestId { node: self.node, life: self.incarnation, number: pending.number() };
+        Proposal { id, floor: pending.floor(), base, change, by: by.clone(), at: wall_millis() }
     }
 
     /// Calls `edit`, and publishes the result for comparison with the other nodes.
@@ -182,6 +193,8 @@ pub(crate) struct CommandReplicator {
     replication: TableReplicator,
     peers: Option<Arc<dyn Peers>>,
     store: Option<Arc<dyn ConfigStore>>,
+    /// The flags of the main cluster, whose log has the changes.
+    flags: Arc<DriverFlags>,
 }
 
 /// Receiving end of the channel that carries requests from runtime API sessions to the cluster thread.
@@ -217,6 +230,7 @@ impl CommandReplicator {
             sections: watch::Sender::new(None),
             differences: Mutex::default(),
             inherited_entries: Mutex::default(),
+            deferred: watch::Sender::default(),
         });
         let queue =
             RequestQueue { shared: Arc::clone(&shared), requests: receiver, files: Default::default() };
@@ -227,6 +241,7 @@ impl CommandReplicator {
             replication: TableReplicator::default(),
             peers: None,
             store: None,
+            flags: Arc::default(),
         };
         (replicator, queue)
     }
@@ -238,6 +253,15 @@ impl CommandReplicator {
 
     pub(crate) fn with_management(self, peers: Arc<dyn Peers>, store: Arc<dyn ConfigStore>) -> Self {
         Self { peers: Some(peers), store: Some(store), ..self }
+    }
+
+    pub(crate) fn with_flags(self, flags: Arc<DriverFlags>) -> Self {
+        Self { flags, ..self }
+    }
+
+    /// Returns whether this node holds the VIPs without a quorum.
+    fn serves_alone(&self) -> bool {
+        self.flags.holds_alone.load(Ordering::Relaxed)
     }
 
     fn broadcasts(&self) -> Broadcasts {
@@ -318,19 +342,14 @@ impl CommandReplicator {
         deadline: Instant,
     ) -> Result<(), CommitError> {
         let pending = self.shared.waiting.register();
-        let proposal = self.proposal(&pending, change, base, by);
+        let proposal = self.shared.proposal(&pending, change, base, by);
         self.commit_and_wait(Decision::Change(Box::new(proposal)), deadline).await?;
         pending.result().map_err(CommitError::Refused)
     }
 
-    fn proposal(&self, pending: &PendingRequest<'_>, change: Change, base: u64, by: &Requester) -> Proposal {
-        let id =
-            RequestId { node: self.shared.node, life: self.shared.incarnation, number: pending.number() };
-        Proposal { id, floor: pending.floor(), base, change, by: by.clone(), at: wall_millis() }
-    }
-
     /// Commits `decision`, and waits until this node has applied it.
     async fn commit_and_wait(&self, decision: Decision, deadline: Instant) -> Result<(), CommitError> {
+        self.wait_for_deferred(deadline).await?;
         let decided =
             self.request(|answer| SessionRequest::Commit { decision, deadline, answer }).await.flatten();
         let (at, outcome) = decided.map_err(|undecided| match undecided {
@@ -371,6 +390,7 @@ impl CommandReplicator {
         }
         self.load_lists(plan, load_reason, load.as_ref());
         Applier::prepare(&self.shared, plan);
+        self.restore_deferred(plan);
         self.shared.edit_differences(|differences| differences.load(plan));
 
         if let Some(files) = self.replication.files() {
@@ -404,6 +424,9 @@ impl Authority for CommandReplicator {
         by: &Requester,
         deadline: Instant,
     ) -> Result<(), CommitError> {
+        if self.serves_alone() {
+            return active_plan.with(|plan| self.apply_and_defer(plan, change));
+        }
         let begun = Instant::now();
         let result = self.replicate(&active_plan.plan(), change, by, deadline).await;
         self.count_proposal(begun, result.as_ref().err());
@@ -417,6 +440,9 @@ impl Authority for CommandReplicator {
         by: &Requester,
         deadline: Instant,
     ) -> Result<Option<Applied>, CommitError> {
+        if self.serves_alone() {
+            return Ok(None);
+        }
         let begun = Instant::now();
         let result = self.replicate_batch(&active_plan.plan(), changes, by, deadline).await;
         if !matches!(result, Ok(None)) {
@@ -426,6 +452,10 @@ impl Authority for CommandReplicator {
     }
 
     async fn catch_up(&self, deadline: Instant) -> Applied {
+        // What this node has is what clients get.
+        if self.serves_alone() {
+            return Ok(());
+        }
         let response = self.request(|answer| SessionRequest::ReadIndex { deadline, answer }).await;
         let read_index = response.map_err(Undecided::reason)??;
         self.wait_applied(read_index, deadline).await.map_err(|error| error.to_string())
@@ -503,6 +533,7 @@ impl Authority for CommandReplicator {
         }
 
         self.shared.edit_differences(|differences| differences.local = inherited.local_changes);
+        self.shared.deferred.send_replace(inherited.deferred);
         active_plan.with(|plan| self.restore_runtime_state(plan, load_reason.unwrap_or(LoadReason::Start)));
         self.replication.attach_engine(active_plan);
 
@@ -541,6 +572,7 @@ impl Authority for CommandReplicator {
                 .map(SecretReplicator::command_states)
                 .unwrap_or_default(),
             broadcasts: self.broadcasts().export(),
+            deferred: self.shared.deferred.borrow().clone(),
         };
         serde_json::to_vec(&state).unwrap_or_default()
     }

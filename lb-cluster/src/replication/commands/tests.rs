@@ -81,12 +81,7 @@ async fn entries_of_a_request(server: &str) -> Vec<Decision> {
         ];
         let active_plan = ActivePlan::new(Arc::new(ArcSwap::from_pointee(plan())));
         let by = Requester::default();
-        let actor = Actor {
-            by: &by,
-            origin: Origin::Request,
-            role: Role::Admin,
-            is_local: false,
-        };
+        let actor = Actor { by: &by, origin: Origin::Request, role: Role::Admin, is_local: false };
         execute_on(&active_plan, &replicator, &actor, changes).await.unwrap();
         drop(replicator);
     };

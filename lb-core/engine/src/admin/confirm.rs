@@ -39,7 +39,8 @@ pub async fn confirm_table_writes(authority: &dyn Authority) -> Result<(), Uncon
 pub(super) async fn confirm(authority: &dyn Authority, route: Route) -> Result<(), Unconfirmed> {
     let Some(peers) = authority.peers() else { return Ok(()) };
     let names = other_serving_nodes(&peers);
-    let waits = names.iter().map(|name| timeout(CONFIRMATION_TIMEOUT, wait_for(authority, &peers, name, route)));
+    let waits =
+        names.iter().map(|name| timeout(CONFIRMATION_TIMEOUT, wait_for(authority, &peers, name, route)));
     let results = join_all(waits).await;
 
     let late = names.into_iter().zip(results).filter(|(_, result)| result.is_err());

@@ -156,9 +156,16 @@ pub(super) async fn query_all<T: DeserializeOwned + Send + 'static>(
 }
 
 /// Sends a command to the selected other nodes that run proxies. The error names each node that has not confirmed it.
-pub(super) async fn repeat_on_other_nodes(nodes: &Arc<dyn Peers>, is_selected: fn(&Node) -> bool, query: &Query) -> Result<(), String> {
-    let answers =
-        query_all::<Result<String, String>>(nodes, |node| !node.is_local && !node.is_witness && is_selected(node), query);
+pub(super) async fn repeat_on_other_nodes(
+    nodes: &Arc<dyn Peers>,
+    is_selected: fn(&Node) -> bool,
+    query: &Query,
+) -> Result<(), String> {
+    let answers = query_all::<Result<String, String>>(
+        nodes,
+        |node| !node.is_local && !node.is_witness && is_selected(node),
+        query,
+    );
     let mut failures = Vec::new();
     for (name, answer) in answers.await {
         let reason = match answer {

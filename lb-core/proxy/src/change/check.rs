@@ -77,8 +77,10 @@ impl Change {
             Self::AddBackend { backend, defaults, http, guid } => {
                 compile::check_backend(plan, backend, defaults, *http, guid.as_deref()).map(drop)
             }
-            Self::DeleteBackend { backend } => compile::backend_removable(plan, &*super::backend(plan, backend)?)
-                .map_err(|blocker| blocker.message().to_owned()),
+            Self::DeleteBackend { backend } => {
+                compile::backend_removable(plan, &*super::backend(plan, backend)?)
+                    .map_err(|blocker| blocker.message().to_owned())
+            }
             Self::Address { backend, server, ip: None, .. } => {
                 match find(plan, backend, server)?.address().ip() {
                     Some(_) => Ok(()),

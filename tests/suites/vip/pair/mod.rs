@@ -72,7 +72,7 @@ fn holders(site: &Lan) -> Vec<usize> {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
-fn survivor_serves_alone_and_refuses_changes() {
+fn survivor_serves_alone_and_accepts_changes() {
     let Some(mut site) = start("pa") else { return };
     let first = site.holder();
     let second = 1 - first;
@@ -89,7 +89,13 @@ fn survivor_serves_alone_and_refuses_changes() {
     let mut kept = sessions(&site, 2);
     let socket = site.socket(second);
     let response = lb_harness::command(&socket, "set maxconn frontend site 77", TIMEOUT).unwrap();
-    assert!(response.starts_with("Not committed"), "{response}");
+    assert_eq!(response, "\n");
+    let has_new_limit = |site: &Lan, host| {
+        let statistics = site.command(host, "@local show stat");
+        let row = statistics.lines().find(|row| row.starts_with("site,FRONTEND,"));
+        row.and_then(|row| row.split(',').nth(6)) == Some("77")
+    };
+    assert!(has_new_limit(&site, second));
 
     // The surviving node keeps its client connections when it reloads, when the crashed peer restarts, and
     // when that peer crashes again.
@@ -97,7 +103,10 @@ fn survivor_serves_alone_and_refuses_changes() {
     assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
     site.restart(first);
     wait_for_quorum(&site);
-    site.wait_until("the change", || site.command(first, "set maxconn frontend site 78") == "\n");
+    site.wait_until("the change on both nodes", || {
+        has_new_limit(&site, first) && has_new_limit(&site, second)
+    });
+    site.wait_until("a new change", || site.command(first, "set maxconn frontend site 78") == "\n");
     assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
     site.signal_all(first, Signal::SIGKILL);
     site.wait_for_status(second, "\npair: serving alone");

@@ -37,7 +37,9 @@ fn subjects(change: &Change, version: u32) -> Vec<Subject> {
         Change::FrontendMaxconn { frontend, .. } | Change::Frontend { frontend, .. } => {
             Subject::Frontend(frontend.clone())
         }
-        Change::Publish { backend, .. } | Change::AddBackend { backend, .. } | Change::DeleteBackend { backend } => Subject::Backend(backend.clone()),
+        Change::Publish { backend, .. }
+        | Change::AddBackend { backend, .. }
+        | Change::DeleteBackend { backend } => Subject::Backend(backend.clone()),
         Change::Variable { name, .. } => Subject::Variable(name.clone()),
         _ => Subject::Process,
     };

@@ -306,9 +306,12 @@ impl Journal {
             Change::AddServer { backend, server, words } => {
                 self.add_server_arguments(self.index.for_server(backend, server)) == Some(words)
             }
-            Change::AddBackend { .. } => self.addition_of_backend(&self.index.related(change, 0)) == Some(change),
+            Change::AddBackend { .. } => {
+                self.addition_of_backend(&self.index.related(change, 0)) == Some(change)
+            }
             Change::DeleteBackend { .. } => {
-                let last = self.index.related(change, 0).pop().and_then(|position| self.entries.get(&position));
+                let last =
+                    self.index.related(change, 0).pop().and_then(|position| self.entries.get(&position));
                 last.is_some_and(|entry| entry.change == *change)
             }
             Change::DeleteServer { backend, server } => self.is_deleted(backend, server),

@@ -1,9 +1,9 @@
 //! Commands for stick tables.
 
 use super::{Call, Command, Outcome};
-use crate::admin::{Invocation, confirm_table_writes};
 use crate::admin::execute::Role;
 use crate::admin::remote::{self, Query};
+use crate::admin::{Invocation, confirm_table_writes};
 use haproxy_cfg_parser::model::{KeyType, Level};
 use haproxy_cfg_parser::raw;
 use lb_proxy::base::table::{Cell, Column, Data, Entry, Table, parse_key, write_key};

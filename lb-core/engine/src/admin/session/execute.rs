@@ -79,12 +79,10 @@ impl Session<'_> {
                 return Ok(false);
             }
             match extension.command(words) {
-                Some(command) => {
-                    match self.execute_extension(command, is_local, words, payload).await {
-                        Ok(text) => out.push_str(&text),
-                        Err(text) => self.message(MessageLevel::Error, &text, out),
-                    }
-                }
+                Some(command) => match self.execute_extension(command, is_local, words, payload).await {
+                    Ok(text) => out.push_str(&text),
+                    Err(text) => self.message(MessageLevel::Error, &text, out),
+                },
                 None => {
                     self.mark_failed(out);
                     self.message(MessageLevel::Info, &suggest::unknown(words, extension), out);

@@ -151,12 +151,7 @@ fn requester(exchange: &Exchange) -> Requester {
 
 /// Applies the changes of the form's `action`. Returns false if any failed.
 async fn apply_changes(action: &str, changes: Vec<Change>, context: &admin::Context, by: &Requester) -> bool {
-    let actor = Actor {
-        by,
-        origin: Origin::Form(action),
-        role: Role::Admin,
-        is_local: false,
-    };
+    let actor = Actor { by, origin: Origin::Form(action), role: Role::Admin, is_local: false };
     admin::execute(context, &actor, changes).await.is_ok()
 }
 

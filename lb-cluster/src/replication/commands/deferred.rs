@@ -1,0 +1,110 @@
+//! Changes that are in force on this node, and still have to be committed.
+//!
+//! A node that serves without a quorum, such as the survivor of a pair, must be able to ban a client or drain a server.
+//! It applies such a change at once, and commits it when the quorum returns.
+
+use super::{CommandReplicator, SharedState};
+use crate::runtime::{now, sleep};
+use crate::state::{Batch, Decision, Outcome, describe};
+use lb_consensus::raft::{Node, fits_in_entry};
+use lb_proxy::change::{COMMIT_TIMEOUT, Change, CommitError, Requester};
+use lb_proxy::compile::Plan;
+use lb_wire::process::Severity;
+use serde::{Deserialize, Serialize};
+use std::time::{Duration, Instant};
+
+/// Maximum number of changes that wait for a quorum.
+const MAX_DEFERRED_CHANGES: usize = 100_000;
+/// Maximum number of changes in one log entry. The nodes apply those together, so a grant that has been revoked since
+/// does not return for a moment.
+const MAX_BATCH_LENGTH: usize = 1024;
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct DeferredChange {
+    change: Change,
+    /// The hash of the configured value that the change overrides.
+    base: u64,
+}
+
+impl CommandReplicator {
+    /// Applies `change` on this node, and queues it. The active plan must be locked.
+    pub(super) fn apply_and_defer(&self, plan: &Plan, change: Change) -> Result<(), CommitError> {
+        if self.shared.deferred.borrow().len() >= MAX_DEFERRED_CHANGES {
+            let reason = format!("{MAX_DEFERRED_CHANGES} changes are waiting for a quorum");
+            return Err(CommitError::NotCommitted(reason));
+        }
+        change.check(plan).map_err(CommitError::Refused)?;
+        change.settle(plan).map_err(CommitError::Refused)?;
+        self.defer(plan, change);
+        Ok(())
+    }
+
+    /// Queues a change that is already in force in `plan`.
+    pub(super) fn defer(&self, plan: &Plan, change: Change) {
+        let (change, base) = self.stored_form(plan, change);
+        self.shared.deferred.send_modify(|queue| queue.push_back(DeferredChange { change, base }));
+    }
+
+    /// Waits until the deferred changes are committed, so that a later change cannot overtake them.
+    pub(super) async fn wait_for_deferred(&self, deadline: Instant) -> Result<(), CommitError> {
+        let mut queue = self.shared.deferred.subscribe();
+        match tokio::time::timeout_at(deadline.into(), queue.wait_for(|queue| queue.is_empty())).await {
+            Ok(_) => Ok(()),
+            Err(_) => Err(CommitError::NotCommitted("earlier changes are waiting for a quorum".to_owned())),
+        }
+    }
+
+    /// Applies the deferred changes that a newly loaded configuration has neither inherited nor overridden.
+    pub(super) fn restore_deferred(&self, plan: &Plan) {
+        let queue = self.shared.deferred.borrow().clone();
+        for DeferredChange { change, base } in queue {
+            if !change.is_inherited(plan) && !change.is_transient(plan) && change.matches_base(plan, base) {
+                // A change fails if the configuration no longer has its object.
+                let _ = change.settle(plan);
+            }
+        }
+    }
+}
+
+/// Commits the deferred changes in order, whenever there is a quorum. Never returns.
+pub(super) async fn commit_deferred(node: &Node, shared: &SharedState) {
+    let mut queue = shared.deferred.subscribe();
+    let mut max_length = MAX_BATCH_LENGTH;
+    loop {
+        let changes: Vec<_> = queue.borrow_and_update().iter().take(max_length).cloned().collect();
+        let Some((first, rest)) = changes.split_first() else {
+            max_length = MAX_BATCH_LENGTH;
+            // This cannot fail, because `shared` owns the sender.
+            let _ = queue.changed().await;
+            continue;
+        };
+
+        // The node's own audit log has the real requester of each change.
+        let by = Requester { socket: "a socket".to_owned(), peer: "without a quorum".to_owned() };
+        let pending = shared.waiting.register();
+        let decision = Decision::Batch(Box::new(Batch {
+            first: shared.proposal(&pending, first.change.clone(), first.base, &by),
+            rest: rest.iter().map(|deferred| (deferred.change.clone(), deferred.base)).collect(),
+        }));
+        let outcome = if !fits_in_entry(&decision) {
+            Outcome::Refused("It is too large.".to_owned())
+        } else if let Ok((_, outcome)) = node.commit(decision, now() + COMMIT_TIMEOUT).await {
+            outcome
+        } else {
+            // Changes are idempotent, so they can be repeated even if the outcome is unknown.
+            sleep(RETRY_INTERVAL).await;
+            continue;
+        };
+
+        if let Outcome::Refused(reason) = outcome {
+            if !rest.is_empty() {
+                max_length = changes.len() / 2;
+                continue;
+            }
+            let text = format!("a change stays on this node only: {}. {reason}", describe(&first.change));
+            shared.events.record(Severity::Warning, text);
+        }
+        shared.deferred.send_modify(|queue| drop(queue.drain(..changes.len())));
+    }
+}
