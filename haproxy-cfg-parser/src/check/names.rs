@@ -318,7 +318,7 @@ fn word_after<'w>(words: &'w [ByteString], key: &str) -> Option<&'w str> {
 
 /// Returns the value of the rule's argument `key`, e.g. 0 for `id` in `capture ... id 0`.
 fn keyed_arg<'r>(rule: &'r Rule, key: &str) -> Option<&'r ActionArg> {
-    rule.action.args.iter().find_map(|arg| arg.keyed(key))
+    ActionArg::find(&rule.action.args, key)
 }
 
 /// Checks that the slots referenced by `capture ... id` rules are declared.

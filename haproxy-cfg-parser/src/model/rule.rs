@@ -147,6 +147,11 @@ impl ActionArg {
             _ => None,
         }
     }
+
+    /// Returns the value of the argument named `key`. As in HAProxy, a repetition replaces the earlier value.
+    pub fn find<'a>(args: &'a [Self], key: &str) -> Option<&'a Self> {
+        args.iter().rev().find_map(|arg| arg.keyed(key))
+    }
 }
 
 /// A `use_backend` line.

@@ -106,7 +106,7 @@ pub(crate) fn http_error(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         return;
     }
 
-    let keyed = |key| reply.iter().find_map(|arg| arg.keyed(key));
+    let keyed = |key| ActionArg::find(&reply, key);
     let Some(ActionArg::Int(code)) = keyed("status") else { return };
     let known = u16::try_from(*code).ok().filter(|status| STATUSES.contains(status));
     let Some(status) = known else {

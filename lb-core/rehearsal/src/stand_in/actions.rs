@@ -42,9 +42,7 @@ pub(super) fn wrap_action(rule: &Rule, kind: Kind, real: &mut dyn FnMut() -> Bui
 pub(crate) fn is_guard(name: &str, args: &[ActionArg]) -> bool {
     REFUSING_ACTIONS.contains(&name)
         || name == "return"
-            && args
-                .iter()
-                .any(|arg| matches!(arg.keyed("status"), Some(ActionArg::Int(401 | 403 | 404 | 429))))
+            && matches!(ActionArg::find(args, "status"), Some(ActionArg::Int(401 | 403 | 404 | 429)))
 }
 
 /// Selects the replacement for an action. `real` compiles the actual action, and is not called if that must not run.

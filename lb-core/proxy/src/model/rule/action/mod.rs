@@ -164,9 +164,9 @@ impl<'b> ActionBuilder<'b, '_> {
         }
     }
 
-    /// Returns the value of a keyword argument.
+    /// Returns the value of a keyword argument, the last one if it is repeated.
     pub fn keyed(&self, key: &str) -> Option<&'b ActionArg> {
-        self.args.iter().find_map(|arg| arg.keyed(key))
+        ActionArg::find(self.args, key)
     }
 
     /// Returns the value of a keyword argument as a number.
