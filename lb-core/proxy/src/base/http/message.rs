@@ -78,8 +78,8 @@ impl Message {
         }
         message.reason = head.reason.unwrap_or_default().as_bytes().into();
 
-        let rest = bytes.get(end..).unwrap_or_default();
-        let mut length = None;
+        let rest = if allows_body(message.status) { bytes.get(end..).unwrap_or_default() } else { &[] };
+        let mut length: Option<usize> = None;
         for header in head.headers.iter() {
             let key = HeaderKey::new(header.name.as_bytes());
             match key.name() {
@@ -93,27 +93,27 @@ impl Message {
                     let parsed =
                         std::str::from_utf8(header.value).ok().and_then(|text| text.trim().parse().ok());
                     length = Some(parsed.ok_or("the Content-Length is not a number")?);
+                    // An edit may have made the page longer than its header announces.
+                    message.headers.push((key, rest.len().to_string().into_bytes()));
+                    continue;
                 }
                 _ => {}
             }
             message.headers.push((key, header.value.to_vec()));
         }
 
-        match length {
-            Some(length) if length > rest.len() => Err(format!(
+        if let Some(length) = length
+            && length > rest.len()
+            && allows_body(message.status)
+        {
+            return Err(format!(
                 "the Content-Length is {length}, but only {} bytes follow the headers",
                 rest.len()
-            )),
-            Some(length) => {
-                message.body = Bytes::copy_from_slice(rest.get(..length).unwrap_or_default());
-                Ok(message)
-            }
-            // Without `Content-Length`, the body is delimited by closing the connection.
-            None => {
-                message.body = Bytes::copy_from_slice(rest);
-                Ok(message)
-            }
+            ));
         }
+        // Without `Content-Length`, the body is delimited by closing the connection.
+        message.body = Bytes::copy_from_slice(rest);
+        Ok(message)
     }
 
     /// Overwrites `response` with this message's status line, headers and framing.

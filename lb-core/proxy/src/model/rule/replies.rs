@@ -206,4 +206,11 @@ mod tests {
         assert!(Message::parse(503, b"HTTP/1.0 503 x\r\nContent-Length: 9\r\n\r\nbye").is_err());
         assert!(Message::parse(503, b"nonsense").is_err());
     }
+
+    #[test]
+    fn a_page_that_has_outgrown_its_content_length_is_sent_whole() {
+        let message = Message::parse(503, b"HTTP/1.1 503 x\r\nContent-Length: 2\r\n\r\nbye\n").unwrap();
+        assert_eq!(&message.body[..], b"bye\n");
+        assert_eq!(message.headers[0].1, b"4");
+    }
 }
