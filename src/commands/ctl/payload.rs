@@ -17,16 +17,21 @@ pub(super) fn read(name: &str, line: &str) -> Result<String, String> {
     match command[..] {
         ["add", "acl", ..] => Ok(patterns(name, &input::read(name, list::decode)?)),
         ["add", "map", ..] => Ok(map_entries(name, &input::read(name, list::decode)?)),
-        [_, "ssl", ..] => {
-            let result = input::read(name, |file| Ok(text(file)))?;
-            result.map_err(|error| format!("{name}: {error}. {CONVERT_DER}"))
-        }
+        [_, "ssl", "cert" | "ca-file" | "crl-file", ..] => pem(name),
         _ => input::read(name, text),
     }
 }
 
 fn text(file: &[u8]) -> Result<String, TextError> {
     Ok(raw::text(&file::text(file)?).into_owned())
+}
+
+fn pem(name: &str) -> Result<String, String> {
+    let decode = |bytes: &[u8]| file::verbatim_text(bytes).map(|text| raw::text(text).into_owned());
+    input::read(name, |bytes| Ok(decode(bytes)))?.map_err(|error| match error {
+        TextError::Nul { .. } => format!("{name}: {error}. {CONVERT_DER}"),
+        _ => format!("{name}: {error}."),
+    })
 }
 
 /// Returns the patterns of an ACL file. The runtime API would take its comments for patterns too.

@@ -97,6 +97,15 @@ fn a_payload_is_read_as_a_list() {
 }
 
 #[test]
+fn a_pem_payload_in_utf16_is_refused() {
+    let site = Site::new();
+    let [utf16, ..] = marked("-----BEGIN CERTIFICATE-----\n");
+    site.write("new.pem", utf16);
+    let result = lb(&site, &["ctl", "--socket", "admin.sock", "--payload", "new.pem", "set ssl cert a.pem"]);
+    assert!(result.unwrap_err().contains("new.pem: the file is in UTF-16"));
+}
+
+#[test]
 fn a_push_keeps_bytes_that_are_not_utf8() {
     let site = Site::running(&format!(
         "global

@@ -76,7 +76,11 @@ fn read_parts(parts: &[PathBuf]) -> Result<Vec<u8>, String> {
         if !content.is_empty() && !content.ends_with(b"\n") {
             content.push(b'\n');
         }
-        content.extend(raw::list::decode_bytes(&bytes).map_err(|error| failed(error.into()))?);
+        let text = raw::list::decode_bytes(&bytes).map_err(|error| failed(error.into()))?;
+        if is_pem(&text) {
+            file::verbatim_text(&bytes).map_err(|error| failed(error.into()))?;
+        }
+        content.extend(text);
     }
     Ok(content)
 }
@@ -137,5 +141,9 @@ mod tests {
             },
         );
         assert_eq!(read_parts(&parts).unwrap(), b"a\nb\nc\n");
+
+        let pem: Vec<u8> = "\u{feff}-----BEGIN X-----\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(&parts[0], pem).unwrap();
+        assert!(read_parts(&parts).unwrap_err().contains("in UTF-16"));
     }
 }
