@@ -2,12 +2,12 @@
 
 use super::address::unix_path;
 use crate::cli::{self, Action, Options};
-use crate::sys::file_id;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-/// A process of this program that runs the proxy.
+/// A process with the command line of a proxy. After an upgrade, its binary differs from this one and may be anywhere, so
+/// only the response on a master socket identifies it.
 pub(super) struct RunningProxy {
     /// The directory of the process in `/proc`.
     directory: PathBuf,
@@ -15,17 +15,10 @@ pub(super) struct RunningProxy {
 }
 
 impl RunningProxy {
-    /// Returns `None` if process `pid` is another program or belongs to another user.
+    /// Returns `None` if process `pid` has another kind of command line, or belongs to another user.
     pub(super) fn find(pid: i32) -> Option<Self> {
         let directory = PathBuf::from(format!("/proc/{pid}"));
         if fs::metadata(&directory).ok()?.uid() != nix::unistd::geteuid().as_raw() {
-            return None;
-        }
-
-        // After an upgrade, the master still runs the binary that was replaced.
-        let replaced = format!("{} (deleted)", std::env::current_exe().ok()?.display());
-        let was_replaced = fs::read_link(directory.join("exe")).ok()? == Path::new(&replaced);
-        if !was_replaced && !is_shared(&directory, "exe") {
             return None;
         }
 
@@ -43,7 +36,18 @@ impl RunningProxy {
     }
 }
 
-/// Returns whether the link `name` in a process's `directory` leads to the same object as that of this process.
-fn is_shared(directory: &Path, name: &str) -> bool {
-    file_id(&directory.join(name)) == file_id(&Path::new("/proc/self").join(name))
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use lb_harness::wait;
+    use std::process::{Command, Stdio};
+
+    #[test]
+    fn the_process_may_run_another_binary() {
+        // These are valid arguments of lb too. The program ends with its input.
+        let mut other = Command::new("sed").args(["-f", "/dev/null"]).stdin(Stdio::piped()).spawn().unwrap();
+        wait::until("the process is found", || RunningProxy::find(other.id().cast_signed()).is_some());
+        other.wait().unwrap();
+    }
 }
