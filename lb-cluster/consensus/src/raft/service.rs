@@ -178,7 +178,7 @@ impl Service {
         request: &[u8],
     ) -> Result<Vec<u8>, RequestError> {
         if self.caller.refused.contains(&peer.name) {
-            return Err(RequestError::SenderTooOld);
+            return self.refuse_old_sender(peer, request);
         }
         let Envelope { to, request } = decode(request)?;
         if let Some(expected) = to
@@ -200,6 +200,20 @@ impl Service {
 
         let response = self.dispatch(peer, request).await?;
         Ok(encode(&response)?)
+    }
+
+    /// Refuses a request from a node that is too old. Such a node blames a refusal on this node's version, so one that
+    /// wants to join receives the reason as a result, which it logs.
+    fn refuse_old_sender(&self, peer: &Member, request: &[u8]) -> Result<Vec<u8>, RequestError> {
+        let error = RequestError::SenderTooOld;
+        let seats = Status::from_metrics(&self.raft.metrics().borrow_watched()).seats;
+        let is_member = seats.iter().any(|seat| seat.member.name == peer.name);
+        match decode(request) {
+            Ok(Envelope { request: Request::Manage(_), .. }) if !is_member => {
+                Ok(encode(&Response::Managed(Err(error.to_string())))?)
+            }
+            _ => Err(error),
+        }
     }
 
     async fn dispatch(&self, peer: &Member, request: Request) -> Result<Response, RequestError> {
