@@ -199,6 +199,7 @@ impl Overview {
             observer.routes().iter().any(|(ip, _)| overview.vips.iter().all(|vip| vip.address != *ip));
         overview.demote_standby_outages(&mut traffic, has_anycast);
         let mut all = [outages, overview.warnings(observer, report), traffic].concat();
+        lead_with_refusals(&mut all, &report.node);
         // The members refuse a removed node's queries, so they would all be reported as down.
         if report.removed {
             let text = format!(
@@ -493,6 +494,19 @@ impl Node {
     }
 }
 
+/// Puts the peers that `node` refuses for their version first, if it has no quorum. The other problems follow from
+/// that, and their remedies do not help.
+fn lead_with_refusals(problems: &mut [Problem], node: &str) {
+    let is_own = |problem: &Problem, code: &str| problem.code == code && problem.object == node;
+    if !problems.iter().any(|problem| is_own(problem, codes::NO_QUORUM.name)) {
+        return;
+    }
+    for problem in problems.iter_mut().filter(|problem| is_own(problem, codes::TOO_OLD.name)) {
+        problem.severity = State::Critical;
+    }
+    problems.sort_by_key(|problem| !is_own(problem, codes::TOO_OLD.name));
+}
+
 /// Returns whether a compared `section` is a proxy, as opposed to a list, a VIP or an `@local` change.
 fn is_proxy(section: &str) -> bool {
     matches!(section.split_once(' '), Some(("frontend" | "backend" | "listen", _)))
@@ -592,6 +606,18 @@ mod tests {
             report: None,
             findings: Findings::default(),
         }
+    }
+
+    #[test]
+    fn a_refusal_that_costs_the_quorum_comes_first() {
+        let refusal = Problem::warning(codes::TOO_OLD, "lb1", String::new());
+        let mut problems = [Problem::critical(codes::NO_QUORUM, "lb1", String::new()), refusal.clone()];
+        lead_with_refusals(&mut problems, "lb1");
+        assert!(problems[0].code == refusal.code && problems[0].severity == State::Critical);
+
+        let mut problems = [refusal];
+        lead_with_refusals(&mut problems, "lb1");
+        assert!(problems[0].severity == State::Warning);
     }
 
     #[test]
