@@ -6,6 +6,7 @@
 use super::protocol::Message;
 use crate::sys::reason;
 use crate::sys::signals::{Signals, wait};
+use lb_proxy::base::operation;
 use lb_wire::channel::{self, Channel};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
@@ -35,6 +36,9 @@ pub(crate) struct Envelope {
     pub(crate) id: RequestId,
     is_reply: bool,
     pub(crate) message: Message,
+    /// The version of the push that has caused a request, for the log. Processes of 0.7 send none and ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) push: Option<u64>,
     #[serde(skip)]
     pub(crate) fds: Vec<OwnedFd>,
 }
@@ -66,12 +70,12 @@ impl Control {
         static SERIAL: AtomicU32 = AtomicU32::new(0);
         let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
         let id = (std::process::id(), serial);
-        self.write(&Envelope { id, is_reply: false, message, fds })?;
+        self.write(&Envelope { id, is_reply: false, message, push: operation::push_version(), fds })?;
         Ok(id)
     }
 
     pub(crate) fn reply(&self, id: RequestId, message: Message, fds: Vec<OwnedFd>) -> io::Result<()> {
-        self.write(&Envelope { id, is_reply: true, message, fds })
+        self.write(&Envelope { id, is_reply: true, message, push: None, fds })
     }
 
     /// Sends a request and waits for its reply. Late replies to earlier requests are discarded.

@@ -252,6 +252,7 @@ impl Monitor<'_> {
     /// Performs the reloads that successors request after a push.
     fn serve_successors(&mut self) {
         while let Some((request, sender)) = self.take_reload_request() {
+            let _push = request.push.map(|version| operation::push(version).entered());
             // The kind passed here has no effect: the successor reads the files itself, and has selected the kind
             // already.
             let ReloadOutcome { success, logs } = ConfigHost::reload(self, &LoadKind::Full);

@@ -153,6 +153,21 @@ fn lines_of_a_push_have_its_version() {
 }
 
 #[test]
+#[ignore = "runs with ./tests/run --all"]
+fn lines_of_a_push_that_replaces_the_worker_have_its_version() {
+    let fleet = Fleet::start(&["-W"]);
+    // The second push reaches the master through the monitor that the first has started.
+    for (version, threads) in [(1, "nbthread 2"), (2, "nbthread 1")] {
+        fleet.push_ok(0, &fleet.config("two", "").replace("nbthread 1", threads), "--watch 1");
+        for index in members() {
+            for line in ["because 'nbthread' has changed.", "loaded the configuration pushed via lb1."] {
+                fleet.wait_for_log(index, &format!("{line} [push version={version}]"));
+            }
+        }
+    }
+}
+
+#[test]
 fn push_applies_to_all_nodes_or_none() {
     let fleet = Fleet::start(&[]);
     let all = if layout::is_pair() { "lb1 and lb2" } else { "lb1, lb2 and lb3" };

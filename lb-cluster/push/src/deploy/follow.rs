@@ -120,8 +120,25 @@ async fn rejoin_or_restore(node: &Node, files: &Files, view: watch::Receiver<Opt
     // After a crash, only the stored log shows that the installed version was still on trial.
     let on_trial = || files.register().trial.map(|trial| trial.version.number);
     if let Some(number) = restarted_for.or_else(on_trial) {
-        await_rejoin(node, files, view, number).instrument(operation::push(number)).await;
+        let span = operation::push(number);
+        if restarted_for.is_some() {
+            span.in_scope(|| report_inherited_load(files, number));
+        }
+        await_rejoin(node, files, view, number).instrument(span).await;
     }
+}
+
+/// Logs that version `number` runs. The worker that has installed it was replaced before it could do so.
+fn report_inherited_load(files: &Files, number: u64) {
+    let register = files.register();
+    let mut versions = register.trial.map(|trial| trial.version).into_iter().chain(register.kept);
+    if let Some(version) = versions.find(|version| version.number == number) {
+        files.0.events.record(Severity::Notice, loaded_message(&version));
+    }
+}
+
+fn loaded_message(version: &Version) -> String {
+    format!("loaded the configuration pushed via {}.", version.asked)
 }
 
 /// Performs [`rejoin_or_restore`] if version `number` is installed.
@@ -340,8 +357,7 @@ impl Follower<'_> {
                 if let Some(trial) = self.trial_of(number) {
                     files.watch_traffic(&trial);
                 }
-                let text = format!("loaded the configuration pushed via {}.", version.asked);
-                self.log_once(Severity::Notice, text);
+                self.log_once(Severity::Notice, loaded_message(version));
             }
             Err(failure) => {
                 let text = format!(

@@ -16,6 +16,7 @@ use tracing_subscriber::registry::LookupSpan;
 /// The target of the spans. They have the highest level, so that enabling them enables no span on the request path.
 const TARGET: &str = module_path!();
 const RELOAD: &str = "reload";
+const PUSH: &str = "push";
 
 /// Returns the span of a reload that this process begins. Reloads are numbered from 1, including those that fail.
 pub fn next_reload() -> Span {
@@ -30,7 +31,7 @@ pub fn reload(number: u64) -> Span {
 
 /// Returns the span for installing, trying or rolling back a configuration version.
 pub fn push(version: u64) -> Span {
-    error_span!("push", version)
+    error_span!(PUSH, version)
 }
 
 /// Returns the span of the election in a Raft term, and of the lease that its winner obtains.
@@ -45,7 +46,16 @@ pub fn handover(term: u64) -> Span {
 
 /// Returns the number of the reload whose span this thread is in.
 pub fn reload_number() -> Option<u64> {
-    current().into_iter().find(|operation| operation.name == RELOAD).map(|operation| operation.value)
+    value_of(RELOAD)
+}
+
+/// Returns the version of the push whose span this thread is in.
+pub fn push_version() -> Option<u64> {
+    value_of(PUSH)
+}
+
+fn value_of(name: &str) -> Option<u64> {
+    current().into_iter().find(|operation| operation.name == name).map(|operation| operation.value)
 }
 
 /// Appends a label such as `[push version=3]` to the first line of `text`, for each span that this thread is in.
