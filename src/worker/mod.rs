@@ -383,11 +383,6 @@ impl Worker<'_> {
     fn on_signal(&mut self, signal: Signal) {
         let engine = self.engine;
         let messages = self.messages;
-        let warn_all = |lines: Vec<String>| {
-            for line in lines {
-                messages.warning(&line);
-            }
-        };
         let is_running = matches!(self.stopping, Stopping::No);
 
         match signal {
@@ -399,7 +394,7 @@ impl Worker<'_> {
                 if let Some(cluster) = self.cluster.as_ref() {
                     cluster.retire();
                 }
-                warn_all(report::stopped(&engine.plan()));
+                report::stopped(&engine.plan(), messages);
             }
             Signal::SIGINT | Signal::SIGTERM => {
                 // Dropping the cluster node hands its VIPs over to another node.
@@ -414,18 +409,18 @@ impl Worker<'_> {
                 if let Some(cluster) = self.cluster.as_ref() {
                     cluster.retire();
                 }
-                warn_all(report::stopped(&engine.plan()));
+                report::stopped(&engine.plan(), messages);
             }
             Signal::SIGUSR2 if self.monitor.is_none() => {
                 self.reload_for_operator();
             }
-            Signal::SIGHUP => warn_all(report::servers(&engine.plan())),
+            Signal::SIGHUP => report::servers(&engine.plan(), messages),
             Signal::SIGTTOU => {
-                warn_all(report::paused(&engine.plan()));
+                report::paused(&engine.plan(), messages);
                 engine.pause();
             }
             Signal::SIGTTIN => {
-                warn_all(report::resumed(&engine.plan()));
+                report::resumed(&engine.plan(), messages);
                 engine.resume();
             }
             _ => {}
@@ -568,10 +563,7 @@ impl Stopping {
         match self {
             Self::Hard(_) => true,
             _ => {
-                messages.warning("soft-stop running for too long, performing a hard-stop.");
-                for line in report::hard_stopped(&engine.plan()) {
-                    messages.warning(&line);
-                }
+                report::hard_stopped(&engine.plan(), messages);
                 *self = Self::Hard(Instant::now() + HARD_STOP_TIMEOUT);
                 engine.stop();
                 false

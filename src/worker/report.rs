@@ -1,7 +1,9 @@
-//! Proxy and server status messages that a running process prints in response to signals, in
-//! HAProxy's wording.
+//! Proxy and server status messages with which a running process responds to signals. As in HAProxy, they go to the
+//! standard error and to the `log` targets.
 
+use crate::cli::message::Messages;
 use lb_proxy::compile::Plan;
+use lb_proxy::model::log::{LEVEL_NOTICE, LEVEL_WARNING, process_logger};
 use lb_proxy::model::proxy::{Backend, Frontend, ProxyStats};
 use lb_proxy::model::server::Server;
 use std::collections::BTreeMap;
@@ -52,6 +54,23 @@ impl Section<'_> {
     fn back_stats(&self) -> Option<&ProxyStats> {
         self.back.as_ref().map(|back| &*back.stats)
     }
+
+    /// Sends `text` to the section's `log` targets.
+    fn log(&self, level: u8, text: &str) {
+        let logger = match self.front {
+            Some(front) => front.log.logger.as_ref(),
+            None => self.back.as_ref().and_then(|back| back.logger.as_ref()),
+        };
+        if let Some(logger) = logger {
+            logger.send(level, text.as_bytes());
+        }
+    }
+
+    /// Prints `text` as a warning, and logs it at the syslog `level`.
+    fn report(&self, level: u8, text: &str, messages: &Messages) {
+        messages.warning(text);
+        self.log(level, text);
+    }
 }
 
 fn total_sessions(stats: Option<&ProxyStats>) -> u64 {
@@ -62,75 +81,83 @@ fn current_sessions(stats: Option<&ProxyStats>) -> u32 {
     stats.map_or(0, |stats| stats.current.load(Relaxed))
 }
 
-/// Returns the soft-stop messages (SIGUSR1), starting with the proxies that have listeners.
-pub(super) fn stopped(plan: &Plan) -> Vec<String> {
+/// Reports a soft stop (SIGUSR1), starting with the proxies that have listeners.
+pub(super) fn stopped(plan: &Plan, messages: &Messages) {
     let sections = sections(plan);
     let (listening, others): (Vec<_>, Vec<_>) = sections.values().partition(|section| section.listens());
-    let lines = listening.into_iter().chain(others).map(|section| {
+    for section in listening.into_iter().chain(others) {
         let front = total_sessions(section.front_stats());
         let back = total_sessions(section.back_stats());
-        format!("Proxy {} stopped (cumulated conns: FE: {front}, BE: {back}).", section.name())
-    });
-    lines.collect()
+        let text = format!("Proxy {} stopped (cumulated conns: FE: {front}, BE: {back}).", section.name());
+        section.report(LEVEL_WARNING, &text, messages);
+    }
 }
 
-/// Returns a message for each proxy that still has connections when the soft stop times out.
-pub(super) fn hard_stopped(plan: &Plan) -> Vec<String> {
-    let sections = sections(plan);
-    let remaining =
-        sections.values().map(|section| (section.name(), current_sessions(section.front_stats())));
-    remaining
-        .filter(|&(_, count)| count > 0)
-        .map(|(name, count)| format!("Proxy {name} hard-stopped ({count} remaining conns will be closed)."))
-        .collect()
-}
+/// Reports that the soft stop has timed out, and each proxy that still has connections.
+pub(super) fn hard_stopped(plan: &Plan, messages: &Messages) {
+    let text = "soft-stop running for too long, performing a hard-stop.";
+    messages.warning(text);
+    if let Some(logger) = process_logger(plan) {
+        logger.send(LEVEL_WARNING, text.as_bytes());
+    }
 
-/// Returns the messages for pausing the listeners (SIGTTOU).
-pub(super) fn paused(plan: &Plan) -> Vec<String> {
-    listener_messages(plan, "Paused")
-}
-
-/// Returns the messages for resuming the listeners (SIGTTIN).
-pub(super) fn resumed(plan: &Plan) -> Vec<String> {
-    listener_messages(plan, "Resumed")
-}
-
-fn listener_messages(plan: &Plan, verb: &str) -> Vec<String> {
-    let sections = sections(plan);
-    let listening = sections.values().filter(|section| section.listens());
-    listening.map(|section| format!("{verb} {} {}.", section.kind(), section.name())).collect()
-}
-
-/// Returns the dump of server states that SIGHUP prints.
-pub(super) fn servers(plan: &Plan) -> Vec<String> {
-    let mut lines = vec!["SIGHUP received, dumping servers states.".to_owned()];
     for section in sections(plan).values() {
+        let count = current_sessions(section.front_stats());
+        if count > 0 {
+            let text =
+                format!("Proxy {} hard-stopped ({count} remaining conns will be closed).", section.name());
+            section.report(LEVEL_WARNING, &text, messages);
+        }
+    }
+}
+
+/// Reports that the listeners pause (SIGTTOU).
+pub(super) fn paused(plan: &Plan, messages: &Messages) {
+    report_listeners(plan, "Paused", messages);
+}
+
+/// Reports that the listeners resume (SIGTTIN).
+pub(super) fn resumed(plan: &Plan, messages: &Messages) {
+    report_listeners(plan, "Resumed", messages);
+}
+
+fn report_listeners(plan: &Plan, verb: &str, messages: &Messages) {
+    for section in sections(plan).values().filter(|section| section.listens()) {
+        section.report(LEVEL_WARNING, &format!("{verb} {} {}.", section.kind(), section.name()), messages);
+    }
+}
+
+/// Reports the states of all servers (SIGHUP).
+pub(super) fn servers(plan: &Plan, messages: &Messages) {
+    messages.warning("SIGHUP received, dumping servers states.");
+    for section in sections(plan).values() {
+        let name = section.name();
+        section.log(LEVEL_NOTICE, &format!("SIGHUP received, dumping servers states for proxy {name}."));
         let servers = section.back.as_ref().map(|back| Vec::clone(&back.servers.load())).unwrap_or_default();
-        lines.extend(servers.iter().map(|server| {
-            format!(
-                "SIGHUP: Server {}/{} is {}. Conn: {} act, {} pend, {} tot.",
-                section.name(),
+        for server in &servers {
+            let text = format!(
+                "SIGHUP: Server {name}/{} is {}. Conn: {} act, {} pend, {} tot.",
                 server.name,
                 if server.up() { "UP" } else { "DOWN" },
                 server.served.load(Relaxed),
                 server.queued.load(Relaxed),
                 server.counters.sum(|counters| counters.sess_tot.get()),
-            )
-        }));
+            );
+            section.report(LEVEL_NOTICE, &text, messages);
+        }
 
         let unassigned = section.back_stats().map_or(0, |stats| stats.queued.load(Relaxed));
         let pending: u32 = servers.iter().map(|server| server.queued.load(Relaxed)).sum::<u32>() + unassigned;
-        lines.push(format!(
-            "SIGHUP: Proxy {} {} Conn: act(FE+BE): {}+{}, {pending} pend ({unassigned} unass), tot(FE+BE): {}+{}.",
-            section.name(),
+        let text = format!(
+            "SIGHUP: Proxy {name} {} Conn: act(FE+BE): {}+{}, {pending} pend ({unassigned} unass), tot(FE+BE): {}+{}.",
             availability(&servers),
             current_sessions(section.front_stats()),
             current_sessions(section.back_stats()),
             total_sessions(section.front_stats()),
             total_sessions(section.back_stats()),
-        ));
+        );
+        section.report(LEVEL_NOTICE, &text, messages);
     }
-    lines
 }
 
 fn availability(servers: &[Arc<Server>]) -> String {

@@ -82,17 +82,27 @@ fn hard_stop_after_bounds_the_drain() {
     for mode in ["-db", "-W"] {
         let sandbox = Sandbox::new();
         let server = TcpListener::bind((sandbox.front.ip(), 0)).unwrap();
-        let config = sandbox.forwarding_config(" hard-stop-after 300ms", server.local_addr().unwrap());
+        let global = " hard-stop-after 300ms\n log stderr format short daemon";
+        let config = sandbox.forwarding_config(global, server.local_addr().unwrap());
+        let text = std::fs::read_to_string(&config).unwrap();
+        sandbox.write("lb.cfg", &text.replace("defaults\n", "defaults\n log global\n"));
         let mut running = sandbox.start([mode, "-f", config.to_str().unwrap()]);
         let (client, _served) = request(&sandbox, &server);
         running.signal(Signal::SIGUSR1);
         let end = running.wait();
         assert_eq!(end, Exit::Code(0), "{mode}");
         let stderr = running.output(end).stderr;
-        assert!(
-            stderr.contains("soft-stop running for too long, performing a hard-stop.\n"),
-            "{mode}: {stderr}"
-        );
+        for line in [
+            "Proxy f stopped (cumulated conns: ",
+            "Proxy b stopped (cumulated conns: ",
+            "soft-stop running for too long, performing a hard-stop.\n",
+            "Proxy f hard-stopped (",
+        ] {
+            // Each line is both a warning and a log message.
+            for prefix in [" : ", "<4>"] {
+                assert!(stderr.contains(&format!("{prefix}{line}")), "{mode}: {stderr}");
+            }
+        }
         drop(client);
     }
 }

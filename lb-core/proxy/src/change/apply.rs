@@ -5,6 +5,7 @@ use super::{Applied, Change, PatternEdit, find, find_list};
 use crate::base::lease::FrontendState;
 use crate::base::pattern::Versions;
 use crate::compile;
+use crate::model::log::LEVEL_WARNING;
 use crate::model::plan::Plan;
 use crate::model::proxy::{Backend, Frontend};
 use crate::model::sample::VarKey;
@@ -211,6 +212,9 @@ fn set_frontend_state(plan: &Plan, frontend: &Frontend, state: FrontendState) {
         }
     };
     process::report(Severity::Warning, &text);
+    if let Some(logger) = &frontend.log.logger {
+        logger.send(LEVEL_WARNING, text.as_bytes());
+    }
 }
 
 /// Changes a server's address, and ends any maintenance state caused by a failed DNS resolution.
