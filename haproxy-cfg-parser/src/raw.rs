@@ -9,6 +9,9 @@ pub(crate) mod invisible;
 pub mod list;
 
 use std::borrow::Cow;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
 
 /// The private-use code point that stands for the invalid byte 0x80. Higher bytes follow in order, up to
 /// U+10FFFF for 0xFF.
@@ -58,6 +61,16 @@ pub fn bytes(text: &str) -> Cow<'_, [u8]> {
         }
     }
     Cow::Owned(bytes)
+}
+
+/// Encodes a path, an argument or an environment variable; [`path`] is the inverse.
+pub fn os_text(value: impl AsRef<OsStr>) -> String {
+    text(value.as_ref().as_encoded_bytes()).into_owned()
+}
+
+/// Returns the path that an encoded string names.
+pub fn path(text: &str) -> PathBuf {
+    OsString::from_vec(bytes(text).into_owned()).into()
 }
 
 /// Strips the UTF-8 byte-order mark that some editors write at the start of a file.

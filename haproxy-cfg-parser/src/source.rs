@@ -1,15 +1,14 @@
 //! Loads the configuration files and directories given with `-f`.
 
-use crate::World;
+use crate::{World, raw};
 use std::fmt;
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
 /// A configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
-    /// File name shown in diagnostics.
+    /// File name shown in diagnostics, encoded by [`raw`].
     pub name: Arc<str>,
     /// The content. Not necessarily UTF-8.
     pub bytes: Vec<u8>,
@@ -54,15 +53,16 @@ pub fn load<P: AsRef<str>>(paths: &[P], world: &dyn World) -> Result<Vec<Source>
     let mut sources = Vec::new();
     for path in paths {
         let path = path.as_ref();
-        if !world.is_dir(Path::new(path)) {
+        if !world.is_dir(&raw::path(path)) {
             sources.push(load_file(path, world)?);
             continue;
         }
 
-        let mut names =
-            world.list_dir(Path::new(path)).map_err(|reason| LoadError { path: path.to_owned(), reason })?;
+        let mut names = world
+            .list_dir(&raw::path(path))
+            .map_err(|reason| LoadError { path: raw::shown(path).into_owned(), reason })?;
         names.retain(|name| name.ends_with(".cfg") && !name.starts_with('.'));
-        names.sort();
+        names.sort_by_cached_key(|name| raw::path(name));
         for name in names {
             let file = format!("{}/{name}", path.trim_end_matches('/'));
             sources.push(load_file(&file, world)?);
@@ -72,8 +72,8 @@ pub fn load<P: AsRef<str>>(paths: &[P], world: &dyn World) -> Result<Vec<Source>
 }
 
 fn load_file(path: &str, world: &dyn World) -> Result<Source, LoadError> {
-    match world.read(Path::new(path)) {
+    match world.read(&raw::path(path)) {
         Ok(bytes) => Ok(Source::new(path, bytes)),
-        Err(reason) => Err(LoadError { path: path.to_owned(), reason }),
+        Err(reason) => Err(LoadError { path: raw::shown(path).into_owned(), reason }),
     }
 }

@@ -1,7 +1,6 @@
 //! The parser's interface to the host: environment variables, files, DNS and build features.
 
 use crate::raw;
-use std::ffi::OsStr;
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::Path;
@@ -51,7 +50,7 @@ pub trait World {
     fn open(&self, _path: &Path) -> io::Result<Option<std::fs::File>> {
         Ok(None)
     }
-    /// Returns the names of a directory's entries, unsorted.
+    /// Returns the names of a directory's entries, unsorted and encoded by [`raw`].
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>>;
     /// Returns true if the path is a directory.
     fn is_dir(&self, path: &Path) -> bool;
@@ -190,12 +189,7 @@ impl Default for SystemWorld {
 
 impl World for SystemWorld {
     fn env(&self) -> Vec<(String, String)> {
-        std::env::vars_os()
-            .map(|(name, value)| {
-                let text = |part: &OsStr| raw::text(part.as_encoded_bytes()).into_owned();
-                (text(&name), text(&value))
-            })
-            .collect()
+        std::env::vars_os().map(|(name, value)| (raw::os_text(name), raw::os_text(value))).collect()
     }
 
     fn feature(&self, name: &str) -> bool {
@@ -219,9 +213,7 @@ impl World for SystemWorld {
     }
 
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
-        std::fs::read_dir(path)?
-            .map(|entry| entry.map(|entry| entry.file_name().to_string_lossy().into_owned()))
-            .collect()
+        std::fs::read_dir(path)?.map(|entry| entry.map(|entry| raw::os_text(entry.file_name()))).collect()
     }
 
     fn is_dir(&self, path: &Path) -> bool {

@@ -2,7 +2,7 @@
 
 use super::cluster::host;
 use super::passphrase;
-use haproxy_cfg_parser::World;
+use haproxy_cfg_parser::{World, raw};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::io;
@@ -40,7 +40,7 @@ impl Fact {
         match self {
             Self::Network => host::network(),
             Self::KeptSection { file } => host::kept_section(file.as_ref()),
-            Self::Discovered { data_dir } => host::discovered(data_dir.as_ref()),
+            Self::Discovered { data_dir } => host::discovered(&raw::path(data_dir)),
             Self::Passphrase { program, args } => passphrase::run(program, args),
         }
     }

@@ -518,7 +518,7 @@ fn covers(address: &Address, ip: &IpAddr) -> bool {
 
 /// Sets the predefined `HAPROXY_*` environment variables (HAProxy manual, section 2.3).
 fn set_predefined_variables(options: &Options) -> io::Result<()> {
-    let files: Vec<_> = options.files.iter().map(|file| file.to_string_lossy()).collect();
+    let files: Vec<_> = options.files.iter().map(raw::os_text).collect();
     let host =
         || nix::unistd::gethostname().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let mut added = vec![
@@ -572,7 +572,7 @@ fn export_stats_sockets(config: &mut Config) {
 pub(crate) fn sources(options: &Options, world: &dyn World) -> Result<Vec<parser::Source>, LoadError> {
     let mut sources = Vec::new();
     for path in &options.files {
-        let name = path.to_string_lossy();
+        let name = raw::os_text(path);
         if world.is_dir(path) {
             let files = parser::load(&[name], world)
                 .map_err(|error| LoadError::OpenFile { path: error.path, source: error.reason })?;
@@ -581,7 +581,7 @@ pub(crate) fn sources(options: &Options, world: &dyn World) -> Result<Vec<parser
             // Each file is read only once, because it may be a pipe.
             let bytes =
                 world.read(path).map_err(|source| LoadError::OpenArgument { path: path.clone(), source })?;
-            sources.push(parser::Source::new(&*name, bytes));
+            sources.push(parser::Source::new(name, bytes));
         }
     }
     if sources.is_empty() { Err(LoadError::NoFiles) } else { Ok(sources) }

@@ -3,6 +3,7 @@
 //! For the configuration and all other files, it reuses the content of the previous load. An operator's unfinished
 //! edit therefore stays inactive, and the worker keeps all runtime changes (`Config::is_refresh`).
 
+use haproxy_cfg_parser::raw;
 use lb_push::disk::config_file::LoadedFile;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -44,7 +45,7 @@ impl LoadKind {
         if let Self::Refresh(refresh) = self
             && refresh.sources.iter().any(|path| path == directory)
         {
-            names.retain(|name| self.retained(&directory.join(name)).is_some());
+            names.retain(|name| self.retained(&directory.join(raw::path(name))).is_some());
         }
         names
     }

@@ -24,6 +24,7 @@ use crate::load::refresh::Refresh;
 use crate::load::restricted::Protected;
 use crate::load::{HostWorld, LoadKind, SavedFile, restricted};
 use haproxy_cfg_parser::model::Config;
+use haproxy_cfg_parser::raw;
 use haproxy_cfg_parser::setting::SharedConfig;
 use lb_proxy::base::operation;
 use lb_proxy::change::deploy::{Bundle, is_file_name};
@@ -86,7 +87,7 @@ impl ConfigWriter {
         let tree = Tree::new(path);
         let access = config.shared_config();
         let state_directory = match &config.cluster {
-            Some(cluster) => cluster.data_dir.clone().into(),
+            Some(cluster) => raw::path(&cluster.data_dir),
             None => tree.hidden("state"),
         };
         let file = (access != SharedConfig::Off).then(|| ConfigFile::new(path, &state_directory));
@@ -445,7 +446,7 @@ impl PushHandler for ConfigWriter {
         // A pipe cannot be read again.
         self.running_sources = Vec::new();
         if self.sources.iter().all(|path| path.is_file() || path.is_dir()) {
-            let paths: Vec<_> = self.sources.iter().map(|path| path.to_string_lossy()).collect();
+            let paths: Vec<_> = self.sources.iter().map(raw::os_text).collect();
             let sources = haproxy_cfg_parser::load(&paths, &haproxy_cfg_parser::SystemWorld::default())
                 .unwrap_or_default();
             self.running_sources =

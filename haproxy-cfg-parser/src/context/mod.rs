@@ -15,12 +15,11 @@ pub(crate) use edit::Edit;
 pub(crate) use report_phase::{FORMATS, ReportPhase};
 pub(crate) use words::Args;
 
-use crate::ByteString;
 use crate::diagnostic::{Diagnostic, DiagnosticKind, PARSING_PREFIX, Severity};
 use crate::environment::Environment;
 use crate::model::{Address, Class, Config, Host, Place, ProxyKind, Refusal, Word};
 use crate::value::Family;
-use crate::{Source, World, lex, value};
+use crate::{Source, World, lex, raw, value};
 use references::Reference;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -488,13 +487,12 @@ impl<'w> Cx<'w> {
 
     /// Reads a pattern list. Unlike [`Self::read`], this leaves the content out of the section's digest.
     pub(crate) fn read_list(&self, path: &str) -> std::io::Result<Vec<u8>> {
-        self.world
-            .read(&self.config.global.default_directory(&self.place).join(ByteString::from(path).as_path()))
+        self.world.read(&self.config.global.default_directory(&self.place).join(raw::path(path)))
     }
 
     /// Checks that a file can be read. It is read only once, because thousands of rules may share a map.
     pub(crate) fn check_readable(&self, path: &str) -> std::io::Result<()> {
-        let path = self.config.global.default_directory(&self.place).join(ByteString::from(path).as_path());
+        let path = self.config.global.default_directory(&self.place).join(raw::path(path));
         if !self.readable_files.borrow().contains(&path) {
             self.world.read(&path)?;
             self.readable_files.borrow_mut().insert(path);
@@ -506,11 +504,12 @@ impl<'w> Cx<'w> {
     /// resolved from the current line onwards.
     pub(crate) fn apply_default_path(&mut self) {
         let Some((mode, origin)) = &self.default_path else { return };
-        let config_directory = std::path::Path::new(&*self.place.file).parent().unwrap_or("".as_ref());
+        let file = raw::path(&self.place.file);
+        let config_directory = file.parent().unwrap_or("".as_ref());
         let directory = match mode.as_str() {
             "config" => config_directory.to_owned(),
             "parent" => config_directory.join(".."),
-            "origin" => origin.into(),
+            "origin" => raw::path(origin),
             _ => std::path::PathBuf::new(),
         };
         self.config.global.default_paths.push((self.place.clone(), directory));

@@ -4,7 +4,7 @@
 //! unreadable files get placeholders.
 
 use crate::absent::Placeholders;
-use haproxy_cfg_parser::{World, WorldWrapper};
+use haproxy_cfg_parser::{World, WorldWrapper, raw};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -69,7 +69,7 @@ impl WorldWrapper for OfflineWorld<'_> {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         match self.real.read(path) {
             Ok(content) => {
-                self.read.borrow_mut().insert(path.to_string_lossy().into(), content.clone());
+                self.read.borrow_mut().insert(raw::os_text(path), content.clone());
                 Ok(content)
             }
             Err(error) => self.placeholders.borrow_mut().stand_in(path).ok_or(error),

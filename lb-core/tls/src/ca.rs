@@ -6,7 +6,7 @@ use super::pair::reason;
 use super::parsed::{self, FileKind};
 use super::pem::{PemError, certificates, pem_text};
 use crate::{sys, system_cas};
-use haproxy_cfg_parser::World;
+use haproxy_cfg_parser::{World, raw};
 use openssl::error::ErrorStack;
 use openssl::stack::Stack;
 use openssl::x509::store::{X509Store, X509StoreBuilder};
@@ -80,8 +80,8 @@ pub(crate) fn read(path: &str, world: &dyn World) -> Result<LoadedCaFile, CaErro
     if path == system_cas::NAME {
         return read_system(world);
     }
-    let path = Path::new(path);
-    let files = if world.is_dir(path) { list_directory(path, world)? } else { vec![path.to_owned()] };
+    let path = raw::path(path);
+    let files = if world.is_dir(&path) { list_directory(&path, world)? } else { vec![path] };
     read_files(files, world)
 }
 
@@ -130,12 +130,12 @@ pub(crate) fn list_directory(directory: &Path, world: &dyn World) -> Result<Vec<
     let extensions = [".pem", ".crt", ".cer", ".crl"];
     names.retain(|name| !name.starts_with('.') && extensions.iter().any(|suffix| name.ends_with(suffix)));
     names.sort_unstable();
-    Ok(names.into_iter().map(|name| directory.join(name)).collect())
+    Ok(names.iter().map(|name| directory.join(raw::path(name))).collect())
 }
 
 /// Reads the CRLs in a file.
 pub(crate) fn read_crls(path: &str, world: &dyn World) -> Result<Arc<Vec<X509Crl>>, CaError> {
-    let text = world.read(Path::new(path))?;
+    let text = world.read(&raw::path(path))?;
     parsed::get_or_parse(FileKind::Crls, &text, || parse_crl_file(&text).map(Arc::new))
 }
 

@@ -6,10 +6,10 @@ use super::der::is_der;
 use super::pair::{CertificateDraft, CompanionFile};
 use super::pem::certificates;
 use super::settings::Defaults;
-use haproxy_cfg_parser::World;
+use haproxy_cfg_parser::{World, raw};
 use openssl::x509::{X509, X509VerifyResult};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// File extensions of a multi-certificate bundle, one per key type.
@@ -24,7 +24,7 @@ pub(crate) fn file(certificate: &str, extension: &str, defaults: &Defaults) -> S
 /// Returns the files to load for `crt PATH`, where `PATH` is not a directory. This is `PATH` itself if it
 /// exists, and otherwise the files of a bundle, such as `PATH.rsa` and `PATH.ecdsa`.
 pub(crate) fn expand_bundle(path: &str, defaults: &Defaults, world: &dyn World) -> Vec<String> {
-    let is_file = |path: &str| world.read(Path::new(path)).is_ok();
+    let is_file = |path: &str| world.read(&raw::path(path)).is_ok();
     if !defaults.reads_extra("bundle") || is_file(path) {
         return vec![path.to_owned()];
     }
@@ -41,14 +41,14 @@ pub(crate) fn expand_bundle(path: &str, defaults: &Defaults, world: &dyn World) 
 /// # Errors
 /// Fails if the directory cannot be read.
 pub(crate) fn list_directory(path: &str, world: &dyn World) -> io::Result<Vec<String>> {
-    let directory = Path::new(path);
-    let mut names = world.list_dir(directory)?;
+    let directory = raw::path(path);
+    let mut names = world.list_dir(&directory)?;
     names.retain(|name| {
         let extension = name.rsplit('.').next().unwrap_or_default();
         let is_companion = CompanionFile::from_extension(extension).is_some();
-        !name.starts_with('.') && !is_companion && !world.is_dir(&directory.join(name))
+        !name.starts_with('.') && !is_companion && !world.is_dir(&directory.join(raw::path(name)))
     });
-    names.sort_unstable();
+    names.sort_by_cached_key(|name| raw::path(name));
     Ok(names.into_iter().map(|name| format!("{path}/{name}")).collect())
 }
 
@@ -73,12 +73,12 @@ impl Issuers {
     /// Fails if the directory cannot be listed, or has a malformed certificate.
     pub(crate) fn read(&mut self, directory: &str, world: &dyn World) -> io::Result<()> {
         let mut chains = Vec::new();
-        for name in world.list_dir(Path::new(directory))? {
+        for name in world.list_dir(&raw::path(directory))? {
             // As in HAProxy, this skips hidden files, such as an editor's.
             if name.starts_with('.') {
                 continue;
             }
-            let path = Path::new(directory).join(name);
+            let path = raw::path(directory).join(raw::path(&name));
             let Ok(text) = world.read(&path) else { continue };
             if is_der(&text) {
                 continue;

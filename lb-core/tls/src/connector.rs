@@ -11,7 +11,7 @@ use crate::net::{Deadline, Io, Tls};
 use crate::sys::library;
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::model::{Address, Host, ServerLine};
-use haproxy_cfg_parser::{SystemWorld, World, setting};
+use haproxy_cfg_parser::{SystemWorld, World, raw, setting};
 use lb_wire::thread::handshake_queue::{Step, Ticket};
 use openssl::dh::Dh;
 use openssl::error::ErrorStack;
@@ -149,9 +149,9 @@ impl fmt::Debug for Connector {
 
 /// The TLS keywords of a `server` line, before defaults are applied.
 #[derive(Default)]
-struct ServerKeywords<'a> {
+struct ServerKeywords {
     settings: Settings,
-    crt: Option<&'a str>,
+    crt: Option<String>,
     verify_host: Option<String>,
     ssl_reuse: Option<bool>,
     check_ssl: Option<bool>,
@@ -160,26 +160,26 @@ struct ServerKeywords<'a> {
     check_alpn: Option<Protocols>,
 }
 
-impl<'a> ServerKeywords<'a> {
-    fn parse(line: &'a ServerLine, http: HttpUse) -> Result<Self, KeywordError> {
+impl ServerKeywords {
+    fn parse(line: &ServerLine, http: HttpUse) -> Result<Self, KeywordError> {
         let mut keywords = Self::default();
         for (key, words) in line.settings() {
-            let value = words.first().map_or("", |word| word.display());
+            let value = words.first().map(|word| raw::text(word)).unwrap_or_default();
             match key.name {
-                _ if key == setting::CLIENT_CRT => keywords.crt = Some(value),
-                _ if key == setting::VERIFYHOST => keywords.verify_host = Some(value.to_owned()),
+                _ if key == setting::CLIENT_CRT => keywords.crt = Some(value.into_owned()),
+                _ if key == setting::VERIFYHOST => keywords.verify_host = Some(value.into_owned()),
                 _ if key == setting::NO_VERIFYHOST => keywords.verify_host = None,
                 _ if key == setting::SSL_REUSE => keywords.ssl_reuse = Some(true),
                 _ if key == setting::NO_SSL_REUSE => keywords.ssl_reuse = Some(false),
-                _ if key == setting::CHECK_SNI => keywords.check_sni = Some(value.to_owned()),
+                _ if key == setting::CHECK_SNI => keywords.check_sni = Some(value.into_owned()),
                 _ if key == setting::CHECK_SNI_AUTO => keywords.check_sni_auto = Some(true),
                 _ if key == setting::NO_CHECK_SNI_AUTO => keywords.check_sni_auto = Some(false),
                 _ if key == setting::CHECK_ALPN => {
-                    keywords.check_alpn = Some(Protocols::read(value, http.in_checks)?)
+                    keywords.check_alpn = Some(Protocols::read(&value, http.in_checks)?)
                 }
                 _ if key == setting::CHECK_SSL => keywords.check_ssl = Some(true),
                 _ if key == setting::NO_CHECK_SSL => keywords.check_ssl = Some(false),
-                name => keywords.settings.apply_keyword(name, value)?,
+                name => keywords.settings.apply_keyword(name, &value)?,
             }
         }
         Ok(keywords)
@@ -227,8 +227,8 @@ impl Connector {
         if verifies && settings.ca_file.is_none() {
             return Err(NO_CA_FILE.to_owned());
         }
-        let certificates =
-            load_files(&settings, keywords.crt, store, world).map_err(|error| error.to_string())?;
+        let certificates = load_files(&settings, keywords.crt.as_deref(), store, world)
+            .map_err(|error| error.to_string())?;
 
         // lb's own HTTP client, which `omits_ip_sni` identifies, has a name for every connection.
         let may_lack_name = verifies && keywords.verify_host.is_none() && !sni_sources.omits_ip_sni;

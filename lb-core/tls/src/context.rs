@@ -7,9 +7,9 @@ use super::store::Files;
 use super::{ca, capture, crl, verify, versions};
 use crate::sys::{self, library};
 use foreign_types::ForeignTypeRef;
-use haproxy_cfg_parser::World;
 use haproxy_cfg_parser::file::reason_suffix;
 use haproxy_cfg_parser::pinned;
+use haproxy_cfg_parser::{World, raw};
 use openssl::bn::BigNum;
 use openssl::dh::{Dh, DhRef};
 use openssl::error::ErrorStack;
@@ -19,7 +19,6 @@ use openssl::ssl::{AlpnError, SslContext, SslContextBuilder, SslMethod, SslMode,
 use openssl::ssl::{Ssl, SslRef};
 use openssl::x509::{X509Crl, X509Ref, X509StoreContext, X509StoreContextRef};
 use sha2::{Digest, Sha256};
-use std::path::Path;
 use std::sync::LazyLock;
 use std::sync::{Arc, OnceLock};
 
@@ -409,7 +408,7 @@ pub(crate) fn find_presented<'a>(
 pub(crate) fn dh_parameters(defaults: &Defaults, world: &dyn World) -> Result<Dh<Params>, ContextError> {
     if let Some(file) = &defaults.dh_file {
         let failed = |reason_suffix| ContextError::DhFile { file: file.clone(), reason_suffix };
-        let content = world.read(Path::new(file)).map_err(|error| failed(reason_suffix(&error)))?;
+        let content = world.read(&raw::path(file)).map_err(|error| failed(reason_suffix(&error)))?;
         let text = crate::pem_text(&content).map_err(|error| failed(format!(" : {error}")))?;
         return Dh::params_from_pem(&text).map_err(|_| failed(String::new()));
     }

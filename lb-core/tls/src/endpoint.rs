@@ -22,7 +22,7 @@ use crate::updates::Precedence;
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model::{Bind, Place, Proxy};
-use haproxy_cfg_parser::{Severity, World, setting};
+use haproxy_cfg_parser::{Severity, World, raw, setting};
 use openssl::asn1::Asn1Time;
 use openssl::error::ErrorStack;
 use openssl::ssl::{Ssl, SslContext, SslRef};
@@ -168,18 +168,18 @@ impl Endpoint {
         let mut generates_certificates = false;
         let mut ca_sign_file = None;
         for (key, words) in bind.options.settings() {
-            let value = words.first().map_or("", ByteString::display);
+            let value = words.first().map(|word| raw::text(word)).unwrap_or_default();
             match key.name {
                 name if key == setting::CRT || key == setting::DEFAULT_CRT || key == setting::CRT_LIST => {
                     certificate_keywords.push((name, value))
                 }
                 _ if key == setting::TLS_TICKET_KEYS => {
-                    tickets = Some(store.ticket_keys(value, world)?);
+                    tickets = Some(store.ticket_keys(&value, world)?);
                 }
                 _ if key == setting::GENERATE_CERTIFICATES => generates_certificates = true,
                 _ if key == setting::CA_SIGN_FILE => ca_sign_file = Some(value),
                 _ if key == setting::CA_SIGN_PASS => {}
-                name => settings.apply_keyword(name, value)?,
+                name => settings.apply_keyword(name, &value)?,
             }
         }
 
@@ -198,7 +198,7 @@ impl Endpoint {
         store.load_trust_files(&settings, world)?;
 
         let signer = if generates_certificates {
-            Some(load_signer(ca_sign_file, bind, defaults, world)?)
+            Some(load_signer(ca_sign_file.as_deref(), bind, defaults, world)?)
         } else {
             None
         };
@@ -215,7 +215,7 @@ impl Endpoint {
         };
 
         for (keyword, value) in certificate_keywords {
-            let source = load_source(keyword, value, &line, store, world)?;
+            let source = load_source(keyword, &value, &line, store, world)?;
             line.sources.push(source);
         }
         // As in HAProxy, later `ssl-f-use` lines take precedence.
@@ -543,9 +543,9 @@ fn load_ssl_f_use(
     world: &dyn World,
 ) -> Result<Source, LoadError> {
     // The directive takes the options of a crt-list entry, so rewrite it as a crt-list line and parse that.
-    let words = Vec::from_iter(words.iter().map(ByteString::display));
+    let words = Vec::from_iter(words.iter().map(|word| raw::text(word).into_owned()));
     let text = match &words[..] {
-        ["crt", certificate, options @ ..] => {
+        [keyword, certificate, options @ ..] if keyword == "crt" => {
             format!("{certificate} [{}]", options.join(" "))
         }
         _ => return Err(LoadError::MissingCrt),

@@ -7,7 +7,7 @@ use super::settings::Defaults;
 use super::table::CertificateChoice;
 use crate::clock;
 use crate::sys::library;
-use haproxy_cfg_parser::World;
+use haproxy_cfg_parser::{World, raw};
 use lru::LruCache;
 use openssl::asn1::Asn1Time;
 use openssl::bn::{BigNum, MsbOption};
@@ -21,7 +21,6 @@ use openssl::x509::extension::{
 };
 use openssl::x509::{X509, X509NameBuilder};
 use parking_lot::Mutex;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -53,7 +52,7 @@ impl Signer {
     ) -> Result<Self, CertificateError> {
         let mut draft = pair::read_named(file, &[], defaults, world)?;
         let key = |path: &str| {
-            let text = world.read(Path::new(path)).ok()?;
+            let text = world.read(&raw::path(path)).ok()?;
             PKey::private_key_from_pem_passphrase(&text, passphrase).ok()
         };
         draft.key = draft.key.or_else(|| key(file)).or_else(|| key(&companion::file(file, "key", defaults)));

@@ -8,8 +8,8 @@ use super::settings::Defaults;
 use super::{companion, ocsp};
 use crate::sys::library;
 use arc_swap::ArcSwapOption;
-use haproxy_cfg_parser::World;
 use haproxy_cfg_parser::file::reason_suffix;
+use haproxy_cfg_parser::{World, raw};
 use openssl::asn1::{Asn1Time, Asn1TimeRef};
 use openssl::dh::Dh;
 use openssl::error::ErrorStack;
@@ -18,7 +18,6 @@ use openssl::ocsp::OcspCertId;
 use openssl::pkey::{Id, PKey, Params, Private};
 use openssl::x509::{X509, X509Ref, X509VerifyResult};
 use std::io;
-use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -369,7 +368,7 @@ pub(crate) fn read(
     }
 
     let text = world
-        .read(Path::new(file))
+        .read(&raw::path(file))
         .map_err(|error| CertificateError::Stat { file: file.to_owned(), reason: reason(&error) })?;
     let mut draft = CertificateDraft::read_cached(&text, file)?;
     draft.files.certificate = Some(file.to_owned());
@@ -391,7 +390,7 @@ pub(crate) fn read(
         }
 
         let path = companion::file(file, extension, defaults);
-        let content = world.read(Path::new(&path));
+        let content = world.read(&raw::path(&path));
         let is_added = match &content {
             Ok(content) => draft.add_cached_companion(kind, content),
             Err(_) => false,
@@ -431,7 +430,7 @@ pub(crate) fn read_named(
         return crate::rehearsal::read(file, world);
     }
 
-    let text = world.read(Path::new(file)).map_err(|error| CertificateError::Open {
+    let text = world.read(&raw::path(file)).map_err(|error| CertificateError::Open {
         file: file.to_owned(),
         reason_suffix: reason_suffix(&error),
     })?;
@@ -446,7 +445,7 @@ pub(crate) fn read_named(
             continue;
         }
 
-        let content = world.read(Path::new(path));
+        let content = world.read(&raw::path(path));
         let is_added = match &content {
             Ok(content) => draft.add_cached_companion(*kind, content),
             Err(_) => false,

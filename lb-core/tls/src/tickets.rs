@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use haproxy_cfg_parser::World;
 use haproxy_cfg_parser::file::reason_suffix;
-use haproxy_cfg_parser::raw::list;
+use haproxy_cfg_parser::raw::{self, list};
 use hmac::{Hmac, Mac};
 use openssl::cipher::Cipher;
 use openssl::cipher_ctx::CipherCtxRef;
@@ -20,7 +20,6 @@ use openssl::rand::rand_bytes;
 use openssl::ssl::{Ssl, SslRef, SslVersion};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
-use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock};
 
@@ -74,7 +73,7 @@ impl TicketKeys {
     /// # Errors
     /// Returns HAProxy's error message.
     pub(crate) fn read(path: &str, world: &dyn World) -> Result<Self, KeyFileError> {
-        let text = list::read(world, Path::new(path))
+        let text = list::read(world, &raw::path(path))
             .map_err(|error| KeyFileError::Unreadable { path: path.to_owned(), error })?;
 
         let mut keys: Vec<Key> = Vec::new();

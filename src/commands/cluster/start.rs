@@ -10,7 +10,7 @@ use crate::load::HostWorld;
 use crate::load::cluster::{enrollment, kept};
 use crate::sys::{file_id, reason};
 use haproxy_cfg_parser::model::Config;
-use haproxy_cfg_parser::{Source, parse_with_statements};
+use haproxy_cfg_parser::{Source, parse_with_statements, raw};
 use lb_consensus::transport::join::Enrollment;
 use lb_push::disk::tree::{Tree, write_private};
 use nix::sys::signal::{Signal, kill};
@@ -60,7 +60,7 @@ pub(super) fn current_enrollment(data_dir: &str) -> Option<Enrollment> {
 }
 
 fn input_path(data_dir: &str) -> PathBuf {
-    Path::new(data_dir).join("request")
+    raw::path(data_dir).join("request")
 }
 
 /// Returns the input with which an earlier command has set up `data_dir`: the `cluster` section of an `init`, or the
@@ -198,7 +198,7 @@ fn launch(tree: &Tree, data_dir: &str) -> io::Result<String> {
         return Ok(format!("Started lb in the background, in place of PID {pid}."));
     }
 
-    let pidfile = tree.directory().join(data_dir).join("lb.pid");
+    let pidfile = tree.directory().join(raw::path(data_dir)).join("lb.pid");
     run(lb_command(tree).args(["-W", "-D", "-p"]).arg(&pidfile))?;
     Ok(format!("Started lb in the background; its PID is in {}.", pidfile.display()))
 }

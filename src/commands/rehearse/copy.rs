@@ -10,7 +10,7 @@ use crate::load;
 use crate::load::cluster::node_name;
 use crate::load::{Fact, HostWorld, Machine};
 use crate::sys::reason;
-use haproxy_cfg_parser::{World, WorldWrapper};
+use haproxy_cfg_parser::{World, WorldWrapper, raw};
 use lb_rehearsal::Subject;
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -135,14 +135,12 @@ pub(super) fn load(
         locations: RefCell::default(),
     };
 
-    let names: Vec<_> = files.iter().map(|file| file.to_string_lossy()).collect();
+    let names: Vec<_> = files.iter().map(raw::os_text).collect();
     // Each file is read once, because it may be a pipe.
     let sources = haproxy_cfg_parser::load(&names, &unredirected)
         .map_err(|error| format!("{}: {}.", error.path, reason(&error.reason)))?;
-    let directory = sources
-        .first()
-        .and_then(|first| Path::new(&*first.name).parent())
-        .ok_or("The directory has no .cfg file.")?;
+    let first = sources.first().map(|first| raw::path(&first.name));
+    let directory = first.as_deref().and_then(Path::parent).ok_or("The directory has no .cfg file.")?;
 
     let world = Checkout { directory, installation, locations: RefCell::default(), ..unredirected };
     let mut subject =

@@ -1,5 +1,6 @@
 //! Reads files as they are in a git revision.
 
+use haproxy_cfg_parser::raw;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io;
@@ -114,6 +115,6 @@ impl Revision {
     pub(super) fn list_dir(&self, path: &Path) -> Option<Vec<String>> {
         let (directory, _) = self.find(path)?;
         let children = self.entries.keys().filter(|path| path.parent() == Some(directory));
-        children.map(|path| Some(path.file_name()?.to_string_lossy().into())).collect()
+        children.map(|path| Some(raw::os_text(path.file_name()?))).collect()
     }
 }

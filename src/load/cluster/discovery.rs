@@ -8,7 +8,7 @@ use super::section::{diagnostic, find_node};
 use super::{enrollment, host};
 use crate::load::{Fact, Machine};
 use haproxy_cfg_parser::model::{Cluster, Config, Holding, Node};
-use haproxy_cfg_parser::{Diagnostic, Severity};
+use haproxy_cfg_parser::{Diagnostic, Severity, raw};
 use lb_push::disk::tree::write_private;
 use lb_wire::process::hostname;
 use serde::{Deserialize, Serialize};
@@ -281,7 +281,7 @@ impl Discovered {
     }
 
     pub(super) fn save(&self, data_dir: &str) -> Result<(), String> {
-        let path = path(Path::new(data_dir));
+        let path = path(&raw::path(data_dir));
         let text = serde_json::to_vec(self).map_err(|error| error.to_string())?;
         if host::read_private(&path, None).is_ok_and(|stored| stored == text) {
             return Ok(());

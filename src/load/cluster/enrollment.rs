@@ -4,16 +4,16 @@
 //! that the cluster has removed.
 
 use crate::sys::reason;
-use haproxy_cfg_parser::World;
 use haproxy_cfg_parser::model::{Config, Node};
+use haproxy_cfg_parser::{World, raw};
 use lb_consensus::transport::join::Enrollment;
 use lb_push::disk::tree::write_private;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 pub(crate) fn path(data_dir: &str) -> PathBuf {
-    Path::new(data_dir).join("node.json")
+    raw::path(data_dir).join("node.json")
 }
 
 pub(crate) fn read(data_dir: &str, world: &dyn World) -> Result<Enrollment, String> {
@@ -32,7 +32,7 @@ pub(crate) fn read(data_dir: &str, world: &dyn World) -> Result<Enrollment, Stri
 
 /// Returns whether a node has run with this directory.
 pub(crate) fn has_run(data_dir: &str) -> bool {
-    Path::new(data_dir).join("lock").exists()
+    raw::path(data_dir).join("lock").exists()
 }
 
 /// Fails if the directory already has a node's state. Overwriting it could let that node vote twice in one election.
@@ -46,7 +46,7 @@ pub(crate) fn require_vacant(data_dir: &str) -> Result<(), String> {
 }
 
 pub(crate) fn create_directory(data_dir: &str) -> Result<(), String> {
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(data_dir);
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(raw::path(data_dir));
     created.map_err(|error| format!("{data_dir}: {}.", reason(&error)))
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn write(data_dir: &str, enrollment: &Enrollment) -> Result<(), Strin
 }
 
 fn removal_path(data_dir: &str) -> PathBuf {
-    Path::new(data_dir).join("removed")
+    raw::path(data_dir).join("removed")
 }
 
 /// Returns whether the node has learnt that the cluster has removed it.

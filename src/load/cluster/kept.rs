@@ -60,7 +60,7 @@ pub(crate) fn copy(file: &Path, sources: &[Source], world: &dyn Machine) -> io::
     if has_section(sources) {
         return Err(io::ErrorKind::NotFound.into());
     }
-    Ok(Source::new(path(file).to_string_lossy().into_owned(), text))
+    Ok(Source::new(raw::os_text(path(file)), text))
 }
 
 /// Appends the copy to `sources`, if they have no section and this machine is still a member.

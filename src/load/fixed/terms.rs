@@ -4,6 +4,7 @@
 use crate::load::ClusterChangeError;
 use haproxy_cfg_parser::file::read;
 use haproxy_cfg_parser::model::{Cluster, Config, Global, Guard, Holding, Trust};
+use haproxy_cfg_parser::raw;
 use lb_consensus::transport::Credentials;
 use lb_push::Digest;
 use lb_wire::process::hostname;
@@ -58,7 +59,7 @@ impl RejoinSettings {
         let has_weak_guard = cluster.guard == Guard::Weak;
         Self {
             cluster: cluster.name.clone(),
-            data_dir: PathBuf::from(&cluster.data_dir),
+            data_dir: raw::path(&cluster.data_dir),
             is_invited: cluster.is_invited,
             node: node.map(|node| (node.name.clone(), node.address, node.witness)),
             listen: cluster.bind.or(node.map(|node| node.address)),
@@ -74,10 +75,10 @@ impl RejoinSettings {
     pub(super) fn with_credentials(mut self, cluster: &Cluster) -> Self {
         let (certificate, authorities) = match (&cluster.trust, &self.node) {
             (Some(Trust::Secret(file)), _) => {
-                self.secret = read(file).ok().map(|secret| Digest::of(secret.trim_ascii()));
+                self.secret = read(raw::path(file)).ok().map(|secret| Digest::of(secret.trim_ascii()));
                 return self;
             }
-            (Some(Trust::Certificate { crt, ca_file }), _) => (PathBuf::from(crt), PathBuf::from(ca_file)),
+            (Some(Trust::Certificate { crt, ca_file }), _) => (raw::path(crt), raw::path(ca_file)),
             (None, Some((name, ..))) if !self.is_invited => {
                 (self.data_dir.join(format!("{name}.pem")), self.data_dir.join("ca.pem"))
             }

@@ -13,6 +13,7 @@ mod lines;
 
 use super::Fact;
 use haproxy_cfg_parser::model::{Config, Statement, Trust};
+use haproxy_cfg_parser::raw;
 use lb_proxy::base::privileged::Operation;
 use lb_proxy::change::deploy::{Files, outside_path};
 use lb_proxy::compile::Plan;
@@ -164,8 +165,8 @@ fn runtime_paths(plan: &Plan) -> impl Iterator<Item = (PathBuf, Access)> {
         Operation::Open => None,
         // These requests come from `discover` lines, which a restricted push cannot add or change.
         Operation::Get => None,
-        Operation::Read => Some((path.into(), Access::Read)),
-        _ => Some((path.into(), Access::Write)),
+        Operation::Read => Some((raw::path(&path), Access::Read)),
+        _ => Some((raw::path(&path), Access::Write)),
     })
 }
 
@@ -179,8 +180,8 @@ pub(crate) fn record_grants(plan: &Plan) {
     for (path, access) in runtime_paths(plan) {
         record_use(&path, access);
     }
-    for path in lb_acme::private_files(&plan.config).iter().map(Path::new) {
-        USAGE.lock().acme_files.extend(aliases(path));
+    for path in lb_acme::private_files(&plan.config) {
+        USAGE.lock().acme_files.extend(aliases(&raw::path(&path)));
     }
 }
 
@@ -247,18 +248,18 @@ impl Protected {
     /// Like [`Self::new`], for a process whose working directory is `directory`.
     pub(crate) fn relative_to(directory: &Path, sources: &[PathBuf], config: &Config) -> Self {
         let mut paths = sources.to_vec();
-        paths.extend(lb_acme::private_files(config).into_iter().map(PathBuf::from));
+        paths.extend(lb_acme::private_files(config).iter().map(|path| raw::path(path)));
         if let Some(cluster) = &config.cluster {
-            paths.push(cluster.data_dir.clone().into());
+            paths.push(raw::path(&cluster.data_dir));
             match &cluster.trust {
-                Some(Trust::Secret(file)) => paths.push(file.into()),
+                Some(Trust::Secret(file)) => paths.push(raw::path(file)),
                 Some(Trust::Certificate { crt, ca_file }) => {
                     // The keys of the other nodes and of the CA may be beside this node's.
-                    let crt = Path::new(crt);
+                    let crt = raw::path(crt);
                     for node in &cluster.nodes {
                         paths.push(crt.with_file_name(format!("{}.pem", node.name)));
                     }
-                    paths.extend([crt.with_file_name("ca.key"), crt.into(), ca_file.into()]);
+                    paths.extend([crt.with_file_name("ca.key"), crt, raw::path(ca_file)]);
                 }
                 None => {}
             }
@@ -315,7 +316,7 @@ impl<'a> Policy<'a> {
         let is_data = self.has_data_name(path)
             || !has_extension(path, CODE_EXTENSIONS) && path.is_file() && was_accessed(path, Access::Read);
         let is_program = path.metadata().is_ok_and(|file| file.mode() & 0o111 != 0)
-            || self.installed.mentions(&path.file_name().unwrap_or_default().to_string_lossy());
+            || self.installed.mentions(&raw::os_text(path.file_name().unwrap_or_default()));
         is_data && !is_program && self.is_inside(path) && !self.protected.contains(path)
     }
 

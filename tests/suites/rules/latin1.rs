@@ -4,11 +4,13 @@
 
 use crate::support::TIMEOUT;
 use crate::support::compare::{connect, on_both, read_until_closed};
+use crate::support::pki::Ca;
 use crate::support::site::Site;
 use std::ffi::OsString;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
 
 fn encode(text: &str) -> Vec<u8> {
     text.chars().map(|c| u8::try_from(c).unwrap()).collect()
@@ -23,6 +25,10 @@ fn start(site: &mut Site, config: &str) {
     let text = std::fs::read_to_string(site.path("haproxy.cfg")).unwrap();
     site.write("haproxy.cfg", encode(&text));
     site.start_as_written(|launch| launch);
+}
+
+fn path_in(site: &Site, name: &str) -> PathBuf {
+    site.directory().join(OsString::from_vec(encode(name)))
 }
 
 /// Returns the whole response to a GET request. Each line of `headers` ends with CRLF.
@@ -281,5 +287,30 @@ fn names_of_files_and_sockets() {
         assert_contains(&response, "x-tea: green\r\n");
         assert_contains(&response, "\r\n\r\nclosed");
         assert!(path("entrée.sock").exists() && path("numéro.pid").exists());
+    });
+}
+
+#[test]
+fn names_of_certificates_and_of_files_in_directories() {
+    on_both(|mut site| {
+        Ca::new(site.directory(), "ca.crt").issue("site", 2);
+        std::fs::create_dir(path_in(&site, "clés")).unwrap();
+        std::fs::create_dir(site.path("conf.d")).unwrap();
+        std::fs::rename(site.path("site.pem"), path_in(&site, "clés/été.pem")).unwrap();
+        std::fs::rename(site.path("ca.crt"), path_in(&site, "autorité.crt")).unwrap();
+        std::fs::write(path_in(&site, "listé"), encode("clés/été.pem\n")).unwrap();
+        let secure = format!(
+            "frontend secure
+                 bind {} ssl crt clés ca-file autorité.crt verify optional
+                 bind {} ssl crt-list listé
+                 ssl-f-use crt clés/été.pem
+             backend origin
+                 server s 127.0.0.1:1 ssl crt clés/été.pem ca-file autorité.crt\n",
+            site.at[1], site.at[2]
+        );
+        std::fs::write(path_in(&site, "conf.d/sûr.cfg"), encode(&secure)).unwrap();
+
+        site.start_with("frontend plain\n bind <0>", |launch| launch.arg("-f").arg("conf.d"));
+        assert_contains(&decode(&site.cli_bytes(b"show ssl cert")), "clés/été.pem");
     });
 }

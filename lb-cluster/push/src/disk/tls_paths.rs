@@ -1,6 +1,7 @@
 //! Finds the files from which a plan has loaded its certificates, CAs and CRLs.
 
 use crate::merge::tls_files::{TlsFile, TlsRole};
+use haproxy_cfg_parser::raw;
 use lb_proxy::compile::Plan;
 use lb_tls::Kind;
 use std::collections::HashMap;
@@ -72,7 +73,7 @@ pub fn tls_paths(plan: &Plan) -> Vec<(PathBuf, TlsFile)> {
     for (kind, role) in [(Kind::Revoked, TlsRole::Revoked), (Kind::Authorities, TlsRole::Authorities)] {
         for name in plan.store.names(kind) {
             // A directory is not among the inputs.
-            add(plan.inputs.path(&name).unwrap_or(Path::new(&name)), role, &name);
+            add(plan.inputs.path(&name).unwrap_or(&raw::path(&name)), role, &name);
         }
     }
     paths

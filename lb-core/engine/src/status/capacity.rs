@@ -1,6 +1,7 @@
 //! Finds the stick tables and disks that are full.
 
 use haproxy_cfg_parser::model::Config;
+use haproxy_cfg_parser::raw;
 use lb_proxy::base::problems::{Problem, codes};
 use lb_proxy::compile::Plan;
 use nix::sys::statvfs::{FsFlags, statvfs};
@@ -29,7 +30,7 @@ pub(super) fn full_disks(config: &Config) -> Vec<Problem> {
     let data_dir = config.cluster.as_ref().map(|cluster| cluster.data_dir.as_str());
 
     let mut found = Vec::new();
-    for path in file.into_iter().chain(data_dir).filter(|path| is_full(Path::new(path))) {
+    for path in file.into_iter().chain(data_dir).filter(|path| is_full(&raw::path(path))) {
         found.push(Problem::warning(codes::DISK_FULL, path, format!("The disk that holds {path} is full.")));
     }
     found

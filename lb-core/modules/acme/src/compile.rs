@@ -3,13 +3,12 @@
 use crate::dns::{Provider, ledger};
 use crate::{Binding, Certificate, ChallengeType, Section};
 use haproxy_cfg_parser::model::{Acme, Config, Place};
-use haproxy_cfg_parser::raw::list;
+use haproxy_cfg_parser::raw::{self, list};
 use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{Rebased, Severity, World};
 use lb_proxy::compile::{Context, http_connector, rebase};
 use lb_proxy::model::module::Setup;
 use lb_tls::{KeyType, Store, hosts};
-use std::path::Path;
 use std::sync::Arc;
 
 /// Later revisions of draft-ietf-acme-dns-persist rename `issuer-domain-names`, and hash the record's `accounturi`.
@@ -61,7 +60,7 @@ pub(super) fn sections(
             let key_path =
                 key_path.filter(|path| !is_shared(path)).map(|path| rebase(config, &load.place, &path));
             let exists =
-                Rebased::new(options.world, config, &load.place).read(Path::new(&written_path)).is_ok();
+                Rebased::new(options.world, config, &load.place).read(&raw::path(&written_path)).is_ok();
             let on_disk =
                 if exists { store.certificate(&name).map(|pair| pair.certificate.clone()) } else { None };
             if let Some(previous) = options.previous {
@@ -218,7 +217,7 @@ fn account(
     let name = acme.account_key.clone().unwrap_or_else(|| format!("{}.account.key", acme.name));
     let below_base = store.defaults.certificate_path(&name);
     let locate = |place: &Place, path: &str| {
-        (rebase(config, place, path), Rebased::new(options.world, config, place).read(Path::new(path)).ok())
+        (rebase(config, place, path), Rebased::new(options.world, config, place).read(&raw::path(path)).ok())
     };
 
     let mut loads = config.crt_stores.iter().flat_map(|known| &known.loads);
@@ -230,9 +229,10 @@ fn account(
 
     let load = loads.find(|load| load.options.contains(&("acme", acme.name.clone())));
     existing.unwrap_or_else(|| match certificates.first().zip(load) {
-        Some((first, load)) if acme.account_key.is_none() && below_base == name => {
-            locate(&load.place, &Path::new(&first.written_path).with_file_name(&name).to_string_lossy())
-        }
+        Some((first, load)) if acme.account_key.is_none() && below_base == name => locate(
+            &load.place,
+            &raw::os_text(raw::path(&first.written_path).with_file_name(raw::path(&name))),
+        ),
         _ => locate(&acme.place, &below_base),
     })
 }
@@ -242,7 +242,7 @@ fn account(
 fn binding(acme: &Acme, options: &Setup<'_>, context: &mut Context<'_>) -> Result<Option<Binding>, String> {
     let world = Rebased::new(options.world, context.config, &acme.place);
     let read = |word: &str| match acme.texts.iter().rfind(|(name, _)| *name == word) {
-        Some((_, path)) => match list::read(&world, Path::new(path)) {
+        Some((_, path)) => match list::read(&world, &raw::path(path)) {
             Ok(text) => Ok(text.trim_ascii().lines().next().unwrap_or_default().trim_ascii().to_owned()),
             Err(error) => Err(format!("'{word}' : cannot read '{path}' : {error}")),
         },

@@ -1,7 +1,7 @@
 //! Writes account keys, certificates and retry delays to disk, so that a restart does not trigger new orders.
 
 use super::{Certificate, Section};
-use haproxy_cfg_parser::Severity;
+use haproxy_cfg_parser::{Severity, raw};
 use lb_proxy::base::privileged::{self, Operation};
 use lb_tls::{Account, CertifiedKey};
 use lb_wire::clock::unix_seconds;
@@ -9,7 +9,6 @@ use lb_wire::process;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
 
 /// The ACME account keys that this engine has generated, by file path. A key is thus reused even if writing
 /// its file failed. Sections and successive configurations may share a path.
@@ -59,9 +58,9 @@ pub(super) async fn write(certificate: &Certificate, pair: &CertifiedKey) -> io:
 /// Returns the path of the file with a certificate's retry delays. The file is hidden, so that `crt DIRECTORY`
 /// skips it.
 pub(super) fn back_off_path(certificate: &Certificate) -> String {
-    let path = Path::new(&certificate.path);
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    path.with_file_name(format!(".{name}.retry")).to_string_lossy().into_owned()
+    let path = raw::path(&certificate.path);
+    let name = raw::os_text(path.file_name().unwrap_or_default());
+    raw::os_text(path.with_file_name(raw::path(&format!(".{name}.retry"))))
 }
 
 /// Writes a certificate's retry delays, or empties the file if none apply any more.

@@ -13,7 +13,7 @@ mod verify;
 mod watch;
 
 use field::Field;
-use haproxy_cfg_parser::{SystemWorld, World};
+use haproxy_cfg_parser::{SystemWorld, World, raw};
 use lb_proxy::base::privileged::{Grants, Operation};
 use lb_proxy::base::sample::{Sample, Type};
 use lb_proxy::model::module::{Module, TaskSpec};
@@ -41,7 +41,7 @@ pub static MODULE: Module = Module {
 /// Compiles `geoip(FILE,FIELD[,DEFAULT])`.
 fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     let usage = "expects a file, a field such as 'country.iso_code', and optionally a default value";
-    let file = args.text(0)?.ok_or(usage)?;
+    let file = args.bytes(0).ok_or(usage)?;
     let field = args.text(1)?.ok_or(usage)?;
     if args.bytes(3).is_some() {
         return Err(usage.into());
@@ -51,7 +51,7 @@ fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
 
     let registry = context.modules.get::<Registry>().ok_or("only a proxy's lines can use this converter")?;
     let place = context.here.clone();
-    let path = context.config.global.default_directory(&place).join(file).to_string_lossy().into_owned();
+    let path = raw::os_text(context.config.global.default_directory(&place).join(file.as_path()));
     let system = SystemWorld::default();
     let world: &dyn World = context.read.unwrap_or(&system);
     let (source, has_field) = registry

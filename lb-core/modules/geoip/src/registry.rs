@@ -4,14 +4,13 @@
 use crate::database::{Database, Stamp};
 use crate::field::Field;
 use crate::source::Source;
-use haproxy_cfg_parser::World;
+use haproxy_cfg_parser::{World, raw};
 use lb_proxy::base::privileged;
 use lb_proxy::model::module::{Setup, State};
 use lb_proxy::model::plan::{Context, Plan};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
 use std::sync::{Arc, Weak};
 
 const MAX_FIELD_CHECKS: usize = 1024;
@@ -60,8 +59,8 @@ impl Registry {
     }
 
     fn load(&self, path: &str, field: &Field, world: &dyn World) -> io::Result<(Arc<Source>, bool)> {
-        let source = match world.open(Path::new(path))? {
-            None => Source::new(path, Some(Database::from_bytes(&world.read(Path::new(path))?)?)),
+        let source = match world.open(&raw::path(path))? {
+            None => Source::new(path, Some(Database::from_bytes(&world.read(&raw::path(path))?)?)),
             Some(file) => {
                 let stamp = Stamp::from_file(&file)?;
                 if privileged::is_monitor()

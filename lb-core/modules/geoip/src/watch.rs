@@ -3,6 +3,7 @@
 use crate::database::{Stamp, invalid};
 use crate::registry::sources;
 use crate::source::Source;
+use haproxy_cfg_parser::raw;
 use lb_proxy::base::{privileged, task};
 use lb_proxy::model::module::Task;
 use lb_proxy::model::plan::Plan;
@@ -64,7 +65,7 @@ struct History {
 
 impl History {
     fn poll(&mut self, source: &Source) -> io::Result<()> {
-        let file = privileged::open(source.path.as_ref())?;
+        let file = privileged::open(&raw::path(&source.path))?;
         let stamp = Some(Stamp::from_file(&file)?);
         // A file that has changed since the previous poll may still be incomplete.
         let previous = std::mem::replace(&mut self.previous, stamp);

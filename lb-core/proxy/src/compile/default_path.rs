@@ -1,7 +1,7 @@
 //! `default-path`: relative file names start in a directory other than the working directory.
 
 use haproxy_cfg_parser::model::{Config, Directory, Discover, Kubernetes, Place};
-use haproxy_cfg_parser::{Diagnostic, World};
+use haproxy_cfg_parser::{Diagnostic, World, raw};
 use std::path::Path;
 
 /// The `global` keywords whose files are read during compilation.
@@ -26,7 +26,7 @@ pub(super) fn shared_place(config: &Config) -> Place {
 
 /// Resolves `path`, which the line at `place` names, against the `default-path` directory.
 pub fn rebase(config: &Config, place: &Place, path: &str) -> String {
-    config.global.default_directory(place).join(path).to_string_lossy().into_owned()
+    raw::os_text(config.global.default_directory(place).join(raw::path(path)))
 }
 
 /// Returns a copy of a `discover` line with `default-path` applied to the paths of the files that it reads

@@ -11,7 +11,6 @@ use crate::{ca, companion};
 use haproxy_cfg_parser::model::{CrtLoad, CrtStore, Place};
 use haproxy_cfg_parser::{Severity, World, raw};
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
 /// Why the files of a configuration line cannot be loaded. The messages are HAProxy's.
@@ -105,7 +104,7 @@ impl Store {
             self.defaults.is_rehearsal
                 || matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
         };
-        if may_generate && (!acme || world.read(Path::new(&file)).is_err_and(is_missing)) {
+        if may_generate && (!acme || world.read(&raw::path(&file)).is_err_and(is_missing)) {
             let key_type = if acme { KeyType::Curve("P-256".into()) } else { dummy_key_type(line)? };
             let pem = placeholder_certificate(&key_type).map_err(CertificateError::Placeholder)?;
             let draft = CertificateDraft::read(pem.as_bytes(), &name)?;
@@ -179,7 +178,7 @@ impl Store {
         if self.is_loaded(&path)? {
             return Ok(CrtTarget::Certificates(vec![path]));
         }
-        if world.is_dir(Path::new(&path)) {
+        if world.is_dir(&raw::path(&path)) {
             let directory = path.trim_end_matches('/');
             if !self.files().lists.contains_key(directory) {
                 self.load_directory(directory, world)?;
@@ -314,7 +313,7 @@ impl Store {
             return Ok(());
         }
 
-        let text = raw::list::read(world, Path::new(path))
+        let text = raw::list::read(world, &raw::path(path))
             .map_err(|error| LoadError::OpenList { path: path.to_owned(), error })?;
         let entries = list::read(&text).map_err(|(line, error)| LoadError::ListSyntax {
             path: path.to_owned(),

@@ -33,7 +33,7 @@ use super::settings::{Defaults, Settings};
 use super::tickets::{DerivedKeys, TicketKeys};
 use super::updates::Updates;
 use haproxy_cfg_parser::model::{Config, Place};
-use haproxy_cfg_parser::{Rebased, Severity, World, setting};
+use haproxy_cfg_parser::{Rebased, Severity, World, raw, setting};
 use imbl::OrdMap;
 use openssl::dh::Dh;
 use openssl::pkey::Params;
@@ -142,7 +142,7 @@ fn first_uses(config: &Config, defaults: &Defaults) -> HashMap<String, Place> {
         let named =
             line.options.settings().filter(|(key, _)| *key == setting::CRT || *key == setting::DEFAULT_CRT);
         for word in named.flat_map(|(_, words)| words) {
-            used.entry(defaults.certificate_path(word.display())).or_insert_with(|| line.place.clone());
+            used.entry(defaults.certificate_path(&raw::text(word))).or_insert_with(|| line.place.clone());
         }
     }
     used

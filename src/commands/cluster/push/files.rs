@@ -8,7 +8,7 @@ use crate::cli::Options;
 use crate::load::HostWorld;
 use crate::load::restricted::Protected;
 use crate::sys::reason;
-use haproxy_cfg_parser::{Source, World, WorldWrapper, parse, statements};
+use haproxy_cfg_parser::{Source, World, WorldWrapper, parse, raw, statements};
 use lb_engine::compile;
 use lb_proxy::change::deploy::{
     Bundle, DataFile, Files, MAX_FILES, ORIGINS, Stored, data_files, is_file_name, outside_path,
@@ -67,6 +67,10 @@ impl WorldWrapper for Collector<'_> {
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        // The node may lack the file, and its error would not explain why the push did not bring it.
+        if path.to_str().is_none() {
+            self.unsendable.borrow_mut().insert(path.into());
+        }
         let content = self.real.read(&self.locate(path))?;
         match self.name_of(path) {
             Some(name) => {
@@ -121,10 +125,11 @@ pub(super) fn collect(
         unsendable: RefCell::default(),
     };
     if node.is_restricted {
-        let lines = statements(&[Source::new(node.path.to_string_lossy().as_ref(), config.clone())], &world);
+        let lines = statements(&[Source::new(raw::os_text(&node.path), config.clone())], &world);
         let loads =
             lines.iter().filter(|line| line.words.first().is_some_and(|word| word.starts_with("lua-load")));
-        world.suppressed_scripts = loads.filter_map(|line| line.words.get(1).map(PathBuf::from)).collect();
+        world.suppressed_scripts =
+            loads.filter_map(|line| line.words.get(1).map(|word| raw::path(word))).collect();
     }
 
     // Parsing and compiling make `world` record each file that they read.
@@ -132,7 +137,7 @@ pub(super) fn collect(
         .split_inclusive(|byte| *byte == b'\n')
         .filter(|line| !STATE_KEYWORDS.iter().any(|word| line.trim_ascii().starts_with(word)));
     let text: Vec<u8> = lines.flatten().copied().collect();
-    let (parsed, _) = parse(&[Source::new(node.path.to_string_lossy().as_ref(), text)], &world);
+    let (parsed, _) = parse(&[Source::new(raw::os_text(&node.path), text)], &world);
     let parsed = Arc::new(parsed);
     let held = match &parsed.cluster {
         Some(cluster) => crate::load::cluster::all_vips(cluster),
@@ -143,7 +148,7 @@ pub(super) fn collect(
         // Leave out the files that lb accesses at run time, such as those of ACME and service discovery, because each
         // node keeps them current itself.
         for name in
-            lb_proxy::compile::grants(&plan).0.iter().filter_map(|(_, path)| world.name_of(path.as_ref()))
+            lb_proxy::compile::grants(&plan).0.iter().filter_map(|(_, path)| world.name_of(&raw::path(path)))
         {
             world.files.borrow_mut().remove(&name);
         }

@@ -293,7 +293,9 @@ fn with_files(text: String, args: &mut PushArgs, node: Result<Inventory, String>
 
 fn report_unsent(path: &Path, node: &Stored) {
     let tree = Tree::new(&node.path);
-    if tree.name_of(&node.working_directory.join(path)).is_some() {
+    if path.to_str().is_none() {
+        note(&format!("{} is not sent, because its name is not UTF-8; rename it.", path.display()));
+    } else if tree.name_of(&node.working_directory.join(path)).is_some() {
         note(&format!("{} is not sent, because each node updates its own copy.", path.display()));
     } else {
         note(&format!(

@@ -6,9 +6,8 @@ use super::{diagnostic, local_node_name};
 use crate::load::cluster::enrollment;
 use crate::sys::reason;
 use haproxy_cfg_parser::model::{Cluster, Config, Trust};
-use haproxy_cfg_parser::{Diagnostic, Severity, World};
+use haproxy_cfg_parser::{Diagnostic, Severity, World, raw};
 use lb_consensus::transport::{Credentials, Identity};
-use std::path::Path;
 
 /// Number of days before its expiry at which the node certificate triggers a warning.
 const EXPIRY_WARNING_DAYS: i32 = 30;
@@ -50,7 +49,7 @@ fn load_identity(
     }
 
     let read = |file: &str| {
-        world.read(Path::new(file)).map_err(|error| {
+        world.read(&raw::path(file)).map_err(|error| {
             let text = format!("cannot read '{file}': {}.", reason(&error));
             match &cluster.trust {
                 Some(_) => text,
@@ -65,7 +64,7 @@ fn load_identity(
     let read_pem =
         |file: &str| lb_tls::pem_text(&read(file)?).map_err(|error| format!("cannot use '{file}': {error}."));
 
-    let in_data_dir = |file: &str| Path::new(&cluster.data_dir).join(file).to_string_lossy().into_owned();
+    let in_data_dir = |file: &str| raw::os_text(raw::path(&cluster.data_dir).join(file));
     let (crt, credentials) = match &cluster.trust {
         // A secret may be binary, so it is not decoded.
         Some(Trust::Secret(file)) => (file.clone(), Credentials::Secret(read(file)?)),

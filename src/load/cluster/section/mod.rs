@@ -12,7 +12,7 @@ pub(crate) use identity::credentials;
 use super::external;
 use super::scripts::{Program, Scripts};
 use haproxy_cfg_parser::model::{AddressGroup, Cluster, Config, Guard, Holding, Node, Place, VirtualAddress};
-use haproxy_cfg_parser::{Diagnostic, Severity, World};
+use haproxy_cfg_parser::{Diagnostic, Severity, World, raw};
 use lb_cluster::Events;
 use lb_cluster::health::Health;
 use lb_cluster::raft::{Group, Settings};
@@ -29,7 +29,6 @@ use lb_vip::track::policy::PolicySettings;
 use lb_vip::track::{Account, Script};
 use lb_wire::process::hostname;
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -280,7 +279,7 @@ impl Membership {
     }
 
     pub(crate) fn data_dir(&self) -> String {
-        self.settings.data_dir.to_string_lossy().into_owned()
+        raw::os_text(&self.settings.data_dir)
     }
 
     /// Returns the number of VIP groups. A cluster without VIPs counts as having one group.
@@ -414,7 +413,7 @@ fn node_settings(cluster: &Cluster, me: &Node, identity: Identity, takeover_dela
         listen: cluster.bind.unwrap_or(me.address),
         listed: listed.iter().map(member).collect(),
         identity,
-        data_dir: PathBuf::from(&cluster.data_dir),
+        data_dir: raw::path(&cluster.data_dir),
         heartbeat: cluster.heartbeat,
         election: cluster.election,
         succession: takeover_delay,

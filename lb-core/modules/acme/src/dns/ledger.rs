@@ -6,13 +6,12 @@
 
 use super::{Edit, Provider, Txt};
 use crate::{Section, is_stopping};
-use haproxy_cfg_parser::Severity;
+use haproxy_cfg_parser::{Severity, raw};
 use lb_proxy::base::privileged::{self, Operation};
 use lb_proxy::model::module::Host;
 use lb_wire::clock::unix_seconds;
 use lb_wire::process;
 use std::cell::{Cell, RefCell};
-use std::path::Path;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +34,7 @@ pub(crate) fn list_name(section: &str) -> String {
 /// Returns the path of a section's file, a JSON array of records. It is hidden, so that `crt DIRECTORY` skips it.
 pub(crate) fn file_path(section: &Section) -> String {
     let name = format!(".{}.dns-records", section.name);
-    Path::new(&section.account_path).with_file_name(name).to_string_lossy().into_owned()
+    raw::os_text(raw::path(&section.account_path).with_file_name(name))
 }
 
 /// Keeps an order's records in DNS until it is dropped.

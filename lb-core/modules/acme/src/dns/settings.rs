@@ -9,6 +9,7 @@ use super::update::Primary;
 use super::{Method, Provider};
 use haproxy_cfg_parser::file::read_up_to;
 use haproxy_cfg_parser::model::{Acme, Config};
+use haproxy_cfg_parser::raw;
 use lb_proxy::base::privileged::Operation;
 use lb_proxy::compile::rebase;
 use std::os::unix::fs::MetadataExt;
@@ -99,7 +100,8 @@ pub fn check_files(config: &Config) -> Vec<String> {
 }
 
 fn check_file(keyword: &str, path: &str) -> std::io::Result<()> {
-    let file = std::fs::metadata(path)?;
+    let path = raw::path(path);
+    let file = std::fs::metadata(&path)?;
     let result = match keyword {
         _ if !file.is_file() => Err("not a regular file"),
         KEY => return Key::from_file(&read_up_to(std::fs::File::open(path)?, MAX_KEY_FILE)?).map(drop),

@@ -1,5 +1,6 @@
 //! Runs the program of `dns-hook`, with arguments that an untrusted worker may have chosen.
 
+use haproxy_cfg_parser::raw;
 use lb_wire::process::child::{ChildGuard, ChildState};
 use std::io;
 use std::process::Stdio;
@@ -31,7 +32,7 @@ impl Hook {
         if !matches!(words[..], ["present" | "cleanup", name, value] if is_challenge_record(name, value)) {
             return Err(io::Error::other("invalid arguments"));
         }
-        let mut command = lb_wire::process::program(path);
+        let mut command = lb_wire::process::program(raw::path(path));
         if words.first() == Some(&"present") {
             // The hook must not outlive lb. It could otherwise add its DNS record after a restarted lb has run `cleanup`.
             lb_wire::sys::kill_child_with_thread(&mut command);

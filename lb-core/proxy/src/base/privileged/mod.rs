@@ -15,6 +15,7 @@ pub use socket::socket_resource;
 
 use crate::base::task::run_blocking;
 use files::execute;
+use haproxy_cfg_parser::raw;
 use hook::Hook;
 use lb_wire::channel::{Channel, Message};
 use parking_lot::Mutex;
@@ -108,7 +109,7 @@ pub fn is_monitor() -> bool {
 pub async fn read(path: &str) -> io::Result<Vec<u8>> {
     let path = path.to_owned();
     let read = move || {
-        let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(&path);
+        let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(raw::path(&path));
         let result = file.and_then(files::read);
         if result.is_err()
             && let Some(monitor) = MONITOR.get()
@@ -126,7 +127,7 @@ pub fn open(path: &Path) -> io::Result<File> {
         || OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path).and_then(files::regular);
     let Some(monitor) = MONITOR.get() else { return open_directly() };
     // A successful reply lacks its descriptor only if this process is at its descriptor limit.
-    let opened = request(monitor, Operation::Open, &path.to_string_lossy(), &[])
+    let opened = request(monitor, Operation::Open, &raw::os_text(path), &[])
         .and_then(|(_, file)| file.map(File::from).ok_or_else(|| io::Error::from_raw_os_error(libc::EMFILE)));
     // The monitor refuses to follow another user's symbolic link. The unprivileged worker can safely follow it, so try
     // that too, but keep the monitor's error.
@@ -144,7 +145,7 @@ pub async fn write(operation: Operation, path: &str, content: Vec<u8>) -> io::Re
     let path = path.to_owned();
     let write = move || match MONITOR.get() {
         Some(monitor) => call(monitor, operation, &path, &content),
-        None => execute(operation, Path::new(&path), &content),
+        None => execute(operation, &raw::path(&path), &content),
     };
     run_blocking(write).await?.map(drop)
 }
@@ -274,7 +275,7 @@ fn serve(
     let result = match operation {
         _ if !is_granted => Err(io::Error::other("the configuration does not refer to this file")),
         _ if content.len() as u64 > MAX_SIZE => Err(io::ErrorKind::FileTooLarge.into()),
-        Operation::Open => match files::open_for_reading(Path::new(&path)) {
+        Operation::Open => match files::open_for_reading(&raw::path(&path)) {
             Ok(file) => {
                 fds.push(file.into());
                 Ok(Vec::new())
@@ -283,7 +284,7 @@ fn serve(
         },
         Operation::Get => socket::get(&path),
         Operation::Run => drive_hook(hook, &path, &content),
-        _ => execute(operation, Path::new(&path), &content),
+        _ => execute(operation, &raw::path(&path), &content),
     };
     channel.send_with(&Reply(result.map_err(|error| error.to_string())), &fds)
 }

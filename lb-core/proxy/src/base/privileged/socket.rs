@@ -4,6 +4,7 @@
 //! The worker receives only the response, because a connection to Docker's socket would give it root access.
 
 use super::MAX_SIZE;
+use haproxy_cfg_parser::raw;
 use lb_wire::file::{Resolution, open};
 use nix::fcntl::OFlag;
 use socket2::{Domain, SockAddr, Socket, Type};
@@ -25,7 +26,7 @@ pub fn socket_resource(path: &str, target: &str) -> String {
 pub(super) fn get(resource: &str) -> io::Result<Vec<u8>> {
     let (target, path) = resource.split_once(' ').ok_or(ErrorKind::InvalidInput)?;
     let deadline = Instant::now() + TIMEOUT;
-    let mut socket = connect(Path::new(path))?;
+    let mut socket = connect(&raw::path(path))?;
     // A response to HTTP/1.0 has no chunks, and ends with the connection.
     socket.write_all(format!("GET {target} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes())?;
     let response = read_response(&mut socket, deadline)?;

@@ -17,6 +17,7 @@ use crate::model::sample::fetch::Args;
 use allowed::Allowed;
 use base64::Engine as _;
 use encrypted::DecryptionKey;
+use haproxy_cfg_parser::raw;
 use haproxy_cfg_parser::setting;
 use key::{Algorithm, Key};
 use std::sync::Arc;
@@ -187,7 +188,7 @@ fn verify(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     let key = match (VarKey::parse(text), &algorithm) {
         (Some(key), _) => Operand::Variable(key),
         (None, Operand::Fixed(algorithm)) if !algorithm.needs_file() => Operand::Fixed(Key::secret(word)),
-        (None, Operand::Fixed(_)) => Operand::Fixed(Key::read(text, context)?),
+        (None, Operand::Fixed(_)) => Operand::Fixed(Key::read(&raw::text(word), context)?),
         // The algorithm is only known at run time, so the key argument may be an HMAC secret or the name of
         // a public key file.
         (None, Operand::Variable(_)) => Operand::Fixed(Key::secret_or_file(word, context)),

@@ -1,7 +1,7 @@
 //! JWT keys and signature verification (RFC 7518 3.1).
 
 use crate::model::plan::Context;
-use haproxy_cfg_parser::ByteString;
+use haproxy_cfg_parser::{ByteString, raw};
 use openssl::bn::BigNum;
 use openssl::ecdsa::EcdsaSig;
 use openssl::hash::MessageDigest;
@@ -10,7 +10,6 @@ use openssl::pkey::{Id, PKey, Public};
 use openssl::rsa::Padding;
 use openssl::sign::{RsaPssSaltlen, Signer, Verifier};
 use openssl::x509::{X509, X509Ref};
-use std::path::Path;
 
 const KEY_FILE_SUFFIXES: [&str; 5] = [".cer", ".crt", ".key", ".pem", ".pub"];
 
@@ -92,7 +91,7 @@ impl Key {
     /// Loads a public key from a PEM file that contains the key or a certificate.
     pub(super) fn read(path: &str, context: &Context<'_>) -> Result<Self, String> {
         let text = context
-            .file(Path::new(path))
+            .file(&raw::path(path))
             .map_err(|error| format!("unable to read the key file '{path}': {error}"))?;
         let text = lb_tls::pem_text(&text).map_err(|error| format!("'{path}': {error}"))?;
         let public = PKey::public_key_from_pem(&text).or_else(|_| X509::from_pem(&text)?.public_key());
@@ -105,7 +104,7 @@ impl Key {
     /// The name of a key file is never a secret, even if the file is missing. It is easy to guess, and a token's sender
     /// can usually select the algorithm.
     pub(super) fn secret_or_file(word: &ByteString, context: &Context<'_>) -> Self {
-        let text = word.display();
+        let text = &*raw::text(word);
         match Self::read(text, context) {
             Ok(key) => key,
             Err(_) if KEY_FILE_SUFFIXES.iter().any(|suffix| text.ends_with(suffix)) => {
