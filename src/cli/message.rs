@@ -259,7 +259,7 @@ pub(crate) fn show(text: &str) {
 
 /// Writes a line to standard error.
 pub(crate) fn note(text: &str) {
-    write_stderr(&format!("{text}\n"));
+    write_stderr(&format!("{}\n", raw::shown(text)));
 }
 
 /// Prints an error, and returns `code`.

@@ -12,6 +12,7 @@ pub(crate) mod trace;
 pub(crate) mod transcript;
 pub(crate) mod version;
 
+use haproxy_cfg_parser::raw;
 use std::path::PathBuf;
 use trace::Trace;
 
@@ -206,7 +207,7 @@ pub(crate) fn parse(words: impl IntoIterator<Item = String>) -> Result<Options, 
         let Some(flag) = word.strip_prefix('-') else { return Err(CliError::Usage) };
         // All arguments after `--` are configuration files.
         if flag == "-" {
-            options.files.extend(words.by_ref().map(PathBuf::from));
+            options.files.extend(words.by_ref().map(|word| raw::path(&word)));
             break;
         }
 

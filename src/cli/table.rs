@@ -2,7 +2,7 @@
 
 use super::trace::Trace;
 use super::{Action, CliError, Options, Page, ReportFormat, VersionForm};
-use std::path::PathBuf;
+use haproxy_cfg_parser::raw;
 
 /// Specification of one command-line flag.
 pub(crate) struct Flag {
@@ -54,7 +54,7 @@ pub(crate) const FLAGS: &[Flag] = &[
         "<file|dir>",
         "load this file, or the *.cfg files in this directory; repeatable",
         |options, value| {
-            options.files.push(PathBuf::from(value));
+            options.files.push(raw::path(&value));
             Ok(())
         },
     ),
@@ -74,7 +74,7 @@ pub(crate) const FLAGS: &[Flag] = &[
         "print the configuration in current syntax, with a warning for each changed line",
         |options, value| {
             options.action = Action::Modernise;
-            options.files.push(PathBuf::from(value));
+            options.files.push(raw::path(&value));
             Ok(())
         },
     ),
@@ -234,7 +234,7 @@ pub(crate) const FLAGS: &[Flag] = &[
         "take over listening sockets from an old process's stats socket",
         |options, value| {
             // As in HAProxy, scripts pass `/dev/null` to mean no socket.
-            options.old_socket = (value != "/dev/null").then(|| PathBuf::from(value));
+            options.old_socket = (value != "/dev/null").then(|| raw::path(&value));
             Ok(())
         },
     ),
@@ -248,11 +248,11 @@ pub(crate) const FLAGS: &[Flag] = &[
         },
     ),
     value("p", "<file>", "write the PID to this file", |options, value| {
-        options.pidfile = Some(PathBuf::from(value));
+        options.pidfile = Some(raw::path(&value));
         Ok(())
     }),
     value("C", "<dir>", "change to this directory before loading the configuration", |options, value| {
-        options.directory = Some(PathBuf::from(value));
+        options.directory = Some(raw::path(&value));
         Ok(())
     }),
     value("L", "<name>", "set the local peer name (default: the host name)", |options, value| {

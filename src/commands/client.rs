@@ -66,7 +66,7 @@ impl Target {
     /// Returns whether `other` connects to one of this target's sockets, and so to the same lb.
     pub(super) fn includes(&self, other: &Self) -> bool {
         let Ok((_, address)) = other.connect() else { return false };
-        let resolve = |path: &str| std::fs::canonicalize(path).unwrap_or_else(|_| path.into());
+        let resolve = |path: &str| std::fs::canonicalize(raw::path(path)).unwrap_or_else(|_| path.into());
         self.addresses().is_ok_and(|all| all.iter().any(|own| resolve(own) == resolve(&address)))
     }
 
@@ -193,7 +193,7 @@ fn socket_addresses(config: &Config, directories: &[&Path]) -> Vec<String> {
         match address {
             Address::Unix(path) => {
                 for directory in directories {
-                    addresses.push(directory.join(path.as_path()).to_string_lossy().into_owned());
+                    addresses.push(raw::os_text(directory.join(path.as_path())));
                 }
             }
             Address::Abstract(name, _) => {
@@ -228,7 +228,7 @@ fn to_sock_addr(address: &str) -> io::Result<SockAddr> {
     }
     match address.parse::<SocketAddr>() {
         Ok(inet) => Ok(inet.into()),
-        Err(_) => SockAddr::unix(address),
+        Err(_) => SockAddr::unix(raw::path(address)),
     }
 }
 

@@ -120,7 +120,7 @@ fn load_and_run(options: &Arc<Options>, master: Option<&str>, messages: &Arc<Mes
 
 fn show_usage() -> u8 {
     show(&version::text(cli::VersionForm::Plain));
-    let name = std::env::args().next().unwrap_or_else(|| "lb".to_owned());
+    let name = std::env::args_os().next().map_or("lb".to_owned(), |name| name.to_string_lossy().into_owned());
     let usage = cli::usage(&name) + &super::usage(&name);
     let _ = std::io::stderr().lock().write_all(usage.as_bytes()); // a write error cannot be reported anywhere
     1

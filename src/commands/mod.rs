@@ -19,7 +19,9 @@ mod status;
 mod version;
 
 use crate::monitor::rehearsal;
-use std::path::Path;
+use haproxy_cfg_parser::raw;
+use lexopt::ValueExt;
+use std::path::{Path, PathBuf};
 
 struct Subcommand {
     name: &'static str,
@@ -116,9 +118,15 @@ fn find(name: &str) -> Option<&'static Subcommand> {
     SUBCOMMANDS.iter().find(|command| command.name == name)
 }
 
-/// Runs the command line of this process, and returns the exit code.
+/// Returns the value of an option that names a file.
+fn path_value(parser: &mut lexopt::Parser) -> Result<PathBuf, lexopt::Error> {
+    Ok(raw::path(&parser.value()?.string()?))
+}
+
+/// Runs the command line of this process, and returns the exit code. The commands receive their arguments in the
+/// encoding of [`raw`].
 pub(crate) fn run() -> u8 {
-    let mut words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    let mut words = std::env::args_os().map(raw::os_text);
     let program = words.next().unwrap_or_default();
     let words: Vec<String> = words.collect();
     if Path::new(&program).ends_with(halog::COMMAND) {

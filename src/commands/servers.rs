@@ -2,6 +2,7 @@
 
 use super::client::Target;
 use super::errors;
+use super::path_value;
 use crate::cli::Fallible;
 use crate::cli::message::{fail, show};
 use lb_proxy::model::recorder::printable;
@@ -69,7 +70,7 @@ fn list(words: &[String]) -> Fallible<u8> {
     let mut backend: Option<String> = None;
     while let Some(argument) = parser.next()? {
         match argument {
-            Short('f') => target.files.push(parser.value()?.into()),
+            Short('f') => target.files.push(path_value(&mut parser)?),
             Short('s') | Long("socket") => target.socket = Some(parser.value()?.string()?),
             Long("json") => is_json = true,
             Short('h') | Long("help") => {

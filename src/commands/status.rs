@@ -2,6 +2,7 @@
 
 use super::client::Target;
 use super::errors;
+use super::path_value;
 use crate::cli::Fallible;
 use crate::cli::message::show;
 use lb_engine::status::Report;
@@ -30,7 +31,7 @@ fn query(words: &[String]) -> Fallible<u8> {
     let mut is_json = false;
     while let Some(argument) = parser.next()? {
         match argument {
-            Short('f') => target.files.push(parser.value()?.into()),
+            Short('f') => target.files.push(path_value(&mut parser)?),
             Short('s') | Long("socket") => target.socket = Some(parser.value()?.string()?),
             Long("json") => is_json = true,
             Short('h') | Long("help") => {

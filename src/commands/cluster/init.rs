@@ -11,6 +11,7 @@ use crate::cli::Fallible;
 use crate::cli::message::show;
 use crate::commands::client::default_file;
 use crate::commands::errors::wrong_usage;
+use crate::commands::path_value;
 use crate::load::cluster::{Network, changed, enrollment, kept};
 use crate::sys::reason;
 use haproxy_cfg_parser::model::{Config, Holding, Statement};
@@ -76,7 +77,7 @@ fn parse_arguments(words: &[String]) -> Fallible<Arguments> {
 
     while let Some(argument) = parser.next()? {
         match argument {
-            Short('f') => file = parser.value()?.into(),
+            Short('f') => file = path_value(&mut parser)?,
             Long("name") => name = parser.value()?.string()?,
             Long("address") => requested_address = Requested::parse(&parser.value()?.string()?)?,
             Long("vip") => section.vips.push(parser.value()?.parse_with(parse_vip)?),

@@ -12,6 +12,7 @@ use crate::cli::message::show;
 use crate::commands::client::{Target, default_file};
 use crate::commands::ctl::escape;
 use crate::commands::errors::wrong_usage;
+use crate::commands::path_value;
 use crate::load::cluster::{enrollment, host, kept};
 use haproxy_cfg_parser::model::Holding;
 use lb_consensus::state::Member;
@@ -78,7 +79,7 @@ pub(super) fn invite(words: &[String]) -> Fallible<u8> {
     let mut is_list = false;
     while let Some(argument) = parser.next()? {
         match argument {
-            Short('f') => target.files.push(parser.value()?.into()),
+            Short('f') => target.files.push(path_value(&mut parser)?),
             Short('s') | Long("socket") => target.socket = Some(parser.value()?.string()?),
             Long("list") => is_list = true,
             Long("cancel") => options += " cancel",
@@ -119,7 +120,7 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
     let mut should_start = true;
     while let Some(argument) = parser.next()? {
         match argument {
-            Short('f') => file = parser.value()?.into(),
+            Short('f') => file = path_value(&mut parser)?,
             Long("address") => requested = Requested::parse(&parser.value()?.string()?)?,
             Long("no-start") => should_start = false,
             Value(word) if word == "-" => token = stdin().lines().next().transpose()?,

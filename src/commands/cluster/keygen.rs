@@ -2,6 +2,7 @@
 
 use crate::cli::Fallible;
 use crate::commands::errors::wrong_usage;
+use haproxy_cfg_parser::raw;
 use lb_consensus::transport::keygen::Authority;
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
@@ -17,7 +18,7 @@ pub(super) const USAGE: &str = "Usage: lb cluster keygen DIR NODE...\n\n\
 /// Returns the text for stdout.
 pub(super) fn command(words: &[String]) -> Fallible<String> {
     match words {
-        [directory, nodes @ ..] if !nodes.is_empty() => Ok(write(Path::new(directory), nodes)?),
+        [directory, nodes @ ..] if !nodes.is_empty() => Ok(write(&raw::path(directory), nodes)?),
         _ => Err(wrong_usage("Expected a directory and at least one node name.")),
     }
 }

@@ -5,6 +5,7 @@ use crate::cli::message::{note, show};
 use crate::commands::client::Target;
 use crate::commands::ctl::escape;
 use crate::commands::errors::wrong_usage;
+use crate::commands::path_value;
 use lexopt::prelude::*;
 use std::time::{Duration, Instant};
 
@@ -81,7 +82,7 @@ fn run(
     let mut operands = Vec::new();
     while let Some(argument) = parser.next()? {
         match argument {
-            Short('f') => target.files.push(parser.value()?.into()),
+            Short('f') => target.files.push(path_value(&mut parser)?),
             Short('s') | Long("socket") => target.socket = Some(parser.value()?.string()?),
             Value(word) => operands.push(escape(&word.string()?)),
             other => return Err(other.unexpected().into()),

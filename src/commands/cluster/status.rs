@@ -2,6 +2,7 @@
 
 use crate::cli::Fallible;
 use crate::commands::client::{QueryError, Target};
+use crate::commands::path_value;
 use lb_cluster::status::overview::Overview;
 use lexopt::prelude::*;
 use std::io::{IsTerminal, Write, stdout};
@@ -41,7 +42,7 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
     let mut watches = false;
     while let Some(argument) = parser.next()? {
         match argument {
-            Short('f') => target.files.push(parser.value()?.into()),
+            Short('f') => target.files.push(path_value(&mut parser)?),
             Short('s') | Long("socket") => target.socket = Some(parser.value()?.string()?),
             Long("json") => is_json = true,
             Long("watch") => watches = true,

@@ -5,6 +5,7 @@ mod tap;
 
 use super::client::{Target, execute, execute_raw};
 use super::errors::{report, wrong_usage};
+use super::path_value;
 use crate::cli::Fallible;
 use crate::cli::message::{fail, note};
 use crate::sys::reason;
@@ -48,7 +49,7 @@ fn parse_and_send(words: &[String]) -> Fallible<u8> {
 
         let Some(argument) = parser.next()? else { break };
         match argument {
-            Short('f') => target.files.push(parser.value()?.into()),
+            Short('f') => target.files.push(path_value(&mut parser)?),
             Short('s') | Long("socket") => target.socket = Some(parser.value()?.string()?),
             Long("payload") => payload_file = Some(parser.value()?.string()?),
             Long("raw") => is_raw = true,

@@ -9,13 +9,14 @@ mod revision;
 use super::client::default_file;
 use super::errors::{self, wrong_usage};
 use super::input;
+use super::path_value;
 use crate::cli::Fallible;
 use crate::load::fixed::compare;
 use crate::sys::reason;
 use copy::Installation;
 use curl::Curl;
 use haproxy_cfg_parser::file::unicode_text;
-use haproxy_cfg_parser::raw::list;
+use haproxy_cfg_parser::raw::{self, list};
 use lb_rehearsal::{Comparison, Report, Subject};
 use lexopt::prelude::*;
 use revision::Revision;
@@ -173,9 +174,9 @@ impl CommonArguments {
             match name.as_str() {
                 "--url" if common.is_curl_command => common.operands.push(parser.value()?.string()?),
                 "-f" if subcommand != Subcommand::Diff && !common.is_curl_command => {
-                    common.files.push(parser.value()?.into())
+                    common.files.push(path_value(&mut parser)?)
                 }
-                "--installed-in" => common.installed_in = Some(parser.value()?.into()),
+                "--installed-in" => common.installed_in = Some(path_value(&mut parser)?),
                 "--node" => common.node = OnceCell::from(Some(parser.value()?.string()?)),
                 "--json" if !common.is_curl_command => common.is_json = true,
                 _ => {
@@ -305,7 +306,7 @@ pub(crate) fn test(words: &[String]) -> u8 {
         let report = lb_rehearsal::test(&common.load(&common.files)?, &input::read(cases, unicode_text)?)
             .map_err(|error| format!("{cases}: {error}"))?;
         if let Some(file) = junit {
-            std::fs::write(&file, report.json["junit"].as_str().unwrap_or_default())
+            std::fs::write(raw::path(&file), report.json["junit"].as_str().unwrap_or_default())
                 .map_err(|error| format!("{file}: {}.", reason(&error)))?;
         }
         common.print(report)
@@ -327,9 +328,9 @@ pub(crate) fn diff(words: &[String]) -> u8 {
         })?;
 
         let Sides { old, new } = match (revision, &common.operands[..]) {
-            (None, [old, new]) => common.load_sides(Path::new(old), Path::new(new), None)?,
+            (None, [old, new]) => common.load_sides(&raw::path(old), &raw::path(new), None)?,
             (Some(name), operands) if operands.len() <= 1 => {
-                let file = operands.first().map_or_else(default_file, PathBuf::from);
+                let file = operands.first().map_or_else(default_file, |file| raw::path(file));
                 let shown = file.display();
                 let revision = Revision::open(&name, &file)
                     .map_err(|error| format!("Cannot read {shown} with git: {}.", reason(&error)))?;
@@ -351,7 +352,7 @@ pub(super) fn lint(words: &[String]) -> u8 {
             is_sarif = name == "--sarif";
             Ok(is_sarif)
         })?;
-        common.files.extend(common.operands.iter().map(PathBuf::from));
+        common.files.extend(common.operands.iter().map(|file| raw::path(file)));
         common.is_json |= is_sarif;
 
         let mut report = lb_rehearsal::lint(&common.load(&common.files)?)?;

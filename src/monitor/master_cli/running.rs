@@ -2,6 +2,7 @@
 
 use super::address::unix_path;
 use crate::cli::{self, Action, Options};
+use haproxy_cfg_parser::raw;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -24,7 +25,7 @@ impl RunningProxy {
 
         let line = fs::read(directory.join("cmdline")).ok()?;
         let arguments: Vec<String> =
-            String::from_utf8_lossy(&line).split_terminator('\0').skip(1).map(str::to_owned).collect();
+            raw::text(&line).split_terminator('\0').skip(1).map(str::to_owned).collect();
         let options = cli::parse(arguments).ok()?;
         (options.action == Action::Run).then_some(Self { directory, options })
     }

@@ -11,6 +11,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
+use std::process::Command;
 
 fn encode(text: &str) -> Vec<u8> {
     text.chars().map(|c| u8::try_from(c).unwrap()).collect()
@@ -29,6 +30,15 @@ fn start(site: &mut Site, config: &str) {
 
 fn path_in(site: &Site, name: &str) -> PathBuf {
     site.directory().join(OsString::from_vec(encode(name)))
+}
+
+/// Runs lb with the words of `arguments`, and returns its standard output.
+#[track_caller]
+fn lb(site: &Site, arguments: &str) -> String {
+    let words = arguments.split(' ').map(|word| OsString::from_vec(encode(word)));
+    let output = Command::new(&site.program).args(words).current_dir(site.directory()).output().unwrap();
+    assert!(output.status.success(), "{arguments}: {}", decode(&output.stderr));
+    decode(&output.stdout)
 }
 
 /// Returns the whole response to a GET request. Each line of `headers` ends with CRLF.
@@ -313,4 +323,27 @@ fn names_of_certificates_and_of_files_in_directories() {
         site.start_with("frontend plain\n bind <0>", |launch| launch.arg("-f").arg("conf.d"));
         assert_contains(&decode(&site.cli_bytes(b"show ssl cert")), "clés/été.pem");
     });
+}
+
+#[test]
+fn arguments_of_commands() {
+    let mut site = Site::new();
+    start(
+        &mut site,
+        "frontend f
+             bind <0>
+             http-request deny if { req.fhdr(x) -f virt@bans } || { req.fhdr(x) café }
+             http-request return",
+    );
+    std::fs::copy(site.path("haproxy.cfg"), path_in(&site, "réglé.cfg")).unwrap();
+    std::fs::write(path_in(&site, "ajouté"), "tea\n").unwrap();
+    lb(&site, "-c -f réglé.cfg");
+
+    lb(&site, "ctl -f réglé.cfg add acl virt@bans thé");
+    lb(&site, "ctl -f réglé.cfg --payload ajouté add acl virt@bans");
+    for header in ["x: thé\r\n", "x: tea\r\n"] {
+        assert_contains(&get(site.at[0], "/", header), "HTTP/1.1 403");
+    }
+    let report = lb(&site, &format!("explain -f réglé.cfg -H x:café http://{}/", site.at[0]));
+    assert_contains(&report, "status 403");
 }

@@ -23,7 +23,7 @@ mod section;
 mod virtual_server;
 
 use crate::cli::Fallible;
-use haproxy_cfg_parser::{Severity, Source, SystemWorld};
+use haproxy_cfg_parser::{Severity, Source, SystemWorld, raw};
 use lb_wire::net::routes::ip_of;
 use machine::Machine;
 use nodes::LocalAddress;
@@ -56,7 +56,7 @@ pub(super) fn run(words: &[String], default_config: &Path) -> Fallible<String> {
 
     let file_system = SystemWorld::default();
     let sources = if configs.is_empty() {
-        haproxy_cfg_parser::load(&[default_config.to_string_lossy()], &file_system).unwrap_or_default()
+        haproxy_cfg_parser::load(&[raw::os_text(default_config)], &file_system).unwrap_or_default()
     } else {
         haproxy_cfg_parser::load(&configs, &file_system).map_err(|error| format!("{error}."))?
     };
@@ -64,7 +64,7 @@ pub(super) fn run(words: &[String], default_config: &Path) -> Fallible<String> {
     let mut notes = Notes::default();
     let mut machines = Vec::new();
     for file in &files {
-        for view in input::read(Path::new(file), &mut notes).map_err(|error| format!("{error}."))? {
+        for view in input::read(&raw::path(file), &mut notes).map_err(|error| format!("{error}."))? {
             machines.push(Machine::convert(view, &mut notes).map_err(|error| format!("{file}: {error}."))?);
         }
     }

@@ -4,6 +4,7 @@ use super::{Operation, PushArgs, QUERY_TIMEOUT, author_option, explain, finish, 
 use crate::cli::Fallible;
 use crate::commands::client::Target;
 use crate::commands::errors::wrong_usage;
+use crate::commands::path_value;
 use lexopt::prelude::*;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -33,7 +34,7 @@ pub(crate) fn run(words: &[String]) -> Fallible<u8> {
     let mut selector = String::new();
     while let Some(argument) = parser.next()? {
         match argument {
-            Short('f') => target.files.push(parser.value()?.into()),
+            Short('f') => target.files.push(path_value(&mut parser)?),
             Short('s') | Long("socket") => target.socket = Some(parser.value()?.string()?),
             Long("json") if selector.is_empty() => selector = "json".into(),
             Value(version) if selector.is_empty() => selector = version.parse::<u64>()?.to_string(),

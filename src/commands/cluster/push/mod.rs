@@ -112,7 +112,7 @@ impl PushArgs {
             let mut value = || words.next().ok_or_else(|| format!("'{word}' expects a value."));
             match word {
                 "--socket" => args.target.socket = Some(value()?.to_owned()),
-                "-f" => args.target.files.push(value()?.into()),
+                "-f" => args.target.files.push(raw::path(value()?)),
                 "--rollback-on" => {
                     let value = value()?;
                     value.parse::<RollbackOn>()?;
@@ -181,7 +181,7 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
     // The pushed file may be a copy from another lb on this machine, so its socket counts only if no lb was named.
     if args.target == Target::default() && !names_default_file() {
         let target_in_file =
-            Target { files: vec![args.operand.clone().into()], socket: None, is_pushed_file: true };
+            Target { files: vec![raw::path(&args.operand)], socket: None, is_pushed_file: true };
         // If both lead to the same lb, keep the installed configuration. It also has the socket that `lb cluster init`
         // adds, which the pushed file may lack.
         if !args.target.includes(&target_in_file) {
@@ -250,7 +250,7 @@ fn with_files(text: String, args: &mut PushArgs, node: Result<Inventory, String>
     // Paths and `bind` lines may depend on variables that only the node's process has.
     let environment = args.target.query("show env", QUERY_TIMEOUT)?;
     let world = HostWorld::new(&Default::default()).with_environment(&environment);
-    let checkout = Tree::new(args.operand.as_ref());
+    let checkout = Tree::new(&raw::path(&args.operand));
     let has_scripts = text.lines().any(|line| line.trim_start().starts_with("lua-load"));
     let (mut bundle, unsendable) =
         files::collect(raw::bytes(&text).into_owned(), checkout.directory(), &node, world);

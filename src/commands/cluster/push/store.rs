@@ -36,7 +36,7 @@ pub(crate) fn run(words: &[String]) -> Fallible<u8> {
     let parts = if args.parts.is_empty() {
         vec![find_installed(&args.operand, &inventory)]
     } else {
-        args.parts.iter().map(PathBuf::from).collect()
+        args.parts.iter().map(|part| raw::path(part)).collect()
     };
     let content = read_parts(&parts)?;
 
@@ -56,7 +56,7 @@ pub(crate) fn run(words: &[String]) -> Fallible<u8> {
 
 /// Returns the path of `operand`, which may also be the name of an installed file.
 fn find_installed(operand: &str, inventory: &Inventory) -> PathBuf {
-    let path = PathBuf::from(operand);
+    let path = raw::path(operand);
     if path.exists() {
         return path;
     }
