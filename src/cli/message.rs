@@ -254,7 +254,16 @@ fn write_stderr(text: &str) {
 
 /// Writes to standard output.
 pub(crate) fn show(text: &str) {
-    let _ = std::io::stdout().lock().write_all(text.as_bytes()); // a write error cannot be reported anywhere
+    write_stdout(text.as_bytes());
+}
+
+/// Writes text that quotes the configuration to standard output, with the original bytes of its words.
+pub(crate) fn show_raw(text: &str) {
+    write_stdout(&raw::bytes(text));
+}
+
+fn write_stdout(bytes: &[u8]) {
+    let _ = std::io::stdout().lock().write_all(bytes); // a write error cannot be reported anywhere
 }
 
 /// Writes a line to standard error.

@@ -97,7 +97,7 @@ fn load_and_run(options: &Arc<Options>, master: Option<&str>, messages: &Arc<Mes
             Err(_) if key.is_empty() => None,
             Err(_) => Some(1),
         };
-        show(&haproxy_cfg_parser::dump(&sources, &HostWorld::new(options), key));
+        crate::cli::message::show_raw(&haproxy_cfg_parser::dump(&sources, &HostWorld::new(options), key));
     }
     if let Some(classes) = &options.keywords {
         show(&keywords::list(classes));

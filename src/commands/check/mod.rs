@@ -8,6 +8,7 @@ use crate::cli::message::Messages;
 use crate::cli::{Options, ReportFormat};
 use crate::load::{HostWorld, LoadError, Loaded};
 use haproxy_cfg_parser::model::Config;
+use haproxy_cfg_parser::raw;
 use report::Report;
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ pub(super) fn report_failure(failure: &LoadError, options: &Options, messages: &
 
 fn print_report(config: &Arc<Config>, code: u8, options: &Options, messages: &Messages) {
     if options.report == Some(ReportFormat::Json) {
-        crate::cli::message::show(&Report::new(config, &HostWorld::new(options)).json(code));
+        crate::cli::message::show(&raw::shown(&Report::new(config, &HostWorld::new(options)).json(code)));
         return;
     }
     messages.write_raw(|| {

@@ -230,8 +230,12 @@ impl CommonArguments {
     }
 
     fn print(&self, report: Report) -> Fallible<u8> {
-        let text = if self.is_json { format!("{}\n", report.json) } else { report.text };
-        crate::cli::message::show(&text);
+        if self.is_json {
+            // JSON must be UTF-8.
+            crate::cli::message::show(&raw::shown(&format!("{}\n", report.json)));
+        } else {
+            crate::cli::message::show_raw(&report.text);
+        }
         Ok(if report.has_findings { 1 } else { 0 })
     }
 }

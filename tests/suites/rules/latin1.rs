@@ -119,6 +119,7 @@ fn statistics_pages_and_logins() {
                  monitor-uri /santé
                  stats uri /état
                  stats realm Accès
+                 stats show-desc Été
                  stats auth rené:clé
              frontend members
                  bind <1>
@@ -129,6 +130,7 @@ fn statistics_pages_and_logins() {
         assert_contains(&get(site.at[0], "/santé", ""), "HTTP/1.1 200");
         assert_contains(&get(site.at[0], "/état", ""), "realm=\"Accès\"");
         assert_contains(&get(site.at[0], "/état;csv", login), "# pxname");
+        assert_contains(&get(site.at[0], "/état", login), ": Été");
         assert_contains(&get(site.at[1], "/", login), "HTTP/1.1 200");
     });
 }
@@ -346,4 +348,6 @@ fn arguments_of_commands() {
     }
     let report = lb(&site, &format!("explain -f réglé.cfg -H x:café http://{}/", site.at[0]));
     assert_contains(&report, "status 403");
+    assert_contains(&report, "{ req.fhdr(x) café }");
+    assert_contains(&lb(&site, "-c -dC -f réglé.cfg"), "{ req.fhdr(x) café }");
 }

@@ -123,7 +123,7 @@ pub enum Answer {
     Later(Pin<Box<dyn Future<Output = Message> + Send>>),
 }
 
-/// A body that is generated incrementally, in chunks.
+/// A body that is generated incrementally, in chunks. Its text is in the encoding of [`haproxy_cfg_parser::raw`].
 pub trait Pieces: Send {
     /// Writes the next chunk to the empty string `out`. Returns false after the last chunk.
     fn next(&mut self, out: &mut String) -> bool;

@@ -9,6 +9,7 @@ use super::rows::Rows;
 use crate::stats::column::Column;
 use crate::stats::resolvers::{COUNTERS, NameserverCounter, nameservers};
 use crate::stats::{FIELDS, Process, Row, Value, column};
+use haproxy_cfg_parser::raw;
 use lb_proxy::base::table::Table;
 use lb_proxy::model::plan::Plan;
 use prometheus::{TextEncoder, proto};
@@ -264,7 +265,8 @@ impl Sample {
 pub(super) fn label(name: &str, value: &str) -> proto::LabelPair {
     let mut pair = proto::LabelPair::default();
     pair.set_name(name.to_owned());
-    pair.set_value(value.to_owned());
+    // Prometheus rejects a scrape that is not UTF-8.
+    pair.set_value(raw::shown(value).into_owned());
     pair
 }
 

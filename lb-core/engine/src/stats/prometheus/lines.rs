@@ -3,6 +3,7 @@
 //! A large configuration has millions of these samples. The `prometheus` crate, which encodes all others,
 //! would allocate several strings for each.
 
+use haproxy_cfg_parser::raw;
 use std::fmt::Write;
 
 /// Largest integer that a 64-bit float represents exactly, along with all smaller ones.
@@ -12,7 +13,7 @@ const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
 pub(super) fn encode_labels(labels: [Option<(&str, &str)>; 3], out: &mut String) {
     for (index, (name, value)) in labels.into_iter().flatten().enumerate() {
         out.extend([if index == 0 { "{" } else { "," }, name, "=\""]);
-        for character in value.chars() {
+        for character in raw::shown(value).chars() {
             match character {
                 '\\' | '\n' | '"' => out.extend(character.escape_default()),
                 _ => out.push(character),

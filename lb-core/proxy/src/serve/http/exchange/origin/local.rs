@@ -6,6 +6,7 @@ use crate::model::exchange::Exchange;
 use crate::model::service::{PIECE, Pieces};
 use crate::serve::http::relay::Pump;
 use bytes::{Buf, Bytes};
+use haproxy_cfg_parser::ByteString;
 use lb_wire::http::End;
 use std::io::{self, IoSlice};
 use std::pin::pin;
@@ -118,7 +119,7 @@ impl End for LocalBody {
                         if !pieces.next(&mut piece) {
                             self.producer = None;
                         }
-                        self.ready = piece.into();
+                        self.ready = Bytes::from(ByteString::from(piece).into_bytes());
                     }
                 }
             }
