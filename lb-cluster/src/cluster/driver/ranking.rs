@@ -40,11 +40,11 @@ const SEARCH_TIME: Duration = Duration::from_millis(300);
 /// node to hold them. The delay is long enough for other nodes to finish starting.
 const MAINTENANCE_SEARCH_TIME: Duration = Duration::from_secs(3);
 /// Delay before an unhealthy leader of a new cluster acquires the VIPs. Meanwhile, it searches for a
-/// healthier node. Must exceed `CATCH_UP_TIMEOUT`, because a starting node may report itself as degraded
+/// healthier node. Must exceed `ABSENT_PEER_TIMEOUT`, because a starting node may report itself as degraded
 /// for that long.
 const FIRST_SEARCH_TIME: Duration = Duration::from_secs(5);
-/// Maximum time for which a started node waits for its peers' certificates and stick tables.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for which a started node waits for a peer that sends it nothing.
+const ABSENT_PEER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for which an outdated leader tries to hand over to an up-to-date node, before it acquires the VIPs itself.
 const OUTDATED_SEARCH_TIME: Duration = Duration::from_secs(3);
 /// Time for which this node's log may lack committed entries before the node counts as outdated.
@@ -187,8 +187,9 @@ impl Driver {
         }
 
         let is_fitter = |peer: &PeerReport| peer.report.fitness() > self.ranking.fitness();
-        self.ranking.is_outdated_with_better_peer =
-            defects.is_outdated && self.best_peer(status, is_fitter).is_some();
+        self.ranking.is_outdated_with_better_peer = (defects.is_outdated
+            && self.best_peer(status, is_fitter).is_some())
+            || (self.lacks_tables() && self.better_peer(status).is_some());
         if self.holds_vips() {
             let serves_as_much =
                 |(_, peer): (_, PeerReport)| peer.report.defects.services <= defects.services;
@@ -293,7 +294,7 @@ impl Driver {
     }
 
     /// Clears the `catching_up` flag once this newly started node has received the Raft log, the
-    /// certificates and the stick tables from its peers, and its proxy uses them.
+    /// certificates and the stick tables from its peers, and its proxy uses them. That may take any time.
     fn check_catch_up(&mut self, status: &Status) {
         if self.config.parent.is_some()
             || !self.is_catching_up()
@@ -308,19 +309,27 @@ impl Driver {
         let commit_index = applied.max(self.node.leader_commit());
         let contact =
             *self.ranking.first_contact.get_or_insert_with(|| FirstContact { at: now(), commit_index });
-        let has_caught_up = applied >= contact.commit_index
-            && self.config.replication.is_synced_with(peers)
+        let has_commands = applied >= contact.commit_index
             && !self
                 .commands
                 .as_ref()
                 .is_some_and(|commands| commands.proxy_lags_behind(contact.commit_index));
-        if has_caught_up || since(contact.at) > CATCH_UP_TIMEOUT {
+        let replication = &self.config.replication;
+        let has_peers_state = replication.is_synced_with(peers)
+            || (since(contact.at) > ABSENT_PEER_TIMEOUT && !replication.is_receiving_sync());
+        if has_commands && has_peers_state {
             self.config.flags.catching_up.store(false, Ordering::Relaxed);
         }
     }
 
     pub(super) fn is_catching_up(&self) -> bool {
         self.main_flags().catching_up.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether this newly started node is still receiving stick table entries that another node has.
+    fn lacks_tables(&self) -> bool {
+        let replication = self.config.parent.as_ref().map_or(&self.config.replication, |parent| &parent.replication);
+        self.is_catching_up() && replication.is_receiving_sync()
     }
 
     /// Returns whether this node would take over with a backend that its own checks have yet to reach. That lowers its
@@ -367,7 +376,7 @@ impl Driver {
         let search_time = match self.ranking.rank {
             Rank::Unable => return false,
             Rank::Healthy if !self.is_catching_up() && !self.is_unverified() => return true,
-            Rank::Healthy => SEARCH_TIME,
+            Rank::Healthy if !self.ranking.is_outdated_with_better_peer => SEARCH_TIME,
             Rank::Maintenance => MAINTENANCE_SEARCH_TIME,
             _ if self.is_new_cluster() => FIRST_SEARCH_TIME,
             _ if self.ranking.is_outdated_with_better_peer => OUTDATED_SEARCH_TIME,
@@ -420,8 +429,8 @@ impl Driver {
     /// predate this node's latest fault, because the same fault may have hit the peer too.
     pub(super) fn better_peer(&self, status: &Status) -> Option<NodeId> {
         let Ranking { rank, defects, lowered_at, .. } = self.ranking;
-        if self.is_unverified() {
-            // This node holds no VIPs yet, and would acquire them before newer reports arrive.
+        if self.is_unverified() || self.lacks_tables() {
+            // This is no fault that could have hit a peer too, and this node would serve before newer reports arrive.
             let own = Fitness::new(rank.min(Rank::Degraded), Defects { is_outdated: true, ..defects });
             return self.best_peer(status, |peer| peer.report.fitness() > own);
         }

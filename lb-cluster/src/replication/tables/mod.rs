@@ -127,6 +127,11 @@ impl TableReplicator {
             && peers.all(|peer| inner.secrets.is_synced_with(peer) && (tables.is_none() || has_tables(peer)))
     }
 
+    /// Returns whether a peer is sending stick tables that this node does not have completely yet.
+    pub(crate) fn is_receiving_sync(&self) -> bool {
+        self.inner.as_ref().is_some_and(|inner| inner.peers.lock().is_receiving_sync())
+    }
+
     /// Connects the replication of stick tables, secrets and configuration files to the local proxy. Called
     /// once the proxy has started.
     pub(super) fn attach_engine(&self, active_plan: &Arc<ActivePlan>) {

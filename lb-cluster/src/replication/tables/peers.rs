@@ -153,6 +153,11 @@ impl Peers {
         self.states.get(&peer).is_some_and(|state| state.synced_generation != 0)
     }
 
+    /// Returns whether a peer that is in contact has yet to complete its full sync.
+    pub(super) fn is_receiving_sync(&self) -> bool {
+        self.states.values().any(|state| state.last_received.is_some() && state.synced_generation == 0)
+    }
+
     pub(super) fn progress_for(&self, peer: NodeId) -> Progress {
         let state = self.states.get(&peer);
         Progress {
@@ -241,6 +246,22 @@ mod tests {
         peers.discount_connections(PEER);
         assert!(peers.finish_request(PEER, Some((false, true)), 1));
         assert!(!peers.finish_request(PEER, Some((true, true)), 1));
+    }
+
+    #[test]
+    fn sync_is_awaited_for_as_long_as_its_sender_is_in_contact() {
+        let start = Instant::now();
+        let mut peers = Peers::default();
+        for seconds in 0..60 {
+            let now = start + Duration::from_secs(seconds);
+            peers.start_request(PEER, 7, seconds, now);
+            peers.finish_request(PEER, Some((seconds == 0, false)), 1);
+            peers.expire(|_| true, now);
+            assert!(peers.is_receiving_sync());
+        }
+        peers.expire(|_| true, start + Duration::from_secs(70));
+        assert!(!peers.is_receiving_sync());
+        assert!(!synced(start).is_receiving_sync());
     }
 
     #[test]

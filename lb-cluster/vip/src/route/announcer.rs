@@ -281,7 +281,7 @@ impl Announcer {
             Some(Obstacle::Removed)
         } else if node.in_maintenance {
             Some(Obstacle::Maintenance)
-        } else if node.is_catching_up && now < self.started + CATCH_UP_LIMIT {
+        } else if node.is_catching_up && (node.has_quorum || now < self.started + CATCH_UP_LIMIT) {
             Some(Obstacle::Starting)
         } else if !is_healthy {
             Some(Obstacle::Unhealthy)
