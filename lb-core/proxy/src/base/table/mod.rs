@@ -55,6 +55,11 @@ const PARTITIONS: usize = 32;
 const MAX_SMALL_TABLE_SIZE: u64 = 4096;
 /// Maximum number of expired entries that a lookup removes, which bounds the cost per request.
 const MAX_EXPIRED_PER_LOOKUP: usize = 4;
+/// The lifetime in a table without `expire`, in microseconds. It never ends an entry, but what is left of it tells other
+/// nodes and processes the entry's age, and so the order of eviction.
+const NOMINAL_LIFETIME: u64 = 365 * 24 * 3600 * 1_000_000;
+/// The longest `expire`, in milliseconds.
+const MAX_EXPIRE_MILLIS: u64 = i32::MAX as u64;
 
 /// A stick table.
 #[derive(Debug)]
@@ -65,7 +70,7 @@ pub struct Table {
     pub layout: Layout,
     /// Whether `stick` rules record the selected server in this table's entries.
     stores_servers: bool,
-    /// `expire` in microseconds, or 0.
+    /// `expire` in microseconds, or else [`NOMINAL_LIFETIME`].
     lifetime: u64,
     /// The partitions. Their number is a power of two.
     partitions: Box<[Mutex<Partition>]>,
@@ -112,8 +117,7 @@ pub struct Entry {
     pub key: Key,
     /// Cached hash of the key.
     hash: u64,
-    /// Expiry time in microseconds since process start. In a table without `expire`, the time of
-    /// last use.
+    /// Expiry time in microseconds since process start. In a table without `expire`, it only orders the entries.
     expires_at: AtomicU64,
     /// Number of requests and connections that track the entry (`track-sc`). A tracked entry is never
     /// removed.
@@ -137,6 +141,10 @@ impl Entry {
     /// Returns whether the entry has been removed from the table.
     pub fn is_removed(&self) -> bool {
         self.removed.load(Relaxed)
+    }
+
+    fn millis_left(&self) -> u64 {
+        self.expires_at.load(Relaxed).saturating_sub(Timestamp::now().0).div_ceil(1000)
     }
 
     /// Returns a copy that belongs to no table and is never replicated.
@@ -215,7 +223,7 @@ impl Table {
         let partitions = if spec.size > MAX_SMALL_TABLE_SIZE { PARTITIONS } else { 1 };
         Self {
             layout: Layout::new(&spec.store, stores_servers, spec.cluster),
-            lifetime: spec.expire.map_or(0, |expire| u64::try_from(expire.as_micros()).unwrap_or(u64::MAX)),
+            lifetime: spec.expire.map_or(NOMINAL_LIFETIME, |expire| u64::try_from(expire.as_micros()).unwrap_or(u64::MAX)),
             spec,
             stores_servers,
             partitions: (0..partitions).map(|_| Mutex::default()).collect(),
@@ -251,7 +259,7 @@ impl Table {
         let now = Timestamp::now();
         other.each(|entry| {
             // The entry keeps its remaining lifetime, unless the new `expire` is shorter.
-            let ttl_millis = other.left(entry).unwrap_or(0);
+            let ttl_millis = other.left(entry).unwrap_or_else(|| other.ttl_millis(entry));
             let expires_at = self.received_expiry(now, ttl_millis).min(self.expires_at(now));
             let Some(new) = self.find_or_add_until(&entry.key, now, false, expires_at) else { return };
 
@@ -342,9 +350,10 @@ impl Table {
     }
 
     /// Returns the expiry time of an entry that has `ttl_millis` left on another node. 0 stands for a whole lifetime,
-    /// because that node is still tracking the entry, or its table has no `expire`.
+    /// because that node is still tracking the entry.
     fn received_expiry(&self, now: Timestamp, ttl_millis: u64) -> u64 {
-        if ttl_millis == 0 || self.spec.expire.is_none() {
+        let is_nominal = ttl_millis > MAX_EXPIRE_MILLIS;
+        if ttl_millis == 0 || is_nominal != self.spec.expire.is_none() {
             return self.expires_at(now);
         }
         now.0.saturating_add(ttl_millis.saturating_mul(1000))
@@ -482,14 +491,13 @@ impl Table {
     /// `expire`.
     pub fn left(&self, entry: &Entry) -> Option<u64> {
         self.spec.expire?;
-        Some(entry.expires_at.load(Relaxed).saturating_sub(Timestamp::now().0).div_ceil(1000))
+        Some(entry.millis_left())
     }
 
     /// Returns the remaining lifetime that is sent with a copy of an entry. 0 stands for a whole lifetime, which a
     /// tracked entry gets when its last session ends.
     fn ttl_millis(&self, entry: &Entry) -> u64 {
-        let left = if entry.trackers() == 0 { self.left(entry) } else { None };
-        left.map_or(0, |left| left.max(1))
+        if entry.trackers() == 0 { entry.millis_left().max(1) } else { 0 }
     }
 
     /// Returns the unexpired entries of a partition, or `None` if the index is out of range.

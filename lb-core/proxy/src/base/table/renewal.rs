@@ -41,7 +41,7 @@ impl Tables {
 
 impl Table {
     fn needs_renewals(&self) -> bool {
-        self.spec.cluster && self.lifetime > 0 && self.layout.cell(Data::ConnCur, 0).is_some()
+        self.spec.cluster && self.spec.expire.is_some() && self.layout.cell(Data::ConnCur, 0).is_some()
     }
 
     fn renew_tracked_entries(&self) {

@@ -520,3 +520,18 @@ fn malformed_messages_are_rejected() {
     assert_eq!(merge(&message[..message.len() - 1]), None);
     assert_eq!(merge(b"\xff\xff\xff"), None);
 }
+
+#[test]
+fn full_sync_keeps_the_order_of_eviction_without_expire() {
+    let nodes = Nodes::with_table_size(2, 3, &["gpt0"]);
+    for (key, age_seconds) in [(b"old", 60), (b"mid", 30), (b"new", 0)] {
+        nodes.write(0, key, Data::Gpt0, 1);
+        nodes.table(0).find(key).unwrap().expires_at.fetch_sub(age_seconds * 1_000_000, Relaxed);
+    }
+    nodes.full_sync(0, 1);
+
+    for (added, evicted) in [(b"one", b"old"), (b"two", b"mid")] {
+        nodes.write(1, added, Data::Gpt0, 1);
+        assert!(nodes.table(1).find(evicted).is_none() && nodes.table(1).find(b"new").is_some());
+    }
+}
