@@ -196,6 +196,13 @@ fn start_clock(tables: &Tables) {
 }
 
 impl Inner {
+    /// Records that `peer` has received all changes up to `time`.
+    fn record_delivery(&self, tables: &Tables, peer: NodeId, time: u64) {
+        if self.peers.lock().has_synced_generation(peer, tables.newest_shared()) {
+            tables.record_in_sync(peer.0, time);
+        }
+    }
+
     /// Returns the proxy's stick tables if at least one of them is replicated across the cluster.
     fn tables(&self) -> Option<Arc<Tables>> {
         if let Some(tables) = self.test_tables.get().cloned() {

@@ -153,6 +153,11 @@ impl Peers {
         self.states.get(&peer).is_some_and(|state| state.synced_generation != 0)
     }
 
+    /// Returns whether the tables of `generation` have received a full sync from `peer`.
+    pub(super) fn has_synced_generation(&self, peer: NodeId, generation: u64) -> bool {
+        self.states.get(&peer).is_some_and(|state| state.synced_generation == generation)
+    }
+
     /// Returns whether a peer that is in contact has yet to complete its full sync.
     pub(super) fn is_receiving_sync(&self) -> bool {
         self.states.values().any(|state| state.last_received.is_some() && state.synced_generation == 0)

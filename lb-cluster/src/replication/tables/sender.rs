@@ -230,9 +230,16 @@ async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Ou
             continue;
         };
 
+        let encoded_at = tables.clock_time();
         let requests = next_requests(&inner, &tables, &outbox, &mut syncs, me).await;
+        let is_all = requests.last().is_some_and(|request| request.acknowledged != (0, 0));
         match send_all(&mut line, requests).await {
-            Ok(needs_full_sync) => syncs.is_requested |= needs_full_sync && !syncs.is_due(),
+            Ok(needs_full_sync) => {
+                syncs.is_requested |= needs_full_sync && !syncs.is_due();
+                if is_all && !needs_full_sync {
+                    inner.record_delivery(&tables, line.to(), encoded_at);
+                }
+            }
             Err(error) => {
                 tracing::debug!("cluster: {error}");
                 sleep(MIN_RETRY_PAUSE).await;

@@ -14,6 +14,7 @@
 //!
 //! The `column` module describes how an entry's storage (its *words*) holds each value (a *cell*) of each node.
 
+mod absences;
 mod merge;
 mod record;
 mod replaced;
@@ -22,6 +23,7 @@ mod stamp;
 mod tests;
 mod tombstones;
 
+pub use absences::Absences;
 pub(crate) use replaced::OpenConnections;
 pub(super) use replaced::ReplacedWorker;
 pub(super) use stamp::{Stamp, StampClock};
@@ -174,6 +176,13 @@ impl Tables {
         match self.cluster_tables().find(|table| table.spec.name == definition.name) {
             Some(table) => table.merge_records(source, &definition, message),
             None => Some(()),
+        }
+    }
+
+    /// Records that this node and the node with the ID `peer` had each other's entries at `time`. Takes no lock.
+    pub fn record_in_sync(&self, peer: u64, time: u64) {
+        for table in self.cluster_tables() {
+            table.tombstones.absences.record_in_sync(peer, time);
         }
     }
 

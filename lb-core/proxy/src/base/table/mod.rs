@@ -23,7 +23,7 @@ pub mod wire;
 
 pub use all::Tables;
 pub(crate) use cluster::OpenConnections;
-pub use cluster::{FullSync, MAX_OTHER_NODES as MOST_NODES};
+pub use cluster::{Absences, FullSync, MAX_OTHER_NODES as MOST_NODES};
 pub use column::{Cell, Column, Data, Layout};
 pub use key::Key;
 pub(crate) use key::sample as key_sample;
@@ -461,7 +461,7 @@ impl Table {
         for step in 0..count {
             let mut partition = self.partitions[(first_partition + step) % count].lock();
             let removed = if !self.spec.nopurge {
-                partition.drop_oldest(self.expires_at(now))
+                partition.drop_oldest(self.expires_at(now)).is_some()
             } else if self.spec.expire.is_some() {
                 partition.expire(now.0, 1) > 0
             } else {

@@ -106,23 +106,23 @@ impl Partition {
         count
     }
 
-    /// Evicts the entry with the earliest expiry. Returns false if none can be evicted.
+    /// Evicts the entry with the earliest expiry. Returns it, or `None` if none can be evicted.
     ///
     /// A tracked entry is requeued at `new_entry_expiry`, so that it does not block those behind it.
-    pub(super) fn drop_oldest(&mut self, new_entry_expiry: u64) -> bool {
+    pub(super) fn drop_oldest(&mut self, new_entry_expiry: u64) -> Option<Arc<Entry>> {
         for tries in 1..=MAX_EVICTION_TRIES {
-            let Some(QueueItem { due: queued_due, entry }) = self.queue.pop() else { return false };
+            let QueueItem { due: queued_due, entry } = self.queue.pop()?;
             let due = entry.expires_at.load(Relaxed);
             // An entry that was refreshed since it was queued is not the oldest. The last try evicts it regardless.
             if due > queued_due && tries < MAX_EVICTION_TRIES {
                 self.queue.push(QueueItem { due, entry });
             } else if self.remove(&entry) {
-                return true;
+                return Some(entry);
             } else if !entry.removed.load(Relaxed) {
                 self.queue.push(QueueItem { due: due.max(new_entry_expiry), entry });
             }
         }
-        false
+        None
     }
 
     pub(super) fn len(&self) -> usize {

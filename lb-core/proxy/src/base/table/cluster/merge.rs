@@ -83,6 +83,12 @@ impl Table {
             }
         }
 
+        if let Source::Peer { sender, .. } = source
+            && self.clear_stale_copy(sender, &record.key, record.ttl_millis)
+        {
+            return;
+        }
+
         // A new entry gets only the sender's remaining lifetime, or every full sync would renew it. A full table that
         // cannot evict drops the record.
         let now = Timestamp::now();

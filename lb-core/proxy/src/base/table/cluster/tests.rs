@@ -535,3 +535,33 @@ fn full_sync_keeps_the_order_of_eviction_without_expire() {
         assert!(nodes.table(1).find(evicted).is_none() && nodes.table(1).find(b"new").is_some());
     }
 }
+
+#[test]
+fn node_that_was_cut_off_does_not_bring_back_a_key_whose_tombstone_is_gone() {
+    let nodes = Nodes::with_table_size(2, 5, &["gpt0"]);
+    let pass_a_minute = || {
+        for (node, tables) in nodes.0.iter().enumerate() {
+            tables.raise_clock(tables.clock_time() + 60_000_000);
+            nodes.table(node).each(|entry| _ = entry.expires_at.fetch_sub(60_000_000, Relaxed));
+        }
+    };
+    nodes.write(0, b"token", Data::Gpt0, 1);
+    nodes.exchange_updates();
+    pass_a_minute();
+    nodes.0[0].record_in_sync(id(1), nodes.0[0].clock_time());
+
+    // The nodes lose contact.
+    pass_a_minute();
+    assert!(nodes.table(0).clear_everywhere(b"token"));
+    for number in 0..100 {
+        assert!(nodes.table(0).clear_everywhere(&[number]));
+    }
+    nodes.0[0].encode_batch();
+    nodes.write(1, b"ban", Data::Gpt0, 1);
+
+    nodes.full_sync(1, 0);
+    nodes.exchange_updates();
+    for node in 0..2 {
+        assert!(nodes.table(node).find(b"token").is_none() && nodes.table(node).find(b"ban").is_some());
+    }
+}

@@ -4,7 +4,7 @@
 //! missed the clear then cannot bring the key back. Tombstones are kept apart from the entries, so lookups never see
 //! them, and they take no entry's place. They expire like entries.
 
-use super::Stamp;
+use super::{Absences, Stamp};
 use crate::base::table::partition::Partition;
 use crate::base::table::{Data, Entry, Table, Timestamp};
 use parking_lot::Mutex;
@@ -18,7 +18,10 @@ const MAX_EXPIRED_PER_CLEAR: usize = 4;
 
 /// The tombstones of a table, partitioned like its entries. Empty until the first clear.
 #[derive(Debug, Default)]
-pub(in crate::base::table) struct Tombstones(OnceLock<Box<[Mutex<Partition>]>>);
+pub(in crate::base::table) struct Tombstones {
+    partitions: OnceLock<Box<[Mutex<Partition>]>>,
+    pub(super) absences: Absences,
+}
 
 impl Table {
     /// Removes a key from a cluster table on all nodes, even if its entry has yet to arrive here. Returns false and
@@ -70,7 +73,7 @@ impl Table {
 
     fn find_or_add_tombstone(&self, key: &[u8], expires_at: u64) -> Option<Arc<Entry>> {
         let count = self.partitions.len();
-        let partitions = self.tombstones.0.get_or_init(|| (0..count).map(|_| Mutex::default()).collect());
+        let partitions = self.tombstones.partitions.get_or_init(|| (0..count).map(|_| Mutex::default()).collect());
         let hash = self.hasher.hash_one(key);
         let mut partition = partitions.get(self.partition_index(hash))?.lock();
         if self.spec.expire.is_some() {
@@ -81,8 +84,10 @@ impl Table {
         }
 
         // Twice the average, so that clearing a full table drops no tombstone even from the fullest partition.
-        if partition.len() as u64 >= self.spec.size.div_ceil(count as u64).saturating_mul(2) {
-            partition.drop_oldest(expires_at);
+        if partition.len() as u64 >= self.spec.size.div_ceil(count as u64).saturating_mul(2)
+            && let Some(dropped) = partition.drop_oldest(expires_at)
+        {
+            self.tombstones.absences.record_dropped_tombstone(self.layout.cleared_at(&dropped.words()).0);
         }
         let tombstone = Arc::new(Entry { is_tombstone: true, ..self.blank_entry(key, hash, expires_at) });
         partition.add(Arc::clone(&tombstone));
@@ -90,10 +95,30 @@ impl Table {
     }
 
     pub(super) fn find_tombstone(&self, key: &[u8]) -> Option<Arc<Entry>> {
-        let partitions = self.tombstones.0.get()?;
+        let partitions = self.tombstones.partitions.get()?;
         let hash = self.hasher.hash_one(key);
         let tombstone = partitions.get(self.partition_index(hash))?.lock().find(hash, key)?;
         (!self.is_expired(&tombstone, Timestamp::now())).then_some(tombstone)
+    }
+
+    /// Clears `key` again if the copy from the node `sender`, which has `ttl_millis` left, may have outlived a dropped
+    /// tombstone. Returns whether it did.
+    pub(super) fn clear_stale_copy(&self, sender: u64, key: &[u8], ttl_millis: u64) -> bool {
+        // A tracked entry, which is sent without its lifetime, is in use now.
+        if self.tombstones.partitions.get().is_none() || ttl_millis == 0 {
+            return false;
+        }
+        let age = self.lifetime.saturating_sub(ttl_millis.saturating_mul(1000));
+        let used_at = self.clock.now().0.saturating_sub(age);
+        let Some(stamp) = self.tombstones.absences.assumed_deletion(sender, used_at) else { return false };
+        if self.find(key).is_some() {
+            return false;
+        }
+
+        if let Some(tombstone) = self.merge_tombstone(key, Stamp(stamp), self.expires_at(Timestamp::now())) {
+            self.queue_for_cluster(&tombstone);
+        }
+        true
     }
 
     /// Returns the stamp of the key's last clear, or 0.
@@ -105,7 +130,7 @@ impl Table {
     /// Records in a new entry that it follows the last clear of its key.
     #[inline]
     pub(in crate::base::table) fn inherit_clear(&self, entry: &mut Entry) {
-        if self.tombstones.0.get().is_some() {
+        if self.tombstones.partitions.get().is_some() {
             let stamp = self.cleared_at(&entry.key);
             self.layout.apply_clear(entry.words.get_mut(), stamp);
         }
@@ -114,7 +139,7 @@ impl Table {
     /// Returns the unexpired entries and tombstones of a partition, or `None` if the index is out of range.
     pub(super) fn entries_and_tombstones(&self, index: usize) -> Option<Vec<Arc<Entry>>> {
         let mut entries = self.partition_entries(index)?;
-        if let Some(partition) = self.tombstones.0.get().and_then(|partitions| partitions.get(index)) {
+        if let Some(partition) = self.tombstones.partitions.get().and_then(|partitions| partitions.get(index)) {
             let now = Timestamp::now();
             let tombstones = partition.lock().entries();
             entries.extend(tombstones.into_iter().filter(|tombstone| !self.is_expired(tombstone, now)));
