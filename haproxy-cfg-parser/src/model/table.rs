@@ -26,8 +26,11 @@ pub struct StickTable {
     pub peers: Option<String>,
     /// `write-to`: name of a second table into which updates received from peers are also written.
     pub write_to: Option<String>,
-    /// `cluster`: aggregate the counters of all cluster nodes. This is an lb extension.
+    /// `cluster`: share the table among the cluster's nodes, as is the default without a remote peer. This is an lb
+    /// extension.
     pub cluster: bool,
+    /// `local`: give each node of a cluster its own table. This is an lb extension.
+    pub local: bool,
     /// `srvkey addr`: identify servers by address instead of by name.
     pub by_address: bool,
     /// `brates-factor`: unit, in bytes, in which byte rates are counted.

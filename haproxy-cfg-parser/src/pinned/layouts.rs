@@ -155,7 +155,7 @@ pin_structs! {
     StickRule { kind, key, table, condition, place }
     StickTable {
         name, key, length, size, expire, nopurge, recv_only, peers, write_to, cluster, by_address,
-        brates_factor, store, place
+        brates_factor, store, place; local
     }
     Stored { name, count, period }
     TcpProbes { count, idle, interval }

@@ -237,7 +237,7 @@ impl Files {
             .unwrap_or_default()
     }
 
-    /// Returns whether the running configuration has a stick table with `cluster`.
+    /// Returns whether the running configuration has a shared stick table.
     pub fn has_cluster_table(&self) -> bool {
         let Some(active_plan) = self.0.active_plan.get() else { return false };
         let plan = active_plan.plan();

@@ -318,7 +318,7 @@ impl Overview {
         let limit = MOST_NODES + 1;
         if proxy_count > limit && observer.files.has_cluster_table() {
             let text = format!(
-                "Stick tables with 'cluster' support at most {limit} nodes that carry traffic, but there are \
+                "Shared stick tables support at most {limit} nodes that carry traffic, but there are \
                  {proxy_count}, so counts can be lost."
             );
             problems.push(Problem::warning(codes::TOO_MANY_NODES, "", text));

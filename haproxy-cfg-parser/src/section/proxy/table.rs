@@ -150,6 +150,7 @@ pub(crate) fn table(
             "nopurge" => table.nopurge = true,
             "recv-only" => table.recv_only = true,
             "cluster" => table.cluster = true,
+            "local" => table.local = true,
             "peers" => table.peers = Some(value.to_owned()),
             "write-to" => table.write_to = Some(value.to_owned()),
             _ => return Err(error_at(index, format!("unknown argument '{word}'."))),
@@ -174,6 +175,7 @@ fn default_table(cx: &Cx<'_>, name: &str) -> StickTable {
         peers: None,
         write_to: None,
         cluster: false,
+        local: false,
         by_address: false,
         brates_factor: 1,
         store: Vec::new(),
@@ -197,6 +199,9 @@ fn expiry(text: &str) -> Result<Option<Duration>, String> {
 fn validate(table: &StickTable, has_type: bool) -> Result<(), &'static str> {
     if table.cluster && (table.peers.is_some() || table.write_to.is_some() || table.name.contains('/')) {
         return Err("'cluster' cannot be combined with 'peers' or 'write-to', or used in a 'peers' section.");
+    }
+    if table.cluster && table.local {
+        return Err("'cluster' cannot be combined with 'local'.");
     }
     if table.size == 0 {
         return Err("missing size.");

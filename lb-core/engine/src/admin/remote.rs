@@ -39,7 +39,7 @@ pub enum Query {
     Problems,
     /// Like `Command`, for `clear table` on a key that no command can name, such as a binary one.
     ClearEntry { table: String, key: Vec<u8> },
-    /// Like `Command`, for `clear table` on a table with `cluster`.
+    /// Like `Command`, for `clear table` on a table that the cluster shares.
     ClearClusterTable(Invocation),
     /// Like `Problems`, for a scrape. The node may reuse its last check of the files on the disk.
     RecentProblems,

@@ -654,7 +654,7 @@ impl Compiler {
     }
 }
 
-/// Warns about the stick table with `cluster` at `place`, if the `cluster` section is missing or has too many nodes.
+/// Warns about the shared stick table at `place`, if the `cluster` section is missing or has too many nodes.
 fn check_cluster_table(place: &model::Place, context: &mut Context<'_>) {
     let Some(cluster) = &context.config.cluster else {
         let text = "'stick-table' : there is no 'cluster' section, so this table counts on this node only.";
@@ -665,7 +665,7 @@ fn check_cluster_table(place: &model::Place, context: &mut Context<'_>) {
     let limit = MOST_NODES + 1;
     if count > limit {
         let text = format!(
-            "'stick-table' : 'cluster' supports at most {limit} nodes that carry traffic, but there are {count}, so \
+            "'stick-table' : a shared table supports at most {limit} nodes that carry traffic, but there are {count}, so \
              counts can be lost. Remove nodes, or make them witnesses."
         );
         context.advise(place, text);

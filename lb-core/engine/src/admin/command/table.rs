@@ -205,7 +205,7 @@ fn clear(call: &Call<'_>) -> CommandResult {
 }
 
 /// Returns whether the other nodes must repeat `clear table`. The peers protocol has no message for a deletion. A table
-/// with `cluster` replicates the deletion of each key, but another node may have keys that this node has not received.
+/// that the cluster shares replicates the deletion of each key, but another node may have keys that this node has not received.
 fn needs_repeat(call: &Call<'_>, table: &Table) -> bool {
     if table.spec.cluster {
         return !matches!(call.arg(1), "key" | "ptr");

@@ -44,7 +44,12 @@ impl Tables {
             tables.replaced_workers = Arc::clone(&previous.replaced_workers);
         }
 
-        for spec in peers_tables.chain(proxy_tables) {
+        let specs: Vec<&StickTable> = peers_tables.chain(proxy_tables).collect();
+        let filled_by_peers = filled_by_peers(config, &specs);
+        for spec in specs {
+            let is_shared_by_default =
+                config.cluster.is_some() && !spec.local && !filled_by_peers.contains(spec.name.as_str());
+            let spec = &StickTable { cluster: spec.cluster || is_shared_by_default, ..spec.clone() };
             let old_table = previous.and_then(|previous| previous.get(&spec.name));
             let stores_servers = used_by_stick_rules.contains(spec.name.as_str());
             tables.by_name.insert(spec.name.clone(), tables.all.len());
@@ -98,7 +103,8 @@ impl Tables {
 
     /// Returns the tables replicated by the named `peers` section.
     pub(crate) fn of_peers(&self, name: &str) -> Vec<Arc<Table>> {
-        self.all.iter().filter(|table| peers_section_name(&table.spec) == Some(name)).cloned().collect()
+        let is_replicated = |table: &&Arc<Table>| !table.spec.cluster && peers_section_name(&table.spec) == Some(name);
+        self.all.iter().filter(is_replicated).cloned().collect()
     }
 
     /// Returns the table with this name.
@@ -118,6 +124,20 @@ fn peers_section_name(spec: &StickTable) -> Option<&str> {
     spec.peers.as_deref().or_else(|| spec.name.split_once('/').map(|(name, _)| name))
 }
 
+/// Returns the names of the tables that receive entries from a remote peer, directly or through `write-to`.
+fn filled_by_peers<'a>(config: &Config, specs: &[&'a StickTable]) -> HashSet<&'a str> {
+    let with_remote_peer: HashSet<&str> =
+        local_sections(config).filter(|peers| peers.peers.len() > 1).map(|peers| peers.name.as_str()).collect();
+    let mut names = HashSet::new();
+    for &spec in specs {
+        if peers_section_name(spec).is_some_and(|name| with_remote_peer.contains(name)) {
+            names.insert(spec.name.as_str());
+            names.extend(spec.write_to.as_deref());
+        }
+    }
+    names
+}
+
 /// Returns the enabled `peers` sections that include this process.
 pub(crate) fn local_sections(config: &Config) -> impl Iterator<Item = &model::Peers> {
     let local = local(config);
@@ -128,4 +148,50 @@ pub(crate) fn local_sections(config: &Config) -> impl Iterator<Item = &model::Pe
 /// Returns this process's peer name: `localpeer`, or else the host name.
 pub(crate) fn local(config: &Config) -> String {
     config.global.localpeer.clone().unwrap_or_else(process::hostname)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use haproxy_cfg_parser::{Source, SystemWorld, parse};
+
+    const TABLES: &str = "
+        global
+            localpeer here
+        peers alone
+            peer here 127.0.0.1:1024
+            table in_section type ip size 1k
+        peers both
+            peer here 127.0.0.1:1025
+            peer there 127.0.0.2:1025
+        backend plain
+            stick-table type ip size 1k
+        backend own
+            stick-table type ip size 1k local
+        backend for_reloads
+            stick-table type ip size 1k peers alone
+        backend with_peer
+            stick-table type ip size 1k peers both write-to copy
+        backend copy
+            stick-table type ip size 1k
+";
+
+    fn shared_tables(text: &str) -> Vec<String> {
+        let (config, _) = parse(&[Source::new("lb.cfg", text.to_owned())], &SystemWorld::default());
+        let tables = Tables::succeed(&config, None);
+        assert_eq!(tables.all().len(), 6);
+        tables.all().iter().filter(|table| table.spec.cluster).map(|table| table.wire_name().to_owned()).collect()
+    }
+
+    #[test]
+    fn cluster_shares_the_tables_without_a_remote_peer() {
+        let section = "
+        cluster edge
+            node here 127.0.0.1:7000
+            data-dir data
+            secret-file secret
+";
+        assert_eq!(shared_tables(&format!("{TABLES}{section}")), ["alone/in_section", "plain", "for_reloads"]);
+        assert!(shared_tables(TABLES).is_empty());
+    }
 }

@@ -1,4 +1,4 @@
-//! Stick tables shared by all cluster nodes (`stick-table ... cluster`).
+//! Stick tables shared by all cluster nodes.
 //!
 //! Each node counts locally and sends its changed entries to the other nodes, so no request waits for another node.
 //!

@@ -64,7 +64,7 @@ const MAX_EXPIRE_MILLIS: u64 = i32::MAX as u64;
 /// A stick table.
 #[derive(Debug)]
 pub struct Table {
-    /// Settings from the `stick-table` directive.
+    /// Settings from the `stick-table` directive. Their `cluster` is also set for a table that is shared by default.
     pub spec: StickTable,
     /// Layout of the data stored in each entry.
     pub layout: Layout,

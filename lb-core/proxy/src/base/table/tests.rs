@@ -20,6 +20,7 @@ pub(super) fn spec(size: u64, names: &[&'static str]) -> StickTable {
         peers: None,
         write_to: None,
         cluster: false,
+        local: false,
         by_address: false,
         brates_factor: 1,
         store: names.iter().map(stored).collect(),

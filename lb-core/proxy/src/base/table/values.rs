@@ -57,8 +57,8 @@ impl Table {
         }
     }
 
-    /// Queues an entry for replication to the other cluster nodes. Does nothing unless the table is
-    /// declared with `cluster`. Tables that use `peers` send an entry only when its expiry is refreshed.
+    /// Queues an entry for replication to the other cluster nodes. Does nothing unless the cluster
+    /// shares the table. Tables that use `peers` send an entry only when its expiry is refreshed.
     #[inline]
     pub(super) fn queue_for_cluster(&self, entry: &Arc<Entry>) {
         if self.spec.cluster

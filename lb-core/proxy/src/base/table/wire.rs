@@ -173,8 +173,11 @@ impl RemoteColumn {
 
 impl Table {
     /// Returns the table's name in the peers protocol. It starts with a slash if the table is
-    /// declared in a `peers` section.
+    /// declared in a `peers` section, unless a cluster replicates it instead.
     pub fn wire_name(&self) -> &str {
+        if self.spec.cluster {
+            return &self.spec.name;
+        }
         self.spec.name.find('/').and_then(|at| self.spec.name.get(at..)).unwrap_or(&self.spec.name)
     }
 
