@@ -1,7 +1,7 @@
 //! The state that nodes copy to each other.
 //!
 //! - [`commands`]: runtime API changes, through the Raft log.
-//! - `records`: certificates, ticket keys and broadcast commands, in memory only.
+//! - `records`: certificates, ticket keys, broadcast commands and what rules write, in memory only.
 //! - [`tables`]: stick tables, also outside the Raft log.
 //! - `sessions`: the session thread, which resets or resumes the TCP connections of a node that has stopped serving.
 //!   Its counterpart in lb-proxy is `lease::failover`.

@@ -8,10 +8,12 @@
 //! key set is a separately versioned record. Nodes compare a digest of their records after each change and
 //! periodically, and exchange the newer versions.
 //!
-//! `broadcasts` replicates the other secrets: broadcast commands and the key of QUIC's stateless resets.
+//! `broadcasts` replicates the other secrets: broadcast commands and the key of QUIC's stateless resets. `writes`
+//! replicates what rules, scripts and DNS write.
 
 pub(crate) mod broadcasts;
 mod store;
+pub(crate) mod writes;
 
 use crate::control::View;
 use crate::messages::secrets::{Body, Record, SyncMessage, Version};

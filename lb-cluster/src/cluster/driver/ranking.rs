@@ -17,6 +17,7 @@ use crate::runtime::{now, since};
 use crate::state::NodeId;
 use lapses::Lapses;
 use lb_consensus::raft::{Defects, Fitness, PeerReport, Rank, Replica, Seat, SelfReport, Status};
+use lb_proxy::model::written;
 use lb_vip::handover::{Cause, Request};
 use lb_vip::notify::Progress;
 use lb_vip::{Peer, VipStatus};
@@ -166,6 +167,9 @@ impl Ranking {
 impl Driver {
     pub(super) fn update_ranking(&mut self, status: &Status, leader_term: Option<u64>, backend: &VipStatus) {
         self.check_catch_up(status);
+        if self.config.parent.is_none() {
+            written::set_leader((leader_term.is_some() || self.holds_alone()) && !self.is_catching_up());
+        }
         self.poll_notify();
         self.watch_peer_call(status);
         let mut defects = self.find_defects(status, leader_term, backend);

@@ -6,6 +6,7 @@
 
 use super::SharedState;
 use super::failure_log::FailureLog;
+use crate::replication::records::writes::Writes;
 use crate::state::{Entry, is_gone};
 use lb_proxy::change::{self, ActivePlan, Applied, Change, PatternEdit};
 use lb_proxy::compile::Plan;
@@ -27,6 +28,8 @@ pub(super) struct Applier {
     /// Changes deferred until a server's connections have closed, in log order.
     delayed: Vec<Entry>,
     failure_log: FailureLog,
+    /// The records of what rules have written, which changes can overwrite.
+    writes: Option<Arc<Writes>>,
 }
 
 /// The relation of a stored change to this node. Only a new change is certain to be more recent than the node's
@@ -60,7 +63,11 @@ enum ApplyResult {
 
 impl Applier {
     pub(super) fn new(shared: Arc<SharedState>) -> Self {
-        Self { shared, delayed: Vec::new(), failure_log: FailureLog::default() }
+        Self { shared, delayed: Vec::new(), failure_log: FailureLog::default(), writes: None }
+    }
+
+    pub(super) fn with_writes(self, writes: Option<Arc<Writes>>) -> Self {
+        Self { writes, ..self }
     }
 
     /// Applies the changes already committed, then spawns the applier thread, which exits when
@@ -118,6 +125,8 @@ impl Applier {
         }
 
         active_plan.with(|plan| {
+            let changes = entries.iter().map(|(log_index, entry)| (*log_index, &entry.change));
+            let overwritten = self.writes.as_ref().map(|writes| writes.begin_commands(plan, changes));
             if !is_contiguous {
                 // Compaction has dropped entries that this node never applied, which may include `del server`.
                 self.remove_deleted_servers(plan);
@@ -132,6 +141,9 @@ impl Applier {
                 plan,
                 entries.map(|(log_index, entry)| (log_index, entry, recency(log_index))).collect(),
             );
+            if let Some((writes, overwritten)) = self.writes.as_ref().zip(overwritten) {
+                writes.finish_commands(plan, overwritten, last_index);
+            }
             // Update the index while the plan is locked, so that a reload sees it together with the applied changes.
             self.shared.applied_index.send_replace(last_index);
             *self.shared.inherited_entries() = None;

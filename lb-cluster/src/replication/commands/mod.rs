@@ -41,6 +41,7 @@ use crate::counts::Counts;
 use crate::events::Events;
 use crate::messages::secrets::Record;
 use crate::replication::records::broadcasts::{self, Broadcasts};
+use crate::replication::records::writes;
 use crate::replication::records::{CommandStates, SecretReplicator};
 use crate::replication::tables::TableReplicator;
 use crate::runtime::{incarnation_id, wall_millis};
@@ -130,6 +131,7 @@ struct ExportedState {
     tls_command_states: CommandStates,
     broadcasts: broadcasts::Inherited,
     deferred: VecDeque<DeferredChange>,
+    writes: writes::Inherited,
 }
 
 impl SharedState {
@@ -391,6 +393,9 @@ impl CommandReplicator {
         self.load_lists(plan, load_reason, load.as_ref());
         Applier::prepare(&self.shared, plan);
         self.restore_deferred(plan);
+        if let Some(writes) = self.replication.writes() {
+            writes.follow_load(plan, *self.shared.applied_index.borrow());
+        }
         self.shared.edit_differences(|differences| differences.load(plan));
 
         if let Some(files) = self.replication.files() {
@@ -534,12 +539,15 @@ impl Authority for CommandReplicator {
 
         self.shared.edit_differences(|differences| differences.local = inherited.local_changes);
         self.shared.deferred.send_replace(inherited.deferred);
+        if let Some(writes) = self.replication.writes() {
+            writes.import(inherited.writes);
+        }
         active_plan.with(|plan| self.restore_runtime_state(plan, load_reason.unwrap_or(LoadReason::Start)));
         self.replication.attach_engine(active_plan);
 
         let (stop_tx, stop_rx) = oneshot::channel();
         *self.applier_tx.lock() = Some(stop_tx);
-        let applier = Applier::new(Arc::clone(&self.shared));
+        let applier = Applier::new(Arc::clone(&self.shared)).with_writes(self.replication.writes().cloned());
         if let Err(error) = applier.start(Arc::clone(active_plan), stop_rx) {
             let text = format!("cannot start the thread that applies replicated changes: {error}.");
             self.shared.events.record(lb_wire::process::Severity::Alert, text);
@@ -557,6 +565,7 @@ impl Authority for CommandReplicator {
     fn export_state(&self) -> Vec<u8> {
         let applied_index = *self.shared.applied_index.borrow();
         let (indexes, entries) = self.shared.applied_entries().into_iter().unzip();
+        let writes = self.replication.writes().zip(self.replication.plan());
         let state = ExportedState {
             node: Some(self.shared.node),
             applied_index,
@@ -573,6 +582,7 @@ impl Authority for CommandReplicator {
                 .unwrap_or_default(),
             broadcasts: self.broadcasts().export(),
             deferred: self.shared.deferred.borrow().clone(),
+            writes: writes.map(|(writes, plan)| writes.export(&plan)).unwrap_or_default(),
         };
         serde_json::to_vec(&state).unwrap_or_default()
     }

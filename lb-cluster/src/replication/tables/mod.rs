@@ -1,5 +1,6 @@
 //! Stick table replication. Each node sends its changed entries to the others in batches, after a delay of a few
-//! milliseconds. Updates bypass the Raft log and never delay a request. `lb_engine::table` merges them.
+//! milliseconds. Updates bypass the Raft log and never delay a request. `lb_engine::table` merges them. The
+//! records of what rules write (`records::writes`) travel in the same stream.
 //!
 //! The messages have these fields:
 //!
@@ -20,6 +21,7 @@ mod sender;
 use crate::events::Events;
 pub use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
 use crate::replication::records::SecretReplicator;
+use crate::replication::records::writes::Writes;
 use crate::runtime::{incarnation_id, timeout, wall_millis};
 use crate::state::NodeId;
 use access::TableAccess;
@@ -50,6 +52,7 @@ pub struct TableReplicator {
 
 struct Inner {
     secrets: SecretReplicator,
+    writes: Arc<Writes>,
     files: Files,
     /// Identifier of this run of the node, which changes on every start.
     incarnation: u64,
@@ -72,6 +75,7 @@ impl TableReplicator {
     pub fn new(_others: usize, events: Events) -> Self {
         let inner = Inner {
             secrets: SecretReplicator::default(),
+            writes: Arc::new(Writes::new(events.clone())),
             files: Files::new(events),
             incarnation: incarnation_id(),
             wakeup: Notify::new(),
@@ -105,6 +109,11 @@ impl TableReplicator {
         self.inner.as_ref().map(|inner| &inner.secrets)
     }
 
+    /// Returns the records of what rules, scripts and DNS write.
+    pub(crate) fn writes(&self) -> Option<&Arc<Writes>> {
+        self.inner.as_ref().map(|inner| &inner.writes)
+    }
+
     /// Returns the component that distributes configuration files to the cluster's nodes.
     pub fn files(&self) -> Option<&Files> {
         self.inner.as_ref().map(|inner| &inner.files).or(self.witness_files.as_ref())
@@ -121,10 +130,7 @@ impl TableReplicator {
     pub(crate) fn is_synced_with(&self, mut peers: impl Iterator<Item = NodeId>) -> bool {
         let Some(inner) = &self.inner else { return true };
         let is_attached = inner.active_plan.lock().is_some();
-        let tables = inner.tables();
-        let has_tables = |peer| inner.peers.lock().has_synced(peer);
-        is_attached
-            && peers.all(|peer| inner.secrets.is_synced_with(peer) && (tables.is_none() || has_tables(peer)))
+        is_attached && peers.all(|peer| inner.secrets.is_synced_with(peer) && inner.peers.lock().has_synced(peer))
     }
 
     /// Returns whether a peer is sending stick tables that this node does not have completely yet.
@@ -138,6 +144,7 @@ impl TableReplicator {
         if let Some(inner) = &self.inner {
             start_clock(&active_plan.plan().tables);
             *inner.active_plan.lock() = Some(Arc::clone(active_plan));
+            lb_proxy::model::written::enable();
             inner.secrets.attach_engine(active_plan);
             inner.files.attach_engine(active_plan);
             inner.wakeup.notify_one();
@@ -195,22 +202,32 @@ fn start_clock(tables: &Tables) {
     tables.raise_clock(wall_millis().saturating_mul(1000));
 }
 
+/// Returns a number above 0 that grows whenever a reload creates a shared table, which then needs a full sync.
+fn generation(tables: &Tables) -> u64 {
+    tables.newest_shared() + 1
+}
+
 impl Inner {
     /// Records that `peer` has received all changes up to `time`.
     fn record_delivery(&self, tables: &Tables, peer: NodeId, time: u64) {
-        if self.peers.lock().has_synced_generation(peer, tables.newest_shared()) {
+        if self.peers.lock().has_synced_generation(peer, generation(tables)) {
             tables.record_in_sync(peer.0, time);
+            self.writes.record_in_sync(peer.0, time);
         }
     }
 
-    /// Returns the proxy's stick tables if at least one of them is replicated across the cluster.
+    /// Returns the records together with the proxy that they apply to, once that has started.
+    fn proxy_writes(&self) -> Option<(Arc<Writes>, Arc<ActivePlan>)> {
+        Some((Arc::clone(&self.writes), self.active_plan.lock().clone()?))
+    }
+
+    /// Returns the proxy's stick tables, once it has started.
     fn tables(&self) -> Option<Arc<Tables>> {
         if let Some(tables) = self.test_tables.get().cloned() {
             return Some(tables);
         }
         let active_plan = self.active_plan.lock().clone()?;
-        let tables = Arc::clone(&active_plan.plan().tables);
-        (tables.newest_shared() != 0).then_some(tables)
+        Some(Arc::clone(&active_plan.plan().tables))
     }
 }
 
@@ -220,7 +237,7 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
     use haproxy_cfg_parser::{Source, SystemWorld, parse};
-    use lb_proxy::base::table::{Data, Entry, FullSync};
+    use lb_proxy::base::table::{Data, Entry};
     use std::sync::mpsc;
 
     /// Returns tables with a single entry, whose `gpc0` is `count`.
@@ -272,11 +289,11 @@ mod tests {
         replicator.discount_connections(NodeId(2));
         assert_yields(&entry, sender::discount_connections(inner, &access, &tables)).await;
         assert_eq!(tables.all()[0].read(&entry, Data::Gpc0, 0), Some(6));
-        assert_eq!(assert_yields(&entry, sender::next_batch(&access, &tables)).await.len(), 1);
+        assert_eq!(assert_yields(&entry, sender::next_batch(inner, &access, &tables)).await.len(), 1);
         assert!(!tables.has_updates());
 
-        let mut cursor = FullSync::default();
-        let message = sender::next_sync_message(&access, &tables, &mut cursor);
+        let mut cursor = sender::SyncCursor::default();
+        let message = sender::next_sync_message(inner, &access, &tables, &mut cursor);
         assert!(assert_yields(&entry, message).await.is_some());
     }
 }

@@ -18,6 +18,8 @@ pub(super) struct Peers {
     probe: u64,
     /// The peers whose open connections must be removed from the tables.
     to_discount: BTreeSet<NodeId>,
+    /// The peers that respond but send nothing, because their proxy has not started or shares no state this way.
+    indifferent: BTreeSet<NodeId>,
     /// Whether a peer has started or gone since [`Self::take_change`].
     has_changed: bool,
     /// The time at which this node last received the first request of a peer's run.
@@ -83,6 +85,7 @@ impl Peers {
             return true;
         }
 
+        self.indifferent.remove(&peer);
         // The connections of an earlier run have ended with it.
         self.discount_connections(peer);
         self.has_changed = true;
@@ -140,8 +143,13 @@ impl Peers {
         self.probe
     }
 
+    /// Records that `peer` wants no full sync from this node. Returns true if that shows that it runs no stream.
+    pub(super) fn record_indifference(&mut self, peer: NodeId) -> bool {
+        !self.states.contains_key(&peer) && self.indifferent.insert(peer)
+    }
+
     pub(super) fn has_answered(&self, peer: NodeId, probe: u64) -> bool {
-        self.states.get(&peer).is_some_and(|state| state.answered_probe >= probe)
+        self.indifferent.contains(&peer) || self.states.get(&peer).is_some_and(|state| state.answered_probe >= probe)
     }
 
     /// Returns the peers that do not count as gone.
@@ -199,6 +207,7 @@ impl Peers {
             self.discount_connections(peer);
             self.has_changed = true;
         }
+        self.indifferent.retain(|peer| is_member(*peer));
         self.states.retain(|peer, state| state.last_received.is_some() || is_member(*peer));
     }
 

@@ -1,7 +1,7 @@
 //! Receiving side of stick table replication.
 
 use super::sender::discount_connections;
-use super::{TableReplicator, TableUpdates, TableUpdatesWithAck};
+use super::{TableReplicator, TableUpdates, TableUpdatesWithAck, generation};
 use crate::runtime::now;
 use lb_proxy::base::table::Tables;
 
@@ -50,8 +50,14 @@ impl TableReplicator {
             let messages = messages.to_vec();
             let have_clocks_settled = inner.peers.lock().have_clocks_settled(now());
             let merge = if have_clocks_settled { Tables::merge_message } else { Tables::merge_early_message };
+            let proxy_writes = inner.proxy_writes();
             let merge_all = move |tables: &Tables| {
-                merge_valid(&messages, |message| merge(tables, me.0, peer.0, message));
+                merge_valid(&messages, |message| match (Tables::attachment(message), &proxy_writes) {
+                    (Some(payload), Some((writes, active_plan))) => {
+                        active_plan.with(|plan| writes.merge(plan, peer.0, payload))
+                    }
+                    _ => merge(tables, me.0, peer.0, message),
+                });
             };
             access.run(&tables, merge_all).await;
         }
@@ -60,7 +66,7 @@ impl TableReplicator {
         if peers.has_changed() {
             inner.wakeup.notify_one();
         }
-        peers.finish_request(peer, updates.full_sync_flags, tables.newest_shared())
+        peers.finish_request(peer, updates.full_sync_flags, generation(&tables))
     }
 }
 

@@ -9,10 +9,12 @@ use super::{Inner, TableReplicator};
 use crate::control::View;
 use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
 use crate::peer_tasks::PeerTasks;
+use crate::replication::records::writes::Cursor;
 use crate::runtime::{now, sleep};
 use crate::state::NodeId;
 use lb_consensus::raft::{Error, Line, Node};
 use lb_proxy::base::table::{FullSync, Tables};
+use lb_proxy::model::written;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -73,6 +75,7 @@ pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watc
             biased;
             () = inner.wakeup.notified() => {}
             Ok(()) = local_updates.changed() => {}
+            () = written::wait_for_news(), if inner.proxy_writes().is_some() => {}
             Some(_) = senders.join_next() => {}
             () = sleep(poll_at.saturating_duration_since(now()).min(until_renewal)) => {}
         }
@@ -89,7 +92,7 @@ async fn queue_batch(inner: &Inner, tables: &Arc<Tables>, senders: &PeerTasks<Ar
     let outboxes: Vec<_> =
         senders.iter().map(|(peer, outbox)| (outbox, inner.peers.lock().progress_for(peer))).collect();
 
-    let messages: Vec<_> = next_batch(&access, tables).await.into_iter().map(Arc::new).collect();
+    let messages: Vec<_> = next_batch(inner, &access, tables).await.into_iter().map(Arc::new).collect();
     for (outbox, progress) in outboxes {
         outbox.put(&messages, progress);
         if needs_full_sync {
@@ -108,21 +111,45 @@ pub(super) async fn discount_connections(inner: &Inner, access: &AccessGuard, ta
 }
 
 /// Encodes the local changes since the previous batch.
-pub(super) async fn next_batch(access: &AccessGuard, tables: &Arc<Tables>) -> Vec<Vec<u8>> {
-    if !tables.has_updates() {
-        return Vec::new();
+pub(super) async fn next_batch(inner: &Inner, access: &AccessGuard, tables: &Arc<Tables>) -> Vec<Vec<u8>> {
+    let mut messages = Vec::new();
+    if tables.has_updates() {
+        messages = access.run(tables, Tables::encode_batch).await;
     }
-    access.run(tables, Tables::encode_batch).await
+    if let Some((writes, active_plan)) = inner.proxy_writes()
+        && writes.has_updates()
+    {
+        let payloads = access.run(tables, move |_| active_plan.with(|plan| writes.encode_batch(plan))).await;
+        messages.extend(payloads.iter().map(|payload| tables.attach(payload)));
+    }
+    messages
+}
+
+/// The progress of a full sync, which has the records and then the tables.
+#[derive(Default)]
+pub(super) struct SyncCursor {
+    records: Cursor,
+    tables: FullSync,
 }
 
 /// Encodes the next message of a full sync. Returns `None` once the sync is complete.
 pub(super) async fn next_sync_message(
+    inner: &Inner,
     access: &AccessGuard,
     tables: &Arc<Tables>,
-    cursor: &mut FullSync,
+    cursor: &mut SyncCursor,
 ) -> Option<Vec<u8>> {
     let mut position = std::mem::take(cursor);
-    let encode = move |tables: &Tables| (tables.encode_sync(&mut position), position);
+    let proxy_writes = inner.proxy_writes();
+    let encode = move |tables: &Tables| {
+        let payload = proxy_writes
+            .and_then(|(writes, active_plan)| writes.encode_sync(&active_plan.plan(), &mut position.records));
+        let message = match payload {
+            Some(payload) => Some(tables.attach(&payload)),
+            None => tables.encode_sync(&mut position.tables),
+        };
+        (message, position)
+    };
     let (message, advanced) = access.run(tables, encode).await;
     *cursor = advanced;
     message
@@ -134,7 +161,7 @@ struct FullSyncs {
     /// The ID of the peer's run for which they are encoded.
     incarnation: u64,
     is_running: bool,
-    cursor: FullSync,
+    cursor: SyncCursor,
     /// Whether a full sync must start, after the current one.
     is_requested: bool,
 }
@@ -158,14 +185,14 @@ impl FullSyncs {
     }
 
     /// Adds the next message of the full sync that is due to `updates`.
-    async fn advance(&mut self, access: &AccessGuard, tables: &Arc<Tables>, updates: &mut TableUpdates) {
+    async fn advance(&mut self, inner: &Inner, access: &AccessGuard, tables: &Arc<Tables>, updates: &mut TableUpdates) {
         let is_first = !self.is_running;
         if is_first {
             self.is_requested = false;
-            self.cursor = FullSync::default();
+            self.cursor = SyncCursor::default();
         }
 
-        let message = next_sync_message(access, tables, &mut self.cursor).await;
+        let message = next_sync_message(inner, access, tables, &mut self.cursor).await;
         self.is_running = message.is_some();
         updates.messages.extend(message);
         updates.full_sync_flags = Some((is_first, !self.is_running));
@@ -196,7 +223,7 @@ async fn next_requests(
             let updates = std::mem::replace(&mut updates, new_updates(Vec::new()));
             requests.push(TableUpdatesWithAck { updates, sequence: 0, acknowledged: (0, 0) });
         }
-        syncs.advance(&access, tables, &mut updates).await;
+        syncs.advance(inner, &access, tables, &mut updates).await;
     }
     drop(access);
 
@@ -221,36 +248,64 @@ async fn send_all(line: &mut Line, requests: Vec<TableUpdatesWithAck>) -> Result
     Ok(needs_full_sync)
 }
 
+/// Sends an empty request, which shows whether the peer is reachable and runs a stream.
+async fn greet(line: &mut Line, me: NodeId, inner: &Inner, tables: &Tables) -> Result<(), Error> {
+    let messages = vec![Tables::clock_message(tables.clock_time())];
+    let updates = TableUpdates { from: me, run_id: inner.incarnation, full_sync_flags: None, messages };
+    let request = TableUpdatesWithAck { updates, sequence: 0, acknowledged: (0, 0) };
+    let needs_full_sync = line.send_table_updates(request, REQUEST_TIMEOUT).await?;
+    if !needs_full_sync && inner.peers.lock().record_indifference(line.to()) {
+        inner.answers.send_replace(());
+    }
+    Ok(())
+}
+
+/// Sends the next requests to a peer.
+async fn send_next(
+    line: &mut Line,
+    me: NodeId,
+    inner: &Inner,
+    tables: &Arc<Tables>,
+    outbox: &Outbox,
+    syncs: &mut FullSyncs,
+) -> Result<(), Error> {
+    let encoded_at = tables.clock_time();
+    let requests = next_requests(inner, tables, outbox, syncs, me).await;
+    let is_all = requests.last().is_some_and(|request| request.acknowledged != (0, 0));
+    let needs_full_sync = send_all(line, requests).await?;
+    syncs.is_requested |= needs_full_sync && !syncs.is_due();
+    if is_all && !needs_full_sync {
+        inner.record_delivery(tables, line.to(), encoded_at);
+    }
+    Ok(())
+}
+
 /// Sends a full sync to one peer, then incremental updates.
 async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Outbox>) {
     let mut syncs = FullSyncs { is_requested: true, ..FullSyncs::default() };
+    let mut is_connected = false;
     loop {
         let Some(tables) = inner.tables() else {
             sleep(KEEPALIVE_INTERVAL).await;
             continue;
         };
 
-        let encoded_at = tables.clock_time();
-        let requests = next_requests(&inner, &tables, &outbox, &mut syncs, me).await;
-        let is_all = requests.last().is_some_and(|request| request.acknowledged != (0, 0));
-        match send_all(&mut line, requests).await {
-            Ok(needs_full_sync) => {
-                syncs.is_requested |= needs_full_sync && !syncs.is_due();
-                if is_all && !needs_full_sync {
-                    inner.record_delivery(&tables, line.to(), encoded_at);
-                }
+        let result = if is_connected {
+            send_next(&mut line, me, &inner, &tables, &outbox, &mut syncs).await
+        } else {
+            greet(&mut line, me, &inner, &tables).await
+        };
+        is_connected = result.is_ok();
+        if let Err(error) = result {
+            tracing::debug!("cluster: {error}");
+            sleep(MIN_RETRY_PAUSE).await;
+            tokio::select! {
+                biased;
+                () = outbox.wait_for_progress() => {}
+                () = sleep(KEEPALIVE_INTERVAL) => {}
             }
-            Err(error) => {
-                tracing::debug!("cluster: {error}");
-                sleep(MIN_RETRY_PAUSE).await;
-                tokio::select! {
-                    biased;
-                    () = outbox.wait_for_progress() => {}
-                    () = sleep(KEEPALIVE_INTERVAL) => {}
-                }
-                outbox.clear();
-                syncs.restart();
-            }
+            outbox.clear();
+            syncs.restart();
         }
 
         if !syncs.is_due() && outbox.is_empty() {

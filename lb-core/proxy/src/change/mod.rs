@@ -14,6 +14,7 @@ mod overrides;
 pub mod peers;
 mod replicated;
 mod setting;
+pub mod written;
 
 pub use authority::{ActivePlan, Applied, Authority, Local, Requester};
 pub use authority::{COMMIT_TIMEOUT, CommitError};

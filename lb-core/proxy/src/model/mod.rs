@@ -25,5 +25,6 @@ pub mod rule;
 pub mod sample;
 pub mod server;
 pub mod service;
+pub mod written;
 
 pub mod recorder;

@@ -74,6 +74,7 @@ codes! { OF_CLUSTER:
     DUPLICATE_NODE = "duplicate-node": "Stop the copy, and give it an empty data-dir.";
     ADDRESS_MISSING = "address-missing": "Restore the node's address, or replace the node.";
     LOG_BEHIND = "log-behind": "Check the node's disk and its link to the leader.";
+    WRITES_NOT_SHARED = "writes-not-shared": "Keep such data in a stick table, or clear the list and reload.";
     LAN_CUT_OFF = "lan-cut-off": "Check the VIP's interface and its switch port.";
     MISPLACED_VIP = "misplaced-vip": "Correct the VIP's address or interface.";
     ADDRESS_CONFLICT = "address-conflict": "Remove the VIP from the machine that the cause names.";

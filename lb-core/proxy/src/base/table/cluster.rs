@@ -105,6 +105,16 @@ impl Tables {
         Message::parse(message).map(|message| message.time.0)
     }
 
+    /// Returns a message that carries other state than table entries, in order with them.
+    pub fn attach(&self, payload: &[u8]) -> Vec<u8> {
+        [&record::header(self.clock.now()), &record::NO_TABLE[..], payload].concat()
+    }
+
+    /// Returns the payload of a message from [`Self::attach`], or `None` for any other message.
+    pub fn attachment(message: &[u8]) -> Option<&[u8]> {
+        Message::parse(message)?.attachment()
+    }
+
     /// Encodes the changes since the previous call, as messages for all other nodes.
     pub fn encode_batch(&self) -> Vec<Vec<u8>> {
         let mut messages = Vec::new();

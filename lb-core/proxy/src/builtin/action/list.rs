@@ -7,6 +7,7 @@ use crate::model::exchange::Exchange;
 use crate::model::log::Format;
 use crate::model::rule::Verdict;
 use crate::model::rule::action::{ActionBuilder, ActionSpec, BuildResult, Error, act, action};
+use crate::model::written::{self, Cause, Key};
 use haproxy_cfg_parser::raw;
 use std::sync::{Arc, OnceLock};
 
@@ -64,22 +65,25 @@ fn change(build: &mut ActionBuilder<'_, '_>, change: Change) -> BuildResult {
 
 /// Inserts or updates a key. Ignores a key or value that is invalid for the list.
 fn set(list: &Reference, key: &str, value: Option<&str>) {
-    if list.check(key, value).is_ok() {
-        // The edit cannot fail, because it tests for the key under the list's lock.
-        let _ = list.change(|versions| {
-            if versions.has(key) {
-                versions.set(key, value.unwrap_or_default())
-            } else {
-                versions.add(None, key, value, "map")
-            }
-        });
+    if list.check(key, value).is_err() {
+        return;
     }
+    // The edit cannot fail, because it tests for the key under the list's lock.
+    let is_created = list.change(|versions| {
+        if versions.has(key) {
+            versions.set(key, value.unwrap_or_default()).map(|()| false)
+        } else {
+            versions.add(None, key, value, "map").map(|()| true)
+        }
+    });
+    mark(list, key, is_created == Ok(true));
 }
 
 fn add(list: &Reference, key: &str, _: Option<&str>) {
     if !list.versions().has(key) && list.check(key, None).is_ok() {
         // Adding to the current version cannot fail.
         let _ = list.change(|versions| versions.add(None, key, None, "acl"));
+        mark(list, key, true);
     }
 }
 
@@ -87,5 +91,10 @@ fn delete(list: &Reference, key: &str, _: Option<&str>) {
     if list.versions().has(key) {
         // This fails only if another thread has just deleted the key.
         let _ = list.change(|versions| versions.delete(key));
+        mark(list, key, false);
     }
+}
+
+fn mark(list: &Reference, key: &str, is_created: bool) {
+    written::mark(Cause::Client, is_created, || Key::Entry { list: list.stored_name(), key: key.to_owned() });
 }

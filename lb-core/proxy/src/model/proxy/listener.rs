@@ -117,6 +117,11 @@ pub struct Listener {
 }
 
 impl Listener {
+    /// Returns whether this is the result of [`Self::placeholder`].
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.address.is_empty()
+    }
+
     /// Creates a placeholder listener for evaluating expressions without a client connection.
     pub(crate) fn placeholder() -> Self {
         Self {

@@ -18,6 +18,10 @@ use std::sync::Arc;
 /// The start of every message.
 const MARKER: [u8; 2] = [0, 1];
 
+/// The definition that precedes an attachment: a table without a name, with string keys and no values. To
+/// `Tables::merge_message`, that is an unknown table, which it ignores.
+pub(super) const NO_TABLE: [u8; 7] = [6, 0, 0, 6, 0, 0, 0];
+
 /// Returns the start of a message that is sent at `time`.
 pub(super) fn header(time: Stamp) -> Vec<u8> {
     let mut out = MARKER.to_vec();
@@ -41,6 +45,10 @@ impl<'a> Message<'a> {
 
     pub(super) fn is_empty(&self) -> bool {
         self.rest.is_empty()
+    }
+
+    pub(super) fn attachment(&self) -> Option<&'a [u8]> {
+        self.rest.strip_prefix(&NO_TABLE)
     }
 
     pub(super) fn take_definition(&mut self) -> Option<Definition> {

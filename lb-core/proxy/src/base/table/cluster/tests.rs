@@ -565,3 +565,15 @@ fn node_that_was_cut_off_does_not_bring_back_a_key_whose_tombstone_is_gone() {
         assert!(nodes.table(node).find(b"token").is_none() && nodes.table(node).find(b"ban").is_some());
     }
 }
+
+#[test]
+fn attachment_is_a_valid_message_that_changes_no_table() {
+    let nodes = Nodes::new(2, &["gpt0"]);
+    let message = nodes.0[0].attach(b"other state");
+    assert_eq!(Tables::attachment(&message), Some(&b"other state"[..]));
+    nodes.deliver(0, 1, &[message]);
+    assert_eq!(nodes.table(1).used(), 0);
+
+    nodes.write(0, b"key", Data::Gpt0, 1);
+    assert_eq!(Tables::attachment(&nodes.0[0].encode_batch()[0]), None);
+}

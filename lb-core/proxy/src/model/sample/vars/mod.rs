@@ -12,6 +12,7 @@ pub use undeclared::{RuntimeName, VarError};
 mod parent;
 
 use crate::base::sample::{Place, Sample};
+use crate::model::written;
 use haproxy_cfg_parser::model::{Scope, VarName};
 use lb_wire::tuning;
 use parking_lot::Mutex;
@@ -115,6 +116,11 @@ impl VarKey {
     /// Returns the value of a `proc` variable, or `None` for other scopes.
     pub fn process_value(self) -> Option<Sample<'static>> {
         if self.is_process() { process::get(self) } else { None }
+    }
+
+    /// Returns the name of a declared `proc` variable, with its scope.
+    pub(crate) fn process_name(self) -> Option<String> {
+        NAMES.lock().get(&self.name_hash()).map(|name| format!("proc.{name}"))
     }
 
     /// Returns the `proc` variables that have a value.
@@ -450,13 +456,22 @@ impl crate::model::exchange::Exchange {
         }
     }
 
+    #[inline(never)]
+    fn set_process_var(&self, key: VarKey, value: Value) {
+        process::set(key, value);
+        // Without a client, the value comes from the configuration, a health check or another node.
+        if !self.session.listener.is_placeholder() {
+            written::mark_variable(key);
+        }
+    }
+
     /// Sets a variable of any scope, or removes it with `None`.
     pub fn set_var(&mut self, key: VarKey, mut value: Option<Sample<'static>>) {
         if !self.check_limits(key, &value) {
             value = None;
         }
         if key.is_process() {
-            process::set(key, value);
+            self.set_process_var(key, value);
         } else if key.is_session() {
             self.session.vars.set(key, value);
         } else {
@@ -471,7 +486,7 @@ impl crate::model::exchange::Exchange {
             value = None;
         }
         if key.is_process() {
-            process::set(key, value);
+            self.set_process_var(key, value);
         } else if key.is_session() {
             self.session.vars.set_later(key, value);
         } else {

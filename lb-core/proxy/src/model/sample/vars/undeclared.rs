@@ -7,6 +7,7 @@
 use super::{VARIABLE_OVERHEAD, Value, VarKey, process};
 use crate::base::sample::Sample;
 use crate::model::exchange::Exchange;
+use crate::model::written::{self, Cause, Key};
 use haproxy_cfg_parser::model::{Scope, VarName};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,14 +76,23 @@ impl Exchange {
             self.set_var_later(key, None);
             return Err(VarError::Refused);
         }
-        match (&name.undeclared, value) {
+        let is_created = key.is_process() && !name.exists();
+        let result = match (&name.undeclared, value) {
             (Some(name), Some(value)) if key.is_process() => process::set_undeclared(key, name, value),
             (Some(name), Some(value)) => self.vars_of(key).set_undeclared(key, name, value),
             (_, value) => {
                 self.set_var_later(key, value);
                 Ok(())
             }
+        };
+
+        if let Some(name) = &name.undeclared
+            && key.is_process()
+            && !self.session.listener.is_placeholder()
+        {
+            written::mark(Cause::Client, is_created, || Key::Variable(format!("proc.{name}")));
         }
+        result
     }
 
     fn refuses(&self, key: VarKey, value: &Value) -> bool {

@@ -1,0 +1,161 @@
+//! Tests of the order of rules' writes and operators' commands, on nodes without a network.
+
+#![allow(clippy::unwrap_used)]
+use super::*;
+use haproxy_cfg_parser::{Source, SystemWorld, parse};
+use lb_engine::compile::compile;
+use lb_proxy::change::PatternEdit;
+use lb_proxy::compile::Options;
+use std::sync::Arc;
+
+struct Node {
+    plan: Plan,
+    writes: Writes,
+}
+
+impl Node {
+    /// Starts a node whose list has the `configured` pattern.
+    fn start(configured: &str) -> Self {
+        let text = format!(
+            "frontend f
+                mode http
+                bind 127.0.0.1:80
+                http-request deny if {{ path {configured} }}
+"
+        );
+        let world = SystemWorld::default();
+        let (config, _) = parse(&[Source::new("test.cfg", text)], &world);
+        let options = Options { maxconn: 100, ..Options::new(&world) };
+        let plan = compile(&Arc::new(config), &options).unwrap().0;
+        let writes = Writes::new(Events::quiet());
+        writes.follow_load(&plan, 0);
+        Self { plan, writes }
+    }
+
+    /// Acts like `add-acl` or `del-acl`.
+    fn write(&self, key: &str, state: State) {
+        let is_created = state != State::Absent && !self.has(key);
+        values::apply(&self.plan, &[(entry(key), state)]);
+        self.writes.record_writes(&self.plan, std::iter::once((entry(key), is_created)));
+    }
+
+    fn apply_command(&self, log_index: u64, edit: &PatternEdit) {
+        let change = Change::Patterns { list: "#0".into(), edit: edit.clone() };
+        let overwritten = self.writes.begin_commands(&self.plan, std::iter::once((log_index, &change)));
+        // Deleting a key that has not arrived yet fails.
+        let _ = change.settle(&self.plan);
+        self.writes.finish_commands(&self.plan, overwritten, log_index);
+    }
+
+    fn has(&self, key: &str) -> bool {
+        values::read(&self.plan, &entry(key)) == Some(State::Entry(None))
+    }
+
+    fn send_batch_to(&self, other: &Self) {
+        other.receive(&self.writes.encode_batch(&self.plan));
+    }
+
+    fn sync_to(&self, other: &Self) {
+        let mut cursor = Cursor::default();
+        let messages: Vec<_> = std::iter::from_fn(|| self.writes.encode_sync(&self.plan, &mut cursor)).collect();
+        other.receive(&messages);
+    }
+
+    fn receive(&self, messages: &[Vec<u8>]) {
+        for message in messages {
+            self.writes.merge(&self.plan, 1, message).unwrap();
+        }
+    }
+}
+
+fn entry(key: &str) -> Key {
+    Key::Entry { list: "#0".into(), key: key.into() }
+}
+
+#[test]
+fn full_sync_has_all_additions_and_deletions() {
+    let holder = Node::start("/file");
+    let keys: Vec<String> = (0..3000).map(|number| format!("/{number}")).collect();
+    for key in &keys {
+        holder.write(key, State::Entry(None));
+    }
+    holder.write("/file", State::Absent);
+
+    let restarted = Node::start("/file");
+    holder.sync_to(&restarted);
+    assert!(keys.iter().all(|key| restarted.has(key)) && !restarted.has("/file"));
+}
+
+#[test]
+fn command_overrides_an_earlier_write_that_arrives_late() {
+    for edit in [PatternEdit::Delete { key: "/a".into() }, PatternEdit::Clear { version: None }] {
+        let holder = Node::start("/file");
+        let standby = Node::start("/file");
+        holder.write("/a", State::Entry(None));
+        let in_transit = holder.writes.encode_batch(&holder.plan);
+
+        holder.apply_command(1, &edit);
+        standby.apply_command(1, &edit);
+        standby.receive(&in_transit);
+        holder.send_batch_to(&standby);
+        standby.sync_to(&holder);
+        assert!(!holder.has("/a") && !standby.has("/a"), "{edit:?}");
+    }
+}
+
+#[test]
+fn result_of_a_command_does_not_overtake_it() {
+    let holder = Node::start("/file");
+    let standby = Node::start("/file");
+    holder.write("/a", State::Entry(None));
+    holder.send_batch_to(&standby);
+
+    let deletion = PatternEdit::Delete { key: "/a".into() };
+    holder.apply_command(1, &deletion);
+    holder.send_batch_to(&standby);
+    assert!(standby.has("/a"));
+    standby.apply_command(1, &deletion);
+    standby.sync_to(&holder);
+    assert!(!holder.has("/a") && !standby.has("/a"));
+}
+
+#[test]
+fn write_overrides_an_earlier_command_that_is_applied_late() {
+    let holder = Node::start("/file");
+    let standby = Node::start("/file");
+    let grant = PatternEdit::Add { version: None, entries: vec![("/a".into(), None)] };
+    holder.apply_command(1, &grant);
+    holder.write("/a", State::Absent);
+
+    holder.send_batch_to(&standby);
+    standby.apply_command(1, &grant);
+    standby.sync_to(&holder);
+    assert!(!holder.has("/a") && !standby.has("/a"));
+}
+
+#[test]
+fn edited_file_overrides_only_older_writes() {
+    let holder = Node::start("/file");
+    holder.write("/old", State::Entry(None));
+    let edited = Node::start("/edited");
+    edited.plan.tables.raise_clock(holder.plan.tables.clock_time() + 1_000_000);
+    edited.writes.follow_load(&edited.plan, 0);
+    holder.plan.tables.raise_clock(edited.plan.tables.clock_time() + 1_000_000);
+    holder.write("/new", State::Entry(None));
+
+    holder.sync_to(&edited);
+    assert!(!edited.has("/old") && edited.has("/new"));
+}
+
+#[test]
+fn writes_that_a_reload_has_discarded_do_not_return() {
+    let holder = Node::start("/file");
+    let standby = Node::start("/file");
+    holder.write("/a", State::Entry(None));
+    holder.send_batch_to(&standby);
+
+    let reloaded = Node { plan: Node::start("/file").plan, writes: standby.writes };
+    reloaded.writes.follow_load(&reloaded.plan, 0);
+    holder.sync_to(&reloaded);
+    assert!(!reloaded.has("/a"));
+}
