@@ -17,6 +17,7 @@ pub(crate) mod samples;
 mod tables;
 mod txn;
 
+use lb_proxy::model::written::Cause;
 use crate::events::Events;
 use crate::run::{Access, Call, Effects, Frame, Inputs};
 use crate::shared::{Linked, Shared};
@@ -164,4 +165,9 @@ impl Frame<'_> {
             Access::None => Err("the transaction has ended".to_owned()),
         }
     }
+}
+
+/// Returns whether the running call is for a client, or part of a task that every node of a cluster runs.
+fn cause_of(frame: &mut Frame<'_>) -> Cause {
+    if frame.inputs.exchange().is_some() { Cause::Client } else { Cause::Task }
 }

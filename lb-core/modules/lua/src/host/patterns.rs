@@ -1,16 +1,18 @@
 //! The Rust functions behind the Lua API for regular expressions, maps and pattern lists.
 
 use super::memory::{Charge, regex_size};
-use super::{Args, Environment, Immediate, Outcome};
+use super::{Args, Environment, Immediate, Outcome, cause_of};
 use crate::run::Frame;
 use crate::value::{Datum, to_sample};
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::model::{self, Arg};
 use haproxy_cfg_parser::raw;
-use lb_proxy::base::pattern::{MapView, MatchError, Pattern, Reference};
+use lb_proxy::base::pattern::{MapView, MatchError, Pattern, Reference, Versions};
 use lb_proxy::base::sample::{Place, Sample, Type};
 use lb_proxy::model::plan::Context;
 use lb_proxy::model::sample::{converter, fetch};
+use lb_proxy::model::written::{self, Key};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 const MATCHERS: [&str; 9] = ["int", "ip", "str", "beg", "sub", "dir", "dom", "end", "reg"];
@@ -153,6 +155,10 @@ fn edit(environment: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcom
     let kind = if list.is_map() { "map" } else { "acl" };
     // Without a `version`, an operation edits the live list. Otherwise it edits a version that `prepare` has created
     // and `commit` will activate. `put` replaces or adds an entry, and `add_new` skips existing keys.
+    let cause = cause_of(frame);
+    let is_whole = matches!(operation.as_str(), "clear" | "commit");
+    let keys = (!is_whole).then_some(&entries[..]);
+    let before = cause.is_shared().then(|| live_entries(&list.versions(), keys));
     let edited: Outcome = list.change(|versions| {
         for (key, value) in &entries {
             let new = value.as_deref().unwrap_or_default();
@@ -185,5 +191,25 @@ fn edit(environment: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcom
         }
         Ok(true.into())
     });
+
+    if let Some(before) = before {
+        let after = live_entries(&list.versions(), keys);
+        for key in before.keys().chain(after.keys()).filter(|key| before.get(*key) != after.get(*key)) {
+            let is_created = !before.contains_key(key);
+            written::mark(cause, is_created, || Key::Entry { list: list.stored_name(), key: key.to_string() });
+        }
+    }
     Ok(edited.unwrap_or_else(Datum::from))
+}
+
+/// Returns the entries of the current version that have the keys of `selected`, or all of them for `None`.
+fn live_entries(
+    versions: &Versions,
+    selected: Option<&[(String, Option<String>)]>,
+) -> HashMap<Arc<str>, Option<Arc<str>>> {
+    let entries: Vec<_> = match selected {
+        Some(selected) => selected.iter().filter_map(|(key, _)| versions.first_with_key(key)).collect(),
+        None => versions.entries().collect(),
+    };
+    entries.into_iter().map(|entry| (Arc::clone(&entry.key), entry.value.clone())).collect()
 }

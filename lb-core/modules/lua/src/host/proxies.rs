@@ -1,19 +1,20 @@
 //! The Rust functions behind the Lua API for proxies, servers and certificates. Scripts refer to these objects by name,
 //! so no Lua value keeps one alive.
 
-use super::{Args, Environment, Immediate, Outcome};
+use super::{Args, Environment, Immediate, Outcome, cause_of};
 use crate::events::revision;
 use crate::run::Frame;
 use crate::value::Datum;
 use haproxy_cfg_parser::model::{Address, Config, Host, Mode, Proxy};
 use haproxy_cfg_parser::raw;
 use lb_proxy::base::lease::FrontendState;
-use lb_proxy::change::Change;
+use lb_proxy::change::{Applied, Change};
 use lb_proxy::model::module;
 use lb_proxy::model::module::scripted::Subject;
 use lb_proxy::model::proxy::Backend;
 use lb_proxy::model::server::numbers::{parse_maxconn, parse_weight};
 use lb_proxy::model::server::{Operational, Server, ServerState};
+use lb_proxy::model::written;
 use lb_tls::{Edit, Kind, Secret};
 use lb_wire::net::ServerAddress;
 use std::net::IpAddr;
@@ -68,13 +69,13 @@ fn get_server(environment: &Environment, _: &mut Frame<'_>, args: &Args) -> Outc
 }
 
 /// Pauses, resumes or stops a frontend. Takes its name and the method's. Returns a message if it fails.
-fn change_frontend(environment: &Environment, _: &mut Frame<'_>, args: &Args) -> Outcome {
+fn change_frontend(environment: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcome {
     let state = match &*args.bytes(1)? {
         b"pause" => FrontendState::Paused,
         b"resume" => FrontendState::Open,
         _ => FrontendState::Shut,
     };
-    Ok(environment.shared.apply(Change::Frontend { frontend: args.word(0)?, entrance: state }).err().into())
+    Ok(apply_everywhere(environment, frame, Change::Frontend { frontend: args.word(0)?, entrance: state }).err().into())
 }
 
 /// Takes the names of a backend and a server, and closes that server's sessions.
@@ -123,6 +124,16 @@ fn set_certificate(environment: &Environment, _: &mut Frame<'_>, args: &Args) ->
         let _ = apply(Edit::Abort(Kind::Certificate, name.clone()));
     }
     result.map(|()| Datum::Nil)
+}
+
+/// Applies a change on this node, and has a cluster copy its result to the others.
+fn apply_everywhere(environment: &Environment, frame: &mut Frame<'_>, change: Change) -> Applied {
+    let key = change.written_key();
+    environment.shared.apply(change)?;
+    if let Some(key) = key {
+        written::mark(cause_of(frame), false, || key);
+    }
+    Ok(())
 }
 
 type FoundServer = Option<(Arc<Backend>, Arc<Server>)>;
@@ -255,7 +266,7 @@ fn statistics(environment: &Environment, _: &mut Frame<'_>, args: &Args) -> Outc
 }
 
 /// Takes the names of a backend and a server, the name of a method and its arguments. Returns a message if it fails.
-fn change_server(environment: &Environment, _: &mut Frame<'_>, args: &Args) -> Outcome {
+fn change_server(environment: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcome {
     let Some((_, found)) = find_server(environment, args)? else { return Ok(Datum::Nil) };
     let backend = found.backend.clone();
     let server = found.name.clone();
@@ -273,7 +284,7 @@ fn change_server(environment: &Environment, _: &mut Frame<'_>, args: &Args) -> O
                 Err(reason) => return Ok(reason.into()),
             },
         },
-        "set_addr" => return set_address(environment, &found, args),
+        "set_addr" => return set_address(environment, frame, &found, args),
         // A server with `track` takes its health from another server, so its health cannot be forced.
         _ if method.starts_with("check_force") && found.tracked().is_some() => return Ok(Datum::Nil),
         "set_drain" => Change::State { backend, server, state: ServerState::Drain },
@@ -293,11 +304,11 @@ fn change_server(environment: &Environment, _: &mut Frame<'_>, args: &Args) -> O
             enabled: method.ends_with("enable"),
         },
     };
-    Ok(environment.shared.apply(change).err().into())
+    Ok(apply_everywhere(environment, frame, change).err().into())
 }
 
 /// Changes a server's address. Returns HAProxy's message, which describes either the change or the error.
-fn set_address(environment: &Environment, server: &Server, args: &Args) -> Outcome {
+fn set_address(environment: &Environment, frame: &mut Frame<'_>, server: &Server, args: &Args) -> Outcome {
     let Ok(ip) = args.word(3)?.parse::<IpAddr>() else {
         return Ok(format!("Invalid addr '{}'", args.word(3)?).into());
     };
@@ -322,7 +333,7 @@ fn set_address(environment: &Environment, server: &Server, args: &Args) -> Outco
 
     let change =
         Change::Address { backend: server.backend.clone(), server: server.name.clone(), ip: Some(ip), port };
-    Ok(match environment.shared.apply(change) {
+    Ok(match apply_everywhere(environment, frame, change) {
         Err(reason) => reason.into(),
         Ok(()) if changes.is_empty() => "nothing changed".into(),
         Ok(()) => format!("{} by 'Lua script'", changes.join(", ")).into(),
