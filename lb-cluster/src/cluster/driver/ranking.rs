@@ -332,7 +332,8 @@ impl Driver {
 
     /// Returns whether this newly started node is still receiving stick table entries that another node has.
     fn lacks_tables(&self) -> bool {
-        let replication = self.config.parent.as_ref().map_or(&self.config.replication, |parent| &parent.replication);
+        let replication =
+            self.config.parent.as_ref().map_or(&self.config.replication, |parent| &parent.replication);
         self.is_catching_up() && replication.is_receiving_sync()
     }
 

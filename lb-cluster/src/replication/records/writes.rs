@@ -238,7 +238,9 @@ impl Writes {
 
         // A file that differs from the sender's, and was loaded after the write, has probably been edited since.
         let is_overridden = || {
-            base != 0 && record.version.stamp < records.loaded_at && base != values::base(plan, &key, &record.state)
+            base != 0
+                && record.version.stamp < records.loaded_at
+                && base != values::base(plan, &key, &record.state)
         };
         let status = match values::read(plan, &key) {
             None => Status::Pending,
@@ -352,7 +354,8 @@ impl Overwritten {
                 Affected::List(name) => {
                     let first = Key::Entry { list: name.clone(), key: String::new() };
                     let keys = map.iter_from(Bound::Included(&first)).map(|(key, ..)| key);
-                    let of_list = keys.take_while(|key| matches!(key, Key::Entry { list, .. } if *list == name));
+                    let of_list =
+                        keys.take_while(|key| matches!(key, Key::Entry { list, .. } if *list == name));
                     latest.extend(of_list.map(|key| (key.clone(), log_index)));
                 }
             }

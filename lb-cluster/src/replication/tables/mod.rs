@@ -130,7 +130,8 @@ impl TableReplicator {
     pub(crate) fn is_synced_with(&self, mut peers: impl Iterator<Item = NodeId>) -> bool {
         let Some(inner) = &self.inner else { return true };
         let is_attached = inner.active_plan.lock().is_some();
-        is_attached && peers.all(|peer| inner.secrets.is_synced_with(peer) && inner.peers.lock().has_synced(peer))
+        is_attached
+            && peers.all(|peer| inner.secrets.is_synced_with(peer) && inner.peers.lock().has_synced(peer))
     }
 
     /// Returns whether a peer is sending stick tables that this node does not have completely yet.

@@ -149,7 +149,8 @@ impl Peers {
     }
 
     pub(super) fn has_answered(&self, peer: NodeId, probe: u64) -> bool {
-        self.indifferent.contains(&peer) || self.states.get(&peer).is_some_and(|state| state.answered_probe >= probe)
+        self.indifferent.contains(&peer)
+            || self.states.get(&peer).is_some_and(|state| state.answered_probe >= probe)
     }
 
     /// Returns the peers that do not count as gone.

@@ -185,7 +185,13 @@ impl FullSyncs {
     }
 
     /// Adds the next message of the full sync that is due to `updates`.
-    async fn advance(&mut self, inner: &Inner, access: &AccessGuard, tables: &Arc<Tables>, updates: &mut TableUpdates) {
+    async fn advance(
+        &mut self,
+        inner: &Inner,
+        access: &AccessGuard,
+        tables: &Arc<Tables>,
+        updates: &mut TableUpdates,
+    ) {
         let is_first = !self.is_running;
         if is_first {
             self.is_requested = false;

@@ -3,6 +3,9 @@
 //! A *follower* is a server whose address follows a DNS name. An SRV name takes two steps. First a record assigns a
 //! target name and a port to the server. The target's address then comes from the response's additional section, or
 //! else from a separate lookup, which a [`TargetChange`] requests from the caller.
+//!
+//! In a cluster, each node resolves the names itself. A server takes the record that the leader has given it, if this
+//! node has that record too, so that its name means the same machine after a failover.
 
 use super::assign::{self, Assignment, SrvSlot};
 use super::cache::RecordCache;
@@ -14,8 +17,9 @@ use lb_proxy::base::tiers::{Listing, is_auto};
 use lb_proxy::model::proxy::Backend;
 use lb_proxy::model::resolve::{Service, set_hostname};
 use lb_proxy::model::server::{Server, admin, report};
+use lb_proxy::model::written::{self, DnsSlot};
 use lb_wire::net::ServerAddress;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
@@ -52,6 +56,14 @@ impl ResolvedServer {
     /// Returns whether this entry refers to `server`.
     pub(super) fn is(&self, server: &Arc<Server>) -> bool {
         Arc::ptr_eq(&self.server, server)
+    }
+
+    fn leader_slot(&self) -> Option<DnsSlot> {
+        written::dns_slot(&self.backend.name, &self.server.name)
+    }
+
+    fn share_slot(&self, slot: Option<DnsSlot>) {
+        written::share_dns_slot(&self.backend.name, &self.server.name, slot);
     }
 
     /// Puts the server in maintenance until its name resolves again.
@@ -92,6 +104,8 @@ pub(super) fn assign_addresses(
     cache: &mut RecordCache,
     source: &str,
 ) -> u64 {
+    let mut changed = take_leader_addresses(followers, cache, source);
+
     // The number of servers that have each address, per backend.
     let mut users: HashMap<(*const Backend, IpAddr), usize> = HashMap::new();
     for resolved in followers.iter() {
@@ -100,7 +114,6 @@ pub(super) fn assign_addresses(
         }
     }
 
-    let mut changed = 0;
     for (index, resolved) in followers.iter_mut().enumerate() {
         let current = resolved.server.address().ip();
         // Leave the server alone while DNS still returns the address that it last assigned. This preserves an
@@ -132,6 +145,40 @@ pub(super) fn assign_addresses(
             // HAProxy's message has the trailing space too.
             None => resolved.mark_unresolved("No IP for server "),
         }
+    }
+
+    // The slot of a server that follows an SRV name is its SRV record.
+    for resolved in followers.iter().filter(|resolved| resolved.server.service().is_none()) {
+        resolved.share_slot(resolved.assigned_ip.map(DnsSlot::Address));
+    }
+    changed
+}
+
+/// Gives each server the address that it has on the cluster's leader, and takes that address from the other servers.
+/// Returns how many servers changed address.
+fn take_leader_addresses(followers: &mut [ResolvedServer], cache: &RecordCache, source: &str) -> u64 {
+    let mut changed = 0;
+    let mut taken = HashSet::new();
+    let mut others = Vec::new();
+    for resolved in followers {
+        let is_unique = !resolved.server.config.resolve.allow_duplicates;
+        match resolved.leader_slot() {
+            // While the leader's slots are arriving, two servers can have the same one.
+            Some(DnsSlot::Address(ip))
+                if cache.addresses().any(|known| known == ip)
+                    && (taken.insert((Arc::as_ptr(&resolved.backend), ip)) || !is_unique) =>
+            {
+                let has_changed = resolved.assigned_ip != Some(ip) && resolved.assign_ip(ip, source);
+                changed += u64::from(has_changed);
+            }
+            _ if is_unique => others.push(resolved),
+            _ => {}
+        }
+    }
+
+    for resolved in others {
+        let backend = Arc::as_ptr(&resolved.backend);
+        resolved.assigned_ip.take_if(|ip| taken.contains(&(backend, *ip)));
     }
     changed
 }
@@ -222,6 +269,7 @@ pub(super) fn assign_srv_records(
     for backend in backends {
         let mut group: Vec<&mut ResolvedServer> =
             followers.iter_mut().filter(|follower| Arc::ptr_eq(&follower.backend, &backend)).collect();
+        changes.extend(take_leader_services(&mut group, records));
         let slots: Vec<_> = group.iter().map(|follower| follower.slot.clone()).collect();
         let mut records = records.to_vec();
         if records.len() > group.len()
@@ -254,6 +302,45 @@ pub(super) fn assign_srv_records(
             if let Some(change) = change {
                 changes.push(change);
             }
+        }
+
+        for follower in group {
+            follower.share_slot(
+                follower.slot.record.clone().map(|(target, port)| DnsSlot::Service(target, port)),
+            );
+        }
+    }
+    changes
+}
+
+/// Gives each server of one backend the SRV record that it has on the cluster's leader, and takes that record from the
+/// other servers.
+fn take_leader_services(group: &mut [&mut ResolvedServer], records: &[Service]) -> Vec<TargetChange> {
+    let mut taken = HashSet::new();
+    let mut wanted = Vec::new();
+    for follower in group.iter() {
+        let service = match follower.leader_slot() {
+            Some(DnsSlot::Service(target, port)) => {
+                records.iter().find(|record| record.target == target && record.port == port)
+            }
+            _ => None,
+        };
+        wanted.push(service.filter(|service| taken.insert((service.target.clone(), service.port))));
+    }
+
+    let mut changes = Vec::new();
+    for (follower, wanted) in group.iter_mut().zip(wanted) {
+        let must_release = follower.slot.record.as_ref().is_some_and(|record| match wanted {
+            Some(service) => service.target != record.0 || service.port != record.1,
+            None => taken.contains(record),
+        });
+        if must_release {
+            changes.extend(release_srv_record(follower, "SRV record moved to another server"));
+        }
+        if let Some(service) = wanted
+            && follower.slot.record.is_none()
+        {
+            changes.extend(take_srv_record(follower, service));
         }
     }
     changes

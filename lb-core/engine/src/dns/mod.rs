@@ -26,6 +26,7 @@ use lb_proxy::model::proxy::Backend;
 use lb_proxy::model::resolve::{
     Families, Nameserver, Record, Request, Resolvers, StreamOptions, canonical, set_hostname,
 };
+use lb_proxy::model::written;
 use lb_wire::process;
 use query::{Response, Socket};
 use resolution::{Failure, QueryKind, Resolution, Step, Timing};
@@ -61,6 +62,7 @@ async fn run(
     mut requests: mpsc::Receiver<Request>,
     mut backends: watch::Receiver<Vec<Arc<Backend>>>,
 ) {
+    let mut leader_slots = written::watch_dns_slots();
     task.update_servers(&backends.borrow_and_update().clone(), Instant::now());
     loop {
         let due = task.next_deadline().unwrap_or_else(|| Instant::now() + Duration::from_secs(60));
@@ -71,6 +73,7 @@ async fn run(
                 None => return,
             },
             Ok(()) = backends.changed() => task.update_servers(&backends.borrow_and_update().clone(), Instant::now()),
+            Ok(()) = leader_slots.changed() => task.reapply_records(),
             () = tokio::time::sleep_until(due.into()) => {}
         }
         task.tick(Instant::now());

@@ -70,6 +70,18 @@ impl Task {
         }
     }
 
+    /// Applies the cached records of all names again, because the cluster's leader has assigned some differently.
+    pub(super) fn reapply_records(&mut self) {
+        let resolved: Vec<usize> =
+            self.names.iter().filter(|(_, name)| name.is_resolved).map(|(key, _)| key).collect();
+        for key in resolved {
+            // An earlier SRV name may have replaced this one.
+            if self.names.get(key).is_some_and(|name| name.is_resolved) {
+                self.apply_records(key, "DNS cache");
+            }
+        }
+    }
+
     /// Applies a name's cached records to its servers. Returns the number of changed addresses.
     pub(super) fn apply_records(&mut self, key: usize, source: &str) -> u64 {
         let now = Instant::now();

@@ -76,7 +76,9 @@ impl Change {
 
 fn affected_entries(plan: &Plan, list: &str, edit: &PatternEdit) -> Affected {
     let is_current = |version: &Option<u32>| {
-        version.is_none_or(|version| find_list(plan, list).is_ok_and(|list| list.versions().current() == version))
+        version.is_none_or(|version| {
+            find_list(plan, list).is_ok_and(|list| list.versions().current() == version)
+        })
     };
     let entry = |key: &String| Key::Entry { list: list.to_owned(), key: key.clone() };
     match edit {
@@ -161,9 +163,7 @@ pub fn base(plan: &Plan, key: &Key, state: &State) -> u64 {
 
 /// Gives each key its value. Skips what `plan` lacks or does not accept, because the nodes' files may differ.
 pub fn apply(plan: &Plan, writes: &[(Key, State)]) {
-    let is_same_list = |(one, _): &(Key, State), (other, _): &(Key, State)| {
-        matches!((one, other), (Key::Entry { list, .. }, Key::Entry { list: other, .. }) if list == other)
-    };
+    let is_same_list = |(one, _): &(Key, State), (other, _): &(Key, State)| matches!((one, other), (Key::Entry { list, .. }, Key::Entry { list: other, .. }) if list == other);
     for group in writes.chunk_by(is_same_list) {
         match group {
             [(Key::Entry { list, .. }, _), ..] => {
@@ -185,7 +185,9 @@ fn apply_entries(list: &Reference, writes: &[(Key, State)]) {
     for (key, state) in writes {
         let Key::Entry { key, .. } = key else { continue };
         match state {
-            State::Entry(value) if list.check(key, value.as_deref()).is_ok() => edits.push((key, Some(value))),
+            State::Entry(value) if list.check(key, value.as_deref()).is_ok() => {
+                edits.push((key, Some(value)))
+            }
             State::Absent => edits.push((key, None)),
             _ => {}
         }

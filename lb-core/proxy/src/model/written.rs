@@ -31,13 +31,23 @@ static DNS_SLOTS_RECEIVED: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Se
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Key {
     /// The entry of an ACL or map.
-    Entry { list: String, key: String },
+    Entry {
+        list: String,
+        key: String,
+    },
     /// A `proc` variable, by its name with the scope.
     Variable(String),
-    Server { backend: String, server: String, field: ServerField },
+    Server {
+        backend: String,
+        server: String,
+        field: ServerField,
+    },
     /// The state of a frontend.
     Frontend(String),
-    DnsSlot { backend: String, server: String },
+    DnsSlot {
+        backend: String,
+        server: String,
+    },
 }
 
 /// A setting of a server that a script can change.

@@ -57,7 +57,8 @@ impl Node {
 
     fn sync_to(&self, other: &Self) {
         let mut cursor = Cursor::default();
-        let messages: Vec<_> = std::iter::from_fn(|| self.writes.encode_sync(&self.plan, &mut cursor)).collect();
+        let messages: Vec<_> =
+            std::iter::from_fn(|| self.writes.encode_sync(&self.plan, &mut cursor)).collect();
         other.receive(&messages);
     }
 

@@ -17,7 +17,6 @@ pub(crate) mod samples;
 mod tables;
 mod txn;
 
-use lb_proxy::model::written::Cause;
 use crate::events::Events;
 use crate::run::{Access, Call, Effects, Frame, Inputs};
 use crate::shared::{Linked, Shared};
@@ -26,6 +25,7 @@ use crate::value::Datum;
 use args::Args;
 use lb_proxy::model::exchange::Exchange;
 use lb_proxy::model::sample::RuntimeName;
+use lb_proxy::model::written::Cause;
 use mlua::{IntoLua, LightUserData, Lua, MultiValue, Table, Value};
 use parking_lot::Mutex;
 use std::future::poll_fn;

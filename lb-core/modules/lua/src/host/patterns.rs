@@ -196,7 +196,10 @@ fn edit(environment: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcom
         let after = live_entries(&list.versions(), keys);
         for key in before.keys().chain(after.keys()).filter(|key| before.get(*key) != after.get(*key)) {
             let is_created = !before.contains_key(key);
-            written::mark(cause, is_created, || Key::Entry { list: list.stored_name(), key: key.to_string() });
+            written::mark(cause, is_created, || Key::Entry {
+                list: list.stored_name(),
+                key: key.to_string(),
+            });
         }
     }
     Ok(edited.unwrap_or_else(Datum::from))

@@ -75,7 +75,9 @@ fn change_frontend(environment: &Environment, frame: &mut Frame<'_>, args: &Args
         b"resume" => FrontendState::Open,
         _ => FrontendState::Shut,
     };
-    Ok(apply_everywhere(environment, frame, Change::Frontend { frontend: args.word(0)?, entrance: state }).err().into())
+    Ok(apply_everywhere(environment, frame, Change::Frontend { frontend: args.word(0)?, entrance: state })
+        .err()
+        .into())
 }
 
 /// Takes the names of a backend and a server, and closes that server's sessions.

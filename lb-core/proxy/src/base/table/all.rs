@@ -103,7 +103,8 @@ impl Tables {
 
     /// Returns the tables replicated by the named `peers` section.
     pub(crate) fn of_peers(&self, name: &str) -> Vec<Arc<Table>> {
-        let is_replicated = |table: &&Arc<Table>| !table.spec.cluster && peers_section_name(&table.spec) == Some(name);
+        let is_replicated =
+            |table: &&Arc<Table>| !table.spec.cluster && peers_section_name(&table.spec) == Some(name);
         self.all.iter().filter(is_replicated).cloned().collect()
     }
 
@@ -126,8 +127,10 @@ fn peers_section_name(spec: &StickTable) -> Option<&str> {
 
 /// Returns the names of the tables that receive entries from a remote peer, directly or through `write-to`.
 fn filled_by_peers<'a>(config: &Config, specs: &[&'a StickTable]) -> HashSet<&'a str> {
-    let with_remote_peer: HashSet<&str> =
-        local_sections(config).filter(|peers| peers.peers.len() > 1).map(|peers| peers.name.as_str()).collect();
+    let with_remote_peer: HashSet<&str> = local_sections(config)
+        .filter(|peers| peers.peers.len() > 1)
+        .map(|peers| peers.name.as_str())
+        .collect();
     let mut names = HashSet::new();
     for &spec in specs {
         if peers_section_name(spec).is_some_and(|name| with_remote_peer.contains(name)) {
@@ -180,7 +183,12 @@ mod tests {
         let (config, _) = parse(&[Source::new("lb.cfg", text.to_owned())], &SystemWorld::default());
         let tables = Tables::succeed(&config, None);
         assert_eq!(tables.all().len(), 6);
-        tables.all().iter().filter(|table| table.spec.cluster).map(|table| table.wire_name().to_owned()).collect()
+        tables
+            .all()
+            .iter()
+            .filter(|table| table.spec.cluster)
+            .map(|table| table.wire_name().to_owned())
+            .collect()
     }
 
     #[test]
@@ -191,7 +199,10 @@ mod tests {
             data-dir data
             secret-file secret
 ";
-        assert_eq!(shared_tables(&format!("{TABLES}{section}")), ["alone/in_section", "plain", "for_reloads"]);
+        assert_eq!(
+            shared_tables(&format!("{TABLES}{section}")),
+            ["alone/in_section", "plain", "for_reloads"]
+        );
         assert!(shared_tables(TABLES).is_empty());
     }
 }

@@ -223,7 +223,9 @@ impl Table {
         let partitions = if spec.size > MAX_SMALL_TABLE_SIZE { PARTITIONS } else { 1 };
         Self {
             layout: Layout::new(&spec.store, stores_servers, spec.cluster),
-            lifetime: spec.expire.map_or(NOMINAL_LIFETIME, |expire| u64::try_from(expire.as_micros()).unwrap_or(u64::MAX)),
+            lifetime: spec
+                .expire
+                .map_or(NOMINAL_LIFETIME, |expire| u64::try_from(expire.as_micros()).unwrap_or(u64::MAX)),
             spec,
             stores_servers,
             partitions: (0..partitions).map(|_| Mutex::default()).collect(),

@@ -73,7 +73,8 @@ impl Table {
 
     fn find_or_add_tombstone(&self, key: &[u8], expires_at: u64) -> Option<Arc<Entry>> {
         let count = self.partitions.len();
-        let partitions = self.tombstones.partitions.get_or_init(|| (0..count).map(|_| Mutex::default()).collect());
+        let partitions =
+            self.tombstones.partitions.get_or_init(|| (0..count).map(|_| Mutex::default()).collect());
         let hash = self.hasher.hash_one(key);
         let mut partition = partitions.get(self.partition_index(hash))?.lock();
         if self.spec.expire.is_some() {
@@ -139,7 +140,8 @@ impl Table {
     /// Returns the unexpired entries and tombstones of a partition, or `None` if the index is out of range.
     pub(super) fn entries_and_tombstones(&self, index: usize) -> Option<Vec<Arc<Entry>>> {
         let mut entries = self.partition_entries(index)?;
-        if let Some(partition) = self.tombstones.partitions.get().and_then(|partitions| partitions.get(index)) {
+        if let Some(partition) = self.tombstones.partitions.get().and_then(|partitions| partitions.get(index))
+        {
             let now = Timestamp::now();
             let tombstones = partition.lock().entries();
             entries.extend(tombstones.into_iter().filter(|tombstone| !self.is_expired(tombstone, now)));
