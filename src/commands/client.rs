@@ -1,19 +1,21 @@
 //! The client side of the runtime API, for the subcommands that talk to a running lb.
 //!
-//! Without `--socket`, the client reads the configuration to find the stats sockets. The runtime API normally does
-//! not say whether a command succeeded, so [`execute`] requests a status with [`REPORT_STATUS`]. A payload's bytes are
-//! encoded with [`raw::text`].
+//! Without `--socket`, the client reads the configuration to find a cluster node's private socket and the stats
+//! sockets. The runtime API normally does not say whether a command succeeded, so [`execute`] requests a status with
+//! [`REPORT_STATUS`]. A payload's bytes are encoded with [`raw::text`].
 
 use crate::cli::Options;
 use crate::load;
 use crate::load::HostWorld;
+use crate::load::cluster::private_socket;
 use crate::sys::reason;
 use haproxy_cfg_parser::model::{Address, Config, Host, Level};
 use haproxy_cfg_parser::raw;
 use lb_engine::admin::{REPORT_STATUS, UNKNOWN_COMMAND};
-use socket2::{SockAddr, Socket, Type};
+use lb_wire::net::with_unix_address;
+use socket2::{Domain, Socket, Type};
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -90,7 +92,11 @@ impl Target {
         if let Ok(section) = load::cluster::kept::copy(file, &sources, &world) {
             sources.push(section);
         }
-        let (config, _) = haproxy_cfg_parser::parse(&sources, &world);
+        let (mut config, _) = haproxy_cfg_parser::parse(&sources, &world);
+        // The private socket comes first. Other users, and a node that still runs version 0.7, need the others.
+        if let Some(socket) = config.cluster.as_ref().and_then(|cluster| private_socket::for_node(cluster, &config)) {
+            config.global.stats_sockets.insert(0, socket);
+        }
 
         // A relative socket path may start at the configuration's directory or at the working directory. Several
         // nodes on one machine may use the same relative path, so skip the working directory if the configuration's
@@ -220,26 +226,20 @@ fn socket_addresses(config: &Config, directories: &[&Path]) -> Vec<String> {
     addresses
 }
 
-fn to_sock_addr(address: &str) -> io::Result<SockAddr> {
-    if let Some(host_and_port) = address.strip_prefix(HOST_NAME_PREFIX) {
-        // A listener binds only the first address of its host name.
-        let first = host_and_port.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
-        return Ok(first.into());
-    }
-    match address.parse::<SocketAddr>() {
-        Ok(inet) => Ok(inet.into()),
-        Err(_) => SockAddr::unix(raw::path(address)),
-    }
+/// Resolves the address of a TCP socket. Returns `None` for that of a Unix socket.
+fn tcp_address(address: &str) -> io::Result<Option<SocketAddr>> {
+    let Some(host_and_port) = address.strip_prefix(HOST_NAME_PREFIX) else { return Ok(address.parse().ok()) };
+    // A listener binds only the first address of its host name.
+    let first = host_and_port.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
+    Ok(Some(first))
 }
 
 pub(super) fn connect(address: &str) -> io::Result<Socket> {
-    let address = to_sock_addr(address)?;
-    let socket = Socket::new(address.domain(), Type::STREAM, None)?;
-    if address.is_unix() {
-        socket.connect(&address)?;
-    } else {
-        socket.connect_timeout(&address, CONNECT_TIMEOUT)?;
+    if let Some(address) = tcp_address(address)? {
+        return TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).map(Socket::from);
     }
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    with_unix_address(&raw::path(address), |address| socket.connect(address))?;
     Ok(socket)
 }
 
@@ -347,7 +347,7 @@ mod tests {
         assert_eq!(addresses, ["tcp@localhost:99"]);
 
         let bound = ("localhost", 99).to_socket_addrs().unwrap().next();
-        assert_eq!(to_sock_addr(&addresses[0]).unwrap().as_socket(), bound);
+        assert_eq!(tcp_address(&addresses[0]).unwrap(), bound);
     }
 
     #[test]

@@ -167,6 +167,9 @@ fn prepare(
     // exceed them.
     limits::apply(&limits, &config, messages).map_err(|error| error.to_string())?;
 
+    if let Some(membership) = &membership {
+        membership.create_data_dir()?;
+    }
     let bind_failed = |errors: Vec<listen::BindError>| {
         for error in errors {
             messages.alert(&error.to_string());

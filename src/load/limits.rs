@@ -79,8 +79,8 @@ pub(crate) enum FdLimitError {
 /// listeners and health checks.
 fn fixed_descriptors(config: &Config, threads: u64) -> u64 {
     let sockets = listening_sockets(config, threads);
-    let stats: u64 =
-        config.global.stats_sockets.iter().map(|socket| socket.bind.addresses.len() as u64).sum();
+    let stats_sockets = config.global.stats_sockets.iter().chain(&config.private_socket);
+    let stats: u64 = stats_sockets.map(|socket| socket.bind.addresses.len() as u64).sum();
     let checks = config.proxies.iter().flat_map(|proxy| &proxy.servers).filter(|server| server.check.enabled);
     // A UDP listener has an epoll instance per thread, and each session has a socket.
     let mut udp: u64 = 0;

@@ -72,8 +72,6 @@ pub(crate) struct Loaded {
     pub(crate) membership: Option<Membership>,
     /// Cluster credentials read on a reload, which replace those of the running node.
     pub(crate) renewed_credentials: Option<lb_consensus::transport::Identity>,
-    /// Whether the process is a cluster witness, which only votes.
-    is_witness: bool,
     /// The text of the configuration files. With it, the master can start this configuration again, whatever is on the
     /// disk: to replace a stuck worker, or after a new worker has failed. Without a cluster, this is empty if the
     /// text exceeds [`MAX_SAVED_BYTES`].
@@ -92,11 +90,11 @@ pub(crate) struct Replaced<'a> {
 }
 
 impl Loaded {
-    /// Returns whether the configuration gives the process anything to do: it has a listener or a stats
-    /// socket, or makes the process a cluster witness.
+    /// Returns whether the configuration gives the process anything to do: it has a listener or a runtime API
+    /// socket. Every cluster node has such a socket.
     pub(crate) fn has_work(&self) -> bool {
         let proxies = &self.config.proxies;
-        self.is_witness
+        self.config.private_socket.is_some()
             || proxies.iter().any(|proxy| !proxy.disabled && !proxy.binds.is_empty())
             || self
                 .config
@@ -338,6 +336,9 @@ fn compile(
         config.proxies.clear();
         config.log_forwards.clear();
     }
+    if let Some(active_cluster) = &active_cluster {
+        config.private_socket = cluster::private_socket::for_node(active_cluster, &config);
+    }
 
     let config = Arc::new(config);
     let (plan, limits) = build_plan(&config, options, messages, world, stage)?;
@@ -356,7 +357,6 @@ fn compile(
         plan: Arc::new(plan),
         membership,
         renewed_credentials,
-        is_witness,
         sources,
         local_state,
     })

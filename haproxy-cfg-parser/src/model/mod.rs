@@ -126,6 +126,9 @@ pub struct Config {
     pub is_refresh: bool,
     /// Whether the program that loads this configuration was started under the name `haproxy`.
     pub runs_as_haproxy: bool,
+    /// The runtime API socket that the program adds for a running cluster node. Unlike a `stats socket` line, it does
+    /// not affect what HAProxy derives from those lines, such as the proxies' IDs.
+    pub private_socket: Option<StatsSocket>,
 }
 
 /// A `userlist` section (manual 3.4).

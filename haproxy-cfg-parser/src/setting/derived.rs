@@ -67,6 +67,11 @@ impl ServerLine {
 }
 
 impl Config {
+    /// Returns whether a socket accepts runtime API commands. Every cluster node has one.
+    pub fn has_runtime_socket(&self) -> bool {
+        !self.global.stats_sockets.is_empty() || self.cluster.is_some()
+    }
+
     /// Returns who may replace the configuration. A `cluster` section that allows pushes overrides `global`.
     pub fn shared_config(&self) -> setting::SharedConfig {
         match self.cluster.as_ref().filter(|cluster| cluster.shared_config) {

@@ -40,6 +40,7 @@ pub(crate) fn isolate(mut config: Config, node: Option<String>) -> Config {
 
     config.global.logs.clear();
     config.global.stats_sockets.clear();
+    config.private_socket = None;
     config.global.stats_file = None;
     config.cluster = None;
     config.log_forwards.clear();

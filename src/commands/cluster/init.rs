@@ -129,7 +129,7 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
     });
     if let Some((installed_dir, _)) = &installed.section {
         // Pushes may have changed the section since the first run, so the text that it recorded counts as a match too.
-        let is_same_section = recorded.as_ref() == Some(&text) || section.is_installed_in(&installed.config);
+        let is_same_section = recorded.as_ref().is_some_and(|recorded| recorded.ends_with(&text)) || section.is_installed_in(&installed.config);
         if !is_same_node || !is_same_section || installed_dir != data_dir {
             return Err(format!(
                 "{} already has a 'cluster' section, which these options did not create. Edit that section to \
@@ -272,11 +272,8 @@ impl Section {
             lines.push(format!("virtual-ip {}{holding}", quote(text)));
         }
 
-        let socket = quote(&format!("unix@{}", kept::socket_path(&self.data_dir)));
         let name = quote(&self.name);
         let lines: String = lines.iter().chain(&self.lines).map(|line| format!("    {line}\n")).collect();
-        format!(
-            "\nglobal\n    stats socket {socket} mode 600 level admin cluster-write\n\ncluster {name}\n{lines}"
-        )
+        format!("\ncluster {name}\n{lines}")
     }
 }

@@ -5,7 +5,7 @@
 //! cluster is listed in `node` lines refuses such a reload instead. Neither applies once the cluster has removed the
 //! node.
 
-use super::{enrollment, host};
+use super::{enrollment, host, private_socket};
 use crate::load::{ClusterChangeError, Fact, Machine};
 use crate::sys::reason;
 use haproxy_cfg_parser::model::{Config, Statement};
@@ -32,11 +32,6 @@ pub(super) enum Restored {
 /// Returns the path of the copy that belongs to the configuration `file`.
 pub(super) fn path(file: &Path) -> PathBuf {
     hidden(file, "cluster")
-}
-
-/// Returns the path of the socket that `lb cluster init` adds.
-pub(crate) fn socket_path(data_dir: &str) -> String {
-    format!("{data_dir}/admin.sock")
 }
 
 fn lines_with<'a>(text: &'a [u8], keyword: &'a str) -> impl Iterator<Item = &'a [u8]> {
@@ -85,7 +80,7 @@ pub(super) fn restore(file: &Path, sources: &mut Vec<Source>, world: &dyn Machin
     }
 
     // The files may still have the admin socket, which must not be bound twice.
-    let socket = socket_path(&cluster.data_dir);
+    let socket = private_socket::path(&cluster.data_dir);
     let has_socket = |source: &Source| {
         lines_with(&source.bytes, "stats").any(|line| String::from_utf8_lossy(line).contains(&socket))
     };
@@ -126,9 +121,10 @@ impl Restored {
     }
 }
 
-/// Returns the copy for a configuration: its `cluster` section, and the socket that `lb cluster init` adds.
+/// Returns the copy for a configuration: its `cluster` section, and any line for the private socket, which a node of
+/// version 0.7 needs.
 pub(crate) fn extract(statements: &[Statement], data_dir: &str) -> Vec<u8> {
-    let socket = format!("unix@{}", socket_path(data_dir));
+    let socket = format!("unix@{}", private_socket::path(data_dir));
     let mut global = String::new();
     let mut cluster = String::new();
     let mut section = "";

@@ -9,6 +9,7 @@ pub(crate) mod kept;
 mod local;
 mod network;
 mod port;
+pub(crate) mod private_socket;
 mod scripts;
 mod section;
 

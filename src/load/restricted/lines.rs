@@ -4,6 +4,7 @@
 //! installed one. Some, such as `user` or a `program` section, must stay exactly as they are. Others, such as a
 //! server's Unix socket, may be removed or repeated but not introduced.
 
+use crate::load::cluster::private_socket;
 use haproxy_cfg_parser::model::Statement;
 use haproxy_cfg_parser::tables;
 use std::collections::HashSet;
@@ -57,10 +58,25 @@ fn is_local_socket(word: &str) -> bool {
     word.split(',').any(is_local) || word.contains('$')
 }
 
+/// Returns the argument of the last `data-dir` line of the `cluster` section.
+fn data_dir(statements: &[Statement]) -> Option<&str> {
+    let mut is_in_cluster = false;
+    let mut found = None;
+    for line in statements.iter().filter(|line| line.is_active) {
+        match line.words.as_slice() {
+            [keyword, ..] if line.is_header => is_in_cluster = keyword == "cluster",
+            [keyword, directory] if is_in_cluster && keyword == "data-dir" => found = Some(directory.as_str()),
+            _ => {}
+        }
+    }
+    found
+}
+
 impl<'a> PrivilegedLines<'a> {
     pub(super) fn new(statements: &'a [Statement]) -> Self {
         let mut found = Self::default();
         let mut section = "";
+        let private_socket = data_dir(statements).map(private_socket::equivalent_line);
         for line in statements {
             let modifiers =
                 line.words.iter().take_while(|word| matches!(word.as_str(), "no" | "default")).count();
@@ -76,6 +92,8 @@ impl<'a> PrivilegedLines<'a> {
                 // A line in an inactive `.if` branch may become active after an upgrade or a restart.
                 _ if !line.is_active => found.fixed.push(line),
                 ("program" | "acme", ..) => found.fixed.push(line),
+                // A node has this socket with or without the line.
+                ("global", ..) if private_socket.as_ref().is_some_and(|own| line.words == *own) => {}
                 ("global", ..) if is_privileged_global(keyword, second) => found.fixed.push(line),
                 ("cluster", ..) if !tables::is_shared_in_cluster(keyword) => found.fixed.push(line),
                 (_, "external-check" | "backing-file" | "discover" | "server-state-file-name", _)

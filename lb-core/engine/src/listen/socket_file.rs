@@ -4,6 +4,7 @@ use super::bind::{BindError, Failure, listen, socket_type};
 use super::reload;
 use haproxy_cfg_parser::model::Address;
 use lb_proxy::compile::{BindSpec, Plan};
+use lb_wire::net::with_unix_address;
 use nix::errno::Errno;
 use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{FchmodatFlags, Mode, fchmodat};
@@ -12,6 +13,10 @@ use socket2::{Domain, SockAddr, Socket, Type};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
+
+/// Length of the longest path whose temporary name always fits into a socket's address. A worker identifies the
+/// replacement of a lost socket by that address.
+const MAX_REPLACEABLE_PATH: usize = 95;
 
 /// The socket files of a reload in progress. Dropping this value restores them to their state before the reload.
 ///
@@ -96,7 +101,8 @@ pub(super) fn is_lost(spec: &BindSpec) -> bool {
         let socket = Socket::new(Domain::UNIX, Type::SEQPACKET.nonblocking(), None)?;
         socket.connect(&SockAddr::unix(path)?)
     };
-    let error = path(spec).and_then(|path| probe(path).err());
+    let replaceable = path(spec).filter(|path| path.as_os_str().len() <= MAX_REPLACEABLE_PATH);
+    let error = replaceable.and_then(|path| probe(path).err());
     error.is_some_and(|error| {
         matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)
     })
@@ -117,10 +123,13 @@ pub(super) fn dry_run(spec: &BindSpec, path: &Path) -> Result<Permissions, Failu
 
 fn create(spec: &BindSpec, path: &Path) -> Result<(Socket, TempPath, Permissions), Failure> {
     let file = TempPath::beside(path, "tmp");
-    let address = SockAddr::unix(&file.0).map_err(|error| ("socket path too long", error))?;
+    // A stats socket may have a longer path, such as that of a node's data directory, because `lb ctl` can reach it.
+    if spec.listener.level.is_none() {
+        SockAddr::unix(&file.0).map_err(|error| ("socket path too long", error))?;
+    }
     let socket = Socket::new(Domain::UNIX, socket_type(spec), None)
         .map_err(|error| ("cannot create receiving socket", error))?;
-    socket.bind(&address).map_err(|error| ("cannot bind UNIX socket", error))?;
+    with_unix_address(&file.0, |address| socket.bind(address)).map_err(|error| ("cannot bind UNIX socket", error))?;
     let permissions = Permissions::read(&file.0)
         .and_then(|defaults| defaults.configured(spec))
         .map_err(ownership_failure)?;

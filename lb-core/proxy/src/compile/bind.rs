@@ -132,11 +132,12 @@ fn with_unix_defaults(line: &model::Bind, global: &model::Global) -> Option<mode
     Some(line)
 }
 
-/// Compiles the listeners of the `stats socket` lines.
-pub(super) fn stats_sockets(global: &model::Global, previous: Option<&Plan>) -> Vec<BindSpec> {
+/// Compiles the listeners of the `stats socket` lines, and of a cluster node's private socket.
+pub(super) fn stats_sockets(config: &model::Config, previous: Option<&Plan>) -> Vec<BindSpec> {
+    let lines = &config.global.stats_sockets;
     let mut specs = Vec::new();
-    let mut ids = IdAllocator::new(global.stats_sockets.iter().filter_map(|line| line.bind.options.id), 1);
-    for line in &global.stats_sockets {
+    let mut ids = IdAllocator::new(lines.iter().filter_map(|line| line.bind.options.id), 1);
+    for line in lines.iter().chain(&config.private_socket) {
         let level = Some(line.bind.options.level.unwrap_or_default());
         let bind_context = BindContext {
             kind: "frontend",

@@ -406,7 +406,7 @@ impl Compiler {
     fn new(config: &Config, options: &Options<'_>, files: &dyn World) -> Self {
         let mut compiler = Self {
             diagnostics: supported::check(config),
-            binds: bind::stats_sockets(&config.global, options.previous),
+            binds: bind::stats_sockets(config, options.previous),
             tables: Arc::new(Tables::succeed(config, options.previous.map(|plan| &*plan.tables))),
             rings: Ring::all(&config.rings, options.previous.map_or(&[], |plan| &plan.rings)),
             leases: registry::listen_leases(options.previous, config),

@@ -14,6 +14,7 @@ mod record_limit;
 pub mod routes;
 mod socket_options;
 mod tls;
+mod unix_path;
 
 pub use abstract_name::abstract_name;
 pub use address::ServerAddress;
@@ -26,6 +27,7 @@ pub use lazy::{Acceptor as TcpAcceptor, Lazy};
 pub use marking::Marking;
 pub use probes::Probes;
 pub use tls::Tls;
+pub use unix_path::with_unix_address;
 pub use {
     abstract_name::marked_name, closing::Closing, socket_options::Namespace, socket_options::SocketOptions,
     socket_options::is_dual_stack_by_default,

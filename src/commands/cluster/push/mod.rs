@@ -182,8 +182,8 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
     if args.target == Target::default() && !names_default_file() {
         let target_in_file =
             Target { files: vec![raw::path(&args.operand)], socket: None, is_pushed_file: true };
-        // If both lead to the same lb, keep the installed configuration. It also has the socket that `lb cluster init`
-        // adds, which the pushed file may lack.
+        // If both lead to the same lb, keep the installed configuration. It also has the `cluster` section with
+        // the directory of the private socket, which the pushed file may lack.
         if !args.target.includes(&target_in_file) {
             args.target = target_in_file;
         }

@@ -3,8 +3,10 @@
 //! A `group` is the index of a set of VIPs that fail over together. The node that serves a group is its *holder*.
 
 use super::{Membership, vip_options};
+use crate::load::cluster::enrollment;
 use crate::sys::reason;
 use lb_cluster::raft::{Error, Prepared};
+use lb_consensus::store::{self, Directory};
 use lb_vip::kernel::sessions::{AllowedVips, SessionAgent};
 use lb_vip::kernel::{GuardKind, Linux};
 use lb_vip::route::{self, RouteAgent, RouteClient};
@@ -123,17 +125,24 @@ impl Membership {
         })
     }
 
-    /// Fails if another process listens on the cluster address. That is usually this node, started earlier, whose
-    /// VIP guard and socket files a second start must not replace.
+    /// Fails if another process listens on the cluster address or has locked the data directory. That is usually this
+    /// node, started earlier, whose VIP guard and socket files a second start must not replace.
     pub(crate) fn check_not_running(&self) -> Result<(), String> {
         let address = self.settings.listen;
-        match std::net::TcpListener::bind(address) {
-            Err(source) if source.kind() == std::io::ErrorKind::AddrInUse => {
-                let error = Error::Listen { address, source };
-                Err(format!("cluster '{}' at [{}]: {error}", self.settings.cluster, self.section.place))
-            }
-            _ => Ok(()),
+        if let Err(source) = std::net::TcpListener::bind(address)
+            && source.kind() == std::io::ErrorKind::AddrInUse
+        {
+            return Err(self.with_location(&with_remedy(&Error::Listen { address, source })));
         }
+        match Directory::open(&self.settings.data_dir) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(self.with_location(&with_remedy(&Error::Store(error)))),
+        }
+    }
+
+    /// Creates the data directory if it is missing, so that the private socket can be bound in it.
+    pub(crate) fn create_data_dir(&self) -> Result<(), String> {
+        enrollment::create_directory(&self.section.data_dir).map_err(|error| self.with_location(&error))
     }
 
     /// Prepares the cluster node to start, for example by opening its `data-dir`. These steps may need
@@ -145,19 +154,18 @@ impl Membership {
         let Self { settings, groups, section, .. } = self;
         let place = &section.place;
         let cluster = settings.cluster.clone();
-        let describe = |error: Error| {
-            let advice = match &error {
-                Error::Store(lb_consensus::store::Error::Locked { .. }) => {
-                    " Each node needs its own 'data-dir'."
-                }
-                _ => "",
-            };
-            format!("cluster '{cluster}' at [{place}]: {error}{advice}")
-        };
+        let describe = |error: Error| format!("cluster '{cluster}' at [{place}]: {}", with_remedy(&error));
 
         let node = Prepared::new(settings).map_err(describe)?;
         let node = node.with_automatic_bootstrap(section.bootstraps_automatically);
         // Only several VIP groups can be spread over the nodes. If there is just one, the Raft leader holds it.
         if groups.len() > 1 { node.spread(&groups).map_err(describe) } else { Ok(node) }
+    }
+}
+
+fn with_remedy(error: &Error) -> String {
+    match error {
+        Error::Store(store::Error::Locked { .. }) => format!("{error} Each node needs its own 'data-dir'."),
+        _ => error.to_string(),
     }
 }

@@ -134,6 +134,65 @@ fn a_listed_node_refuses_a_reload_without_its_section() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_file_with_only_a_cluster_section_accepts_every_command() {
+    let network = Network::reserve().unwrap();
+    let nodes = [1, 2, 3].map(|number| format!(" node lb{number} {}:7000\n", network.host(number))).concat();
+    let vip = network.host(100);
+    let timeout = election_timeout().as_millis();
+    // The path of the private socket does not fit into a socket address.
+    let data_dir = "d".repeat(120);
+    let [first, second, third] = [1, 2, 3].map(|number| {
+        let node = Machine::new(&format!("lb{number}"), network.host(number), None);
+        node.configure(&format!(
+            "listen web
+                 bind {vip}:8080
+                 server a 127.0.0.1:1
+             cluster a
+                 {nodes} virtual-ip {vip} bind-only
+                 data-dir {data_dir}
+                 secret-file secret
+                 election-timeout 500ms {timeout}ms\n"
+        ));
+        node.run(&format!("echo 0123456789abcdef > secret; {START} -L lb{number}"));
+        node
+    });
+    first.wait_for(STATUS, 0, "OK");
+    first.expect(&format!("stat -c %a {data_dir}/admin.sock"), 0, "600");
+    first.wait_for("lb ctl set server web/a state drain", 0, "");
+
+    first.run("sed s/127.0.0.1:1/127.0.0.1:2/ haproxy.cfg > new.cfg");
+    first.wait_for("lb cluster push --watch 1 new.cfg", 0, "");
+    third.wait_for("cat haproxy.cfg", 0, "127.0.0.1:2");
+    first.run("printf 'global\\n stats socket unix@new.sock level admin\\n' >> new.cfg");
+    first.wait_for("lb cluster push --watch 1 new.cfg", 1, "a push may not");
+
+    let help = first.run("lb ctl help");
+    let commands = help.lines().filter_map(|line| line.trim_start().strip_prefix("cluster "));
+    let names: Vec<_> = commands.filter_map(|rest| rest.trim_start_matches("config ").split(' ').next()).collect();
+    assert!(names.contains(&"recover"), "{help}");
+    for name in names {
+        first.expect(&format!("lb cluster {name} --help"), 0, &format!("Usage: lb cluster {name} "));
+    }
+    second.wait_for("lb cluster maintenance on lb3", 0, "");
+    second.wait_for("lb cluster remove-node lb3", 0, "");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_push_may_have_the_socket_line_that_init_used_to_write() {
+    let ([node], _) = first_node(PROXY);
+    node.run("cp haproxy.cfg new.cfg; echo global >> new.cfg");
+    node.run("echo ' stats socket unix@data/admin.sock mode 600 level admin cluster-write' >> new.cfg");
+    node.wait_for("lb cluster push --watch 1 new.cfg", 0, "");
+    node.run("sed -i '$s/600/666/' new.cfg");
+    node.wait_for("lb cluster push --watch 1 new.cfg", 1, "a push may not");
+    node.run("sed -i '$d' new.cfg");
+    node.wait_for("lb cluster push --watch 1 new.cfg", 0, "");
+    node.wait_for("lb ctl show cluster", 0, "holder: lb1");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn a_reload_with_a_wrong_secret_does_not_isolate_the_node() {
     let network = Network::reserve().unwrap();
     let nodes = [1, 2, 3].map(|number| format!(" node lb{number} {}:7000\n", network.host(number))).concat();

@@ -137,15 +137,16 @@ fn the_old_worker_stays_if_the_new_one_fails() {
     let busy = TcpListener::bind("127.0.0.1:0").unwrap();
     let busy = format!("node b\nlisten busy\nbind {}", busy.local_addr().unwrap());
     sandbox.write("secret", "long enough for a shared secret");
+    fs::create_dir_all(sandbox.path("unusable/lock")).unwrap();
     // The last of these fails only after the old worker has exported its state.
-    let cluster = "localpeer a\ncluster c\nnode a 127.0.0.1:7\nnode b 127.0.0.2:7\nnode c 127.0.0.3:7\nbind ADDRESS\nsecret-file secret\ndata-dir secret/data";
+    let cluster = "localpeer a\ncluster c\nnode a 127.0.0.1:7\nnode b 127.0.0.2:7\nnode c 127.0.0.3:7\nbind ADDRESS\nsecret-file secret\ndata-dir unusable";
     let cluster = cluster.replace("ADDRESS", &lb_harness::loopback::free_port().unwrap().to_string());
 
     for (lines, error) in [
         ("user no-such-user", "no-such-user"),
         ("chroot /no/such/directory", "Cannot chroot"),
         (&busy, "cannot bind socket"),
-        (&cluster, "secret/data"),
+        (&cluster, "'unusable': Is a directory"),
     ] {
         sandbox.write("lb.cfg", &config(&sandbox, lines, "two"));
         let answer = reload(&sandbox);

@@ -84,9 +84,7 @@ fn one_file_with_host_names_is_valid_on_every_node() {
     let hosts = "10.78.0.1 a.test\n10.78.0.2 b.test\n10.78.0.3 c.test\n";
     for machine in &machines {
         machine.configure(&format!(
-            "{SITE}global
-                 stats socket unix@admin.sock level admin cluster-write
-             cluster edge
+            "{SITE}cluster edge
                  node a a.test:7000
                  node b b.test:7000
                  node c c.test:7000

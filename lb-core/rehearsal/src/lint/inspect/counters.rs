@@ -191,7 +191,7 @@ impl<'a> Inspector<'a> {
             // Operators set these through the runtime API.
             let is_constant = data.starts_with("gpc")
                 && !tables.has_increments
-                && self.subject.config.global.stats_sockets.is_empty();
+                && !self.subject.config.has_runtime_socket();
             return is_constant.then(|| format!("No rule increases '{data}'."));
         }
         let is_written = tables.trackers.iter().any(|tracker| tracker.table.name == table.name)

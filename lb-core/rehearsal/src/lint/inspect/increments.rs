@@ -148,7 +148,7 @@ impl<'a> Inspector<'a> {
 
     fn waits_for_own_counter(&self, increment: &Increment<'a>) -> bool {
         // Operators use the runtime API to set a counter to 1, as a flag.
-        let threshold = if self.subject.config.global.stats_sockets.is_empty() { 1 } else { 2 };
+        let threshold = if self.subject.config.has_runtime_socket() { 2 } else { 1 };
         let needs_count = |test: &AclTest| {
             let data = test.expr.fetch.name.split_once("_get_").map(|(_, data)| data);
             data == Some(increment.data) && minimum(test).is_some_and(|minimum| minimum >= threshold)

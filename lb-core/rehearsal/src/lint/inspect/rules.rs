@@ -150,7 +150,7 @@ impl Inspector<'_> {
         }
 
         // The runtime API, an agent or a state file can enable servers.
-        let is_managed = !self.subject.config.global.stats_sockets.is_empty()
+        let is_managed = self.subject.config.has_runtime_socket()
             || proxy.load_server_state.is_some()
             || !proxy.discover.is_empty();
         let has_no_usable_server = proxy.servers.iter().all(|server| {

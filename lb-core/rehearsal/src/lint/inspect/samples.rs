@@ -158,7 +158,7 @@ impl Inspector<'_> {
             return false;
         };
         let is_managed =
-            !self.subject.config.global.stats_sockets.is_empty() || self.layout.is_uncertain(&backend.place);
+            self.subject.config.has_runtime_socket() || self.layout.is_uncertain(&backend.place);
         !is_managed
             && all_servers(backend, |server| !is_monitored(server) && server.resolve.resolvers.is_none())
     }
