@@ -41,8 +41,10 @@ pub struct Cluster {
     pub interfaces: Vec<String>,
     /// `shared-health`: share health check results between the nodes.
     pub shared_health: bool,
-    /// `shared-config`: allow other nodes to replace this node's configuration file.
+    /// Whether the section has `shared-config on` or `restricted`. [`Config::shared_config`] returns what applies.
     pub shared_config: bool,
+    /// Whether the section has `shared-config off`.
+    pub refuses_pushes: bool,
     /// `membership invited`: nodes join by token, and the section has no `node` lines.
     pub is_invited: bool,
     /// This node, with `membership invited`. The program reads it from the data directory.

@@ -73,11 +73,14 @@ impl Config {
     }
 
     /// Returns who may replace the configuration. A `cluster` section that allows pushes overrides `global`.
+    /// Without a line in either, a cluster accepts restricted pushes, and a single machine none.
     pub fn shared_config(&self) -> setting::SharedConfig {
-        match self.cluster.as_ref().filter(|cluster| cluster.shared_config) {
+        let in_global = self.global.get(setting::SHARED_CONFIG);
+        match &self.cluster {
             Some(cluster) if cluster.is_restricted => setting::SharedConfig::Restricted,
-            Some(_) => setting::SharedConfig::On,
-            None => self.global.get(setting::SHARED_CONFIG).unwrap_or(setting::SharedConfig::Off),
+            Some(cluster) if cluster.shared_config => setting::SharedConfig::On,
+            Some(cluster) if !cluster.refuses_pushes => in_global.unwrap_or(setting::SharedConfig::Restricted),
+            _ => in_global.unwrap_or(setting::SharedConfig::Off),
         }
     }
 

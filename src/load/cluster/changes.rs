@@ -20,6 +20,7 @@ pub(crate) fn changed(old: Option<&Cluster>, new: Option<&Cluster>) -> Vec<&'sta
             |vip: &VirtualAddress| (vip.ip, vip.prefix, vip.holding.clone(), vip.with, vip.preferred.clone());
         cluster.addresses.iter().map(address).collect()
     };
+    let push_access = |cluster: &Cluster| (cluster.shared_config, cluster.is_restricted, cluster.refuses_pushes);
     let scripts_differ = |state: GroupState| {
         let old_scripts = old.state_scripts.iter().filter(|script| script.value.state == state);
         let new_scripts = new.state_scripts.iter().filter(|script| script.value.state == state);
@@ -46,7 +47,7 @@ pub(crate) fn changed(old: Option<&Cluster>, new: Option<&Cluster>) -> Vec<&'sta
         ("notify", old.notify != new.notify),
         ("track-script", old.scripts != new.scripts),
         ("track-interface", old.interfaces != new.interfaces || old.group_interfaces != new.group_interfaces),
-        ("shared-config", old.shared_config != new.shared_config || old.is_restricted != new.is_restricted),
+        ("shared-config", push_access(old) != push_access(new)),
         ("shared-health", old.shared_health != new.shared_health),
         ("heartbeat", old.heartbeat != new.heartbeat),
         ("bootstrap", old.bootstraps_automatically != new.bootstraps_automatically),

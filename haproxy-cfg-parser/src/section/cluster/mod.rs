@@ -288,7 +288,8 @@ pub(crate) fn shared_health(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>)
 pub(crate) fn shared_config(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     // This call only validates the argument.
     super::global::choice::shared_config(cx, &mut (), args);
-    draft.cluster.shared_config = args.get(1) != "off";
+    draft.cluster.refuses_pushes = args.get(1) == "off";
+    draft.cluster.shared_config = !draft.cluster.refuses_pushes;
     draft.cluster.is_restricted = args.get(1) == "restricted";
 }
 

@@ -36,6 +36,22 @@ fn rollback_on_in_the_section_overrides_global() {
 }
 
 #[test]
+fn a_cluster_accepts_restricted_pushes_unless_a_line_says_otherwise() {
+    use crate::setting::SharedConfig::{Off, On, Restricted};
+    for (global, section, expected) in [
+        ("", "", Restricted),
+        ("", "shared-config off", Off),
+        ("shared-config off", "", Off),
+        ("shared-config on", "", On),
+        ("shared-config on", "shared-config restricted", Restricted),
+    ] {
+        let text = format!("global\n{global}\n{NODES}{section}\n");
+        let (config, _) = parse(&[Source::new("c.cfg", text.as_str())], &SystemWorld::default());
+        assert_eq!(config.shared_config(), expected, "{text}");
+    }
+}
+
+#[test]
 fn minimal_section_uses_defaults() {
     let (cluster, messages) = read(NODES);
     let cluster = cluster.unwrap();

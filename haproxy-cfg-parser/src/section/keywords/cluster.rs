@@ -41,7 +41,7 @@ pub(crate) const KEYWORDS: &[Keyword<Draft>] = &[
     row("rollback-on", Full, cluster::rollback_on, "What rolls back a push that follows this configuration: failures (the default), lockout, denials or none.", "rollback-on lockout").privileged(false),
     row("script-user", Full, cluster::script_user, "User, and optionally group, of the notify and track scripts; defaults to the user that started lb.", "script-user nobody"),
     row("secret-file", Full, cluster::secret, "File with a secret shared by all nodes, as an alternative to certificates.", "secret-file /etc/lb/cluster.key"),
-    row("shared-config", Full, cluster::shared_config, "Whether `lb cluster push` may replace this node's configuration file: off (the default), restricted, or on, which amounts to root access on this node.", "shared-config on"),
+    row("shared-config", Full, cluster::shared_config, "Whether `lb cluster push` may replace this node's configuration file: restricted (the default), off, or on, which amounts to root access on this node.", "shared-config on"),
     row("shared-health", Full, cluster::shared_health, "Whether nodes share health check results (on, the default) or each checks every server itself (off).", "shared-health off").privileged(false),
     row("spread", Full, cluster::spread, "Whether different nodes may hold different VIPs (on) or one node holds them all (off, the default).", "spread on").privileged(false),
     row("tie-breaker", Full, cluster::tie_breaker, "Host that must be reachable for a node of a pair to hold the VIPs alone; the default is the gateway.", "tie-breaker 10.0.0.254").privileged(false),

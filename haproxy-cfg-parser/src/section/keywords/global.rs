@@ -140,7 +140,7 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("set-var-fmt", Full, environment::set_var_fmt, "Sets a process-wide variable from a format string.", "set-var-fmt proc.a x"),
     row(setting::SETCAP.name, Full, runtime::capabilities, "Linux capabilities to keep after dropping privileges.", "setcap cap_net_raw").privileged(true).needs_new_worker(),
     row("setenv", Full, environment::setenv, "Sets an environment variable.", "setenv A x").privileged(true),
-    row(setting::SHARED_CONFIG.name, Full, choice::shared_config, "Whether the HTTP API may replace the configuration and its files: off (the default), restricted, or on, which amounts to root access.", "shared-config restricted").privileged(true).needs_new_worker(),
+    row(setting::SHARED_CONFIG.name, Full, choice::shared_config, "Whether the HTTP API may replace the configuration and its files: off (the default without a cluster), restricted, or on, which amounts to root access.", "shared-config restricted").privileged(true).needs_new_worker(),
     row("shm-stats-file", Ignored, plain::word, "File that holds statistics in shared memory.", "shm-stats-file f").privileged(true),
     row("shm-stats-file-max-objects", Ignored, plain::integer, "Maximum number of objects in `shm-stats-file`.", "shm-stats-file-max-objects 100"),
     row(setting::SILENCE_PROBLEM.name, Full, choice::silence_problem, "Keeps a known problem, of all objects or of one, out of the status and its alert.", "silence-problem server-down app/old"),

@@ -39,8 +39,8 @@ pub const WATCH: u64 = 60;
 /// Start of the response of a node that stops during a push. The number of the version follows, if it has one.
 pub(crate) const INTERRUPTED: &str = "This node is stopping; a committed push continues";
 /// Error message of a node that does not accept pushes.
-pub(crate) const PUSH_DISABLED_MESSAGE: &str = "Configuration pushes are disabled on this node: add \
-    'shared-config on' to its 'cluster' section and restart it.";
+pub(crate) const PUSH_DISABLED_MESSAGE: &str = "Configuration pushes are disabled on this node: set \
+    'shared-config restricted' in its 'cluster' section and reload it.";
 
 /// Error message of a node that has not joined a cluster yet.
 pub(crate) const NOT_JOINED_MESSAGE: &str =

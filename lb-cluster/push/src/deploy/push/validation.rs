@@ -100,7 +100,7 @@ pub(super) async fn validate_on_witnesses(
                 continue;
             }
             Ok(_) => {
-                "accepts no pushes. Add 'shared-config restricted' to its 'cluster' section and restart it"
+                "accepts no pushes. Set 'shared-config restricted' in its 'cluster' section and reload it"
                     .to_owned()
             }
             Err(error) => format!("does not answer ({error}). Start it"),
