@@ -18,7 +18,7 @@ pub(super) fn run(words: &[String]) -> u8 {
 
     // Only the name of a nested subcommand is passed on. After other words, such as `--`, `--help` could be an operand.
     let mut arguments = Vec::new();
-    if !command.nested.is_empty() {
+    if !(command.nested)().is_empty() {
         arguments.extend(words.get(1).cloned());
     }
     arguments.push("--help".to_owned());
@@ -50,14 +50,14 @@ fn suggestion(word: &str) -> Option<String> {
     }
 
     let mut names: Vec<&str> = SUBCOMMANDS.iter().map(|command| command.name).collect();
-    names.extend(SUBCOMMANDS.iter().flat_map(|group| group.nested).map(|command| command.name));
+    names.extend(SUBCOMMANDS.iter().flat_map(|group| (group.nested)()).map(|command| command.name));
     names.extend(crate::cli::long_flags());
     let name = closest(word, &names)?;
 
     if find(name).is_some() {
         return Some(name.to_owned());
     }
-    match SUBCOMMANDS.iter().find(|group| group.nested.iter().any(|command| command.name == name)) {
+    match SUBCOMMANDS.iter().find(|group| (group.nested)().iter().any(|command| command.name == name)) {
         Some(group) => Some(format!("{} {name}", group.name)),
         None => Some(format!("-{name}")),
     }

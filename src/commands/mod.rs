@@ -30,8 +30,8 @@ struct Subcommand {
     summary: &'static str,
     /// Takes the remaining arguments and returns the exit code.
     run: fn(&[String]) -> u8,
-    /// The subcommands that `run` dispatches.
-    nested: &'static [cluster::Subcommand],
+    /// Lists the subcommands that `run` dispatches.
+    nested: fn() -> Vec<cluster::Description>,
 }
 
 const SUBCOMMANDS: &[Subcommand] = &[
@@ -40,77 +40,77 @@ const SUBCOMMANDS: &[Subcommand] = &[
         synopsis: "[<options>]",
         summary: "list the problems, with their remedies",
         run: status::run,
-        nested: &[],
+        nested: Vec::new,
     },
     Subcommand {
         name: "servers",
         synopsis: "[<options>] [<backend>]",
         summary: "list the servers, with their state and last check",
         run: servers::run,
-        nested: &[],
+        nested: Vec::new,
     },
     Subcommand {
         name: "ctl",
         synopsis: "[<options>] <command>...",
         summary: "run a runtime API command",
         run: ctl::run,
-        nested: &[],
+        nested: Vec::new,
     },
     Subcommand {
         name: "diff",
         synopsis: "[<options>] <old> <new>",
         summary: "find requests that two configurations treat differently",
         run: rehearse::diff,
-        nested: &[],
+        nested: Vec::new,
     },
     Subcommand {
         name: "explain",
         synopsis: "[<options>] <url>",
         summary: "show how a configuration treats a request",
         run: rehearse::explain,
-        nested: &[],
+        nested: Vec::new,
     },
     Subcommand {
         name: halog::COMMAND,
         synopsis: "<options> < <log>",
         summary: "summarise request logs",
         run: halog::run,
-        nested: &[],
+        nested: Vec::new,
     },
     Subcommand {
         name: "lint",
         synopsis: "[<options>] <file>",
         summary: "find mistakes in a configuration, with proof",
         run: rehearse::lint,
-        nested: &[],
+        nested: Vec::new,
     },
     Subcommand {
         name: "test",
         synopsis: "[<options>] <cases>",
         summary: "check a configuration against test cases",
         run: rehearse::test,
-        nested: &[],
+        nested: Vec::new,
     },
     Subcommand {
         name: "cluster",
         synopsis: "<command>",
         summary: "form and manage a cluster",
         run: cluster::run,
-        nested: cluster::SUBCOMMANDS,
+        nested: cluster::descriptions,
     },
     Subcommand {
         name: "version",
         synopsis: "",
         summary: "print the version",
         run: version::run,
-        nested: &[],
+        nested: Vec::new,
     },
     Subcommand {
         name: "help",
         synopsis: "[<command>]",
         summary: "describe a command",
         run: help::run,
-        nested: &[],
+        nested: Vec::new,
     },
 ];
 
@@ -168,7 +168,7 @@ struct Leaf {
 /// Lists the top-level subcommands, and then the nested ones.
 fn leaves() -> Vec<Leaf> {
     let mut leaves = Vec::new();
-    for command in SUBCOMMANDS.iter().filter(|command| command.nested.is_empty()) {
+    for command in SUBCOMMANDS.iter().filter(|command| (command.nested)().is_empty()) {
         leaves.push(Leaf {
             name: command.name.to_owned(),
             synopsis: command.synopsis,
@@ -176,7 +176,7 @@ fn leaves() -> Vec<Leaf> {
         });
     }
     for group in SUBCOMMANDS {
-        for command in group.nested {
+        for command in (group.nested)() {
             let name = format!("{} {}", group.name, command.name);
             leaves.push(Leaf { name, synopsis: command.synopsis, summary: command.summary });
         }

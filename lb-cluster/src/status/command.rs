@@ -12,9 +12,73 @@ use std::fmt::Write;
 use std::pin::Pin;
 use std::time::UNIX_EPOCH;
 
+/// A command that changes the members or moves the VIPs. Each is also a subcommand of `lb cluster`.
+pub struct OperatorCommand {
+    words: &'static [&'static str; 2],
+    usage: &'static str,
+    doc: &'static str,
+    run: CommandHandler,
+}
+
+impl OperatorCommand {
+    /// Returns the word after `cluster`.
+    pub fn name(&self) -> &'static str {
+        let [_, name] = *self.words;
+        name
+    }
+
+    /// Returns the syntax of the arguments.
+    pub fn synopsis(&self) -> &'static str {
+        self.usage.splitn(3, ' ').nth(2).unwrap_or_default()
+    }
+
+    pub fn summary(&self) -> &'static str {
+        self.doc
+    }
+}
+
+pub const OPERATOR_COMMANDS: &[OperatorCommand] = &[
+    OperatorCommand {
+        words: &["cluster", "add-node"],
+        usage: "cluster add-node <name> <ip>:<port> [witness]",
+        doc: "add a running node with an empty data-dir, replacing any member of that name",
+        run: membership::add,
+    },
+    OperatorCommand {
+        words: &["cluster", "maintenance"],
+        usage: "cluster maintenance on|off [<node>]",
+        doc: "drain a node (by default this one) and keep the VIPs off it, or put it back into service",
+        run: maintenance::maintenance,
+    },
+    OperatorCommand {
+        words: &["cluster", "recover"],
+        usage: "cluster recover [force]",
+        doc: "make this node the only member, after the other nodes are lost for good",
+        run: maintenance::recover,
+    },
+    OperatorCommand {
+        words: &["cluster", "remove-node"],
+        usage: "cluster remove-node <name>",
+        doc: "remove a node from the cluster",
+        run: membership::remove,
+    },
+    OperatorCommand {
+        words: &["cluster", "serve-alone"],
+        usage: "cluster serve-alone on [force]|off",
+        doc: "serve the VIPs on this node until the quorum returns, unless another machine answers for them",
+        run: alone::serve_alone,
+    },
+    OperatorCommand {
+        words: &["cluster", "step-down"],
+        usage: "cluster step-down [<address>]",
+        doc: "hand over leadership and the VIPs, or with 'spread on' the given VIP",
+        run: step_down::step_down,
+    },
+];
+
 /// Returns all cluster commands of the runtime API.
 pub(super) fn all(observer: &Observer) -> Vec<Command> {
-    let command = |words, usage, doc, run: CommandHandler| {
+    let command = |words: &'static [&'static str], usage, doc, run: CommandHandler| {
         let observer = observer.clone();
         let run: Run = Box::new(move |args| {
             let observer = observer.clone();
@@ -25,48 +89,12 @@ pub(super) fn all(observer: &Observer) -> Vec<Command> {
         });
         Command { words, usage, doc, level: Level::User, writes: false, run }
     };
-    let admin_command = |words, usage, doc, run| {
-        let command = command(words, usage, doc, run);
-        Command { level: Level::Admin, writes: true, ..command }
-    };
+    let mut commands = Vec::new();
+    for &OperatorCommand { words, usage, doc, run } in OPERATOR_COMMANDS {
+        commands.push(Command { level: Level::Admin, writes: true, ..command(words, usage, doc, run) });
+    }
 
-    vec![
-        admin_command(
-            &["cluster", "add-node"],
-            "cluster add-node <name> <ip>:<port> [witness]",
-            "add a running node with an empty data-dir, replacing any member of that name",
-            membership::add,
-        ),
-        admin_command(
-            &["cluster", "maintenance"],
-            "cluster maintenance on|off [<node>]",
-            "drain a node (by default this one) and keep the VIPs off it, or put it back into service",
-            maintenance::maintenance,
-        ),
-        admin_command(
-            &["cluster", "recover"],
-            "cluster recover [force]",
-            "make this node the only member, after the other nodes are lost for good",
-            maintenance::recover,
-        ),
-        admin_command(
-            &["cluster", "remove-node"],
-            "cluster remove-node <name>",
-            "remove a node from the cluster",
-            membership::remove,
-        ),
-        admin_command(
-            &["cluster", "serve-alone"],
-            "cluster serve-alone on [force]|off",
-            "serve the VIPs on this node until the quorum returns, unless another machine answers for them",
-            alone::serve_alone,
-        ),
-        admin_command(
-            &["cluster", "step-down"],
-            "cluster step-down [<address>]",
-            "hand over leadership and the VIPs, or with 'spread on' the given VIP",
-            step_down::step_down,
-        ),
+    commands.extend([
         command(
             &["show", "cluster"],
             "show cluster [json]",
@@ -104,7 +132,8 @@ pub(super) fn all(observer: &Observer) -> Vec<Command> {
                 text_or_json(args, || Ok(events_text(&observer.history())), || events_json(observer))
             },
         ),
-    ]
+    ]);
+    commands
 }
 
 type CommandResult = Result<String, CommandError>;

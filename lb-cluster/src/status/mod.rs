@@ -18,6 +18,7 @@ mod restart;
 mod role;
 mod step_down;
 
+pub use command::{OPERATOR_COMMANDS, OperatorCommand};
 pub(crate) use error::CommandError;
 pub(crate) use report::About;
 pub use report::Report;

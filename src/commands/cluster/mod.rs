@@ -14,19 +14,28 @@ use super::errors::report;
 use crate::cli::Fallible;
 use crate::cli::message::{fail, show};
 use crate::cli::suggest::closest;
+use lb_cluster::status::OPERATOR_COMMANDS;
 
-pub(super) struct Subcommand {
+/// The line of a subcommand in the help and the manual page.
+pub(super) struct Description {
     pub(super) name: &'static str,
     /// The arguments, as the manual page shows them.
     pub(super) synopsis: &'static str,
     pub(super) summary: &'static str,
+}
+
+/// A subcommand that does more than send the runtime command of its name.
+struct Subcommand {
+    name: &'static str,
+    synopsis: &'static str,
+    summary: &'static str,
     usage: &'static str,
     run: fn(&[String]) -> Fallible<u8>,
     /// The exit code after an error.
     failure_code: u8,
 }
 
-pub(super) const SUBCOMMANDS: &[Subcommand] = &[
+const SUBCOMMANDS: &[Subcommand] = &[
     Subcommand {
         name: "init",
         synopsis: "[<options>] --vip <ip>...",
@@ -133,27 +142,50 @@ pub(super) fn run(words: &[String]) -> u8 {
         || words.is_empty()
         || words.iter().any(|word| matches!(word.as_str(), "--help" | "-h"));
 
-    match SUBCOMMANDS.iter().find(|command| words.first().is_some_and(|word| word == command.name)) {
-        Some(command) if wants_help => show(command.usage),
-        Some(command) => {
-            let name = format!("cluster {}", command.name);
-            return (command.run)(&words[1..])
-                .unwrap_or_else(|error| report(error, &name, command.usage, command.failure_code));
+    let (name, arguments) = match words.split_first() {
+        Some((name, arguments)) => (name.as_str(), arguments),
+        None => ("", words),
+    };
+    let finish = |usage: &str, failure_code, run: &dyn Fn() -> Fallible<u8>| {
+        if wants_help {
+            show(usage);
+            return 0;
         }
-        None if wants_help => {
-            let list: String = SUBCOMMANDS
-                .iter()
-                .map(|command| format!("    {:13}{}\n", command.name, command.summary))
-                .collect();
-            show(&format!("Usage: lb cluster COMMAND [--help]\n\n{list}"));
-        }
-        None => return fail(unknown_command(&words[0]), 1),
+        run().unwrap_or_else(|error| report(error, &format!("cluster {name}"), usage, failure_code))
+    };
+
+    if let Some(command) = SUBCOMMANDS.iter().find(|command| command.name == name) {
+        return finish(command.usage, command.failure_code, &|| (command.run)(arguments));
     }
+    if let Some(command) = OPERATOR_COMMANDS.iter().find(|command| command.name() == name) {
+        return finish(&orders::usage(command), 1, &|| orders::forward(command, arguments));
+    }
+    if !wants_help {
+        return fail(unknown_command(name), 1);
+    }
+    let list: String =
+        descriptions().iter().map(|command| format!("    {:13}{}\n", command.name, command.summary)).collect();
+    show(&format!("Usage: lb cluster COMMAND [--help]\n\n{list}"));
     0
 }
 
+/// Lists [`SUBCOMMANDS`], and then the other runtime commands that start with `cluster`.
+pub(super) fn descriptions() -> Vec<Description> {
+    let mut all = Vec::new();
+    for &Subcommand { name, synopsis, summary, .. } in SUBCOMMANDS {
+        all.push(Description { name, synopsis, summary });
+    }
+    for command in OPERATOR_COMMANDS {
+        let name = command.name();
+        if SUBCOMMANDS.iter().all(|own| own.name != name) {
+            all.push(Description { name, synopsis: command.synopsis(), summary: command.summary() });
+        }
+    }
+    all
+}
+
 fn unknown_command(word: &str) -> String {
-    let names: Vec<&str> = SUBCOMMANDS.iter().map(|command| command.name).collect();
+    let names: Vec<&str> = descriptions().iter().map(|command| command.name).collect();
     let hint =
         closest(word, &names).map(|name| format!(" Did you mean 'lb cluster {name}'?")).unwrap_or_default();
     format!("'{word}' is not a command of 'lb cluster'.{hint}\nSee 'lb cluster --help'.")

@@ -1,4 +1,4 @@
-//! `lb cluster maintenance` and `lb cluster step-down`, which run the runtime commands of the same names.
+//! The subcommands that run the runtime command of the same name, such as `lb cluster maintenance`.
 
 use crate::cli::Fallible;
 use crate::cli::message::{note, show};
@@ -6,6 +6,7 @@ use crate::commands::client::Target;
 use crate::commands::ctl::escape;
 use crate::commands::errors::wrong_usage;
 use crate::commands::path_value;
+use lb_cluster::status::OperatorCommand;
 use lexopt::prelude::*;
 use std::time::{Duration, Instant};
 
@@ -23,7 +24,8 @@ Usage: lb cluster step-down [-f FILE] [--socket ADDRESS] [VIP]
 Moves this node's VIPs to another node, or with 'spread on' the given one.
 ";
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// Long enough for `add-node`, which transfers the replicated state.
+const TIMEOUT: Duration = Duration::from_secs(120);
 const MOVE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -67,6 +69,19 @@ pub(super) fn step_down(words: &[String]) -> Fallible<u8> {
     let command = run("step-down", words, "at most one VIP", 0..=1)?;
     let vips = command.operands.first().map_or("its VIPs", String::as_str);
     note(&format!("This node is handing over {vips}; 'lb cluster status' shows the new holder."));
+    Ok(0)
+}
+
+/// Returns the help of a command that [`forward`] runs.
+pub(super) fn usage(command: &OperatorCommand) -> String {
+    let name = command.name();
+    let synopsis = command.synopsis();
+    format!("Usage: lb cluster {name} [-f FILE] [--socket ADDRESS] {synopsis}\n\n{name}: {}.\n", command.summary())
+}
+
+/// Runs a command whose operands the node checks.
+pub(super) fn forward(command: &OperatorCommand, words: &[String]) -> Fallible<u8> {
+    run(command.name(), words, command.synopsis(), 0..=usize::MAX)?;
     Ok(0)
 }
 

@@ -43,8 +43,8 @@ fn join_words<'a>(names: impl Iterator<Item = &'a str>) -> String {
 
 /// Returns the name of each subcommand that has nested ones, with their names.
 fn groups() -> impl Iterator<Item = (&'static str, String)> {
-    let groups = SUBCOMMANDS.iter().filter(|command| !command.nested.is_empty());
-    groups.map(|command| (command.name, join_words(command.nested.iter().map(|nested| nested.name))))
+    let groups = SUBCOMMANDS.iter().filter(|command| !(command.nested)().is_empty());
+    groups.map(|command| (command.name, join_words((command.nested)().iter().map(|nested| nested.name))))
 }
 
 fn header(comment: &str, name: &str) -> String {

@@ -73,12 +73,12 @@ fn renumbered_machines_recover_at_their_new_addresses() {
 
     first.start();
     first.wait_for(STATUS, 1, "this machine does not have the node's address 10.78.0.1");
-    first.expect("lb ctl cluster recover", 1, "node.json");
+    first.expect("lb cluster recover", 1, "node.json");
 
     first.crash();
     first.run("sed -i s/10.78.0.1:/10.79.0.1:/ data/node.json");
     first.start();
-    first.wait_for("lb ctl cluster recover", 0, "only member");
+    first.wait_for("lb cluster recover", 0, "only member");
 
     second.run("rm -r data");
     second.address = [10, 79, 0, 2].into();

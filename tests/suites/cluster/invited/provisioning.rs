@@ -95,7 +95,7 @@ fn a_member_survives_a_rewritten_file_until_it_is_removed() {
     third.run("chmod o-w .haproxy.cfg.cluster");
 
     third.wait_for("lb ctl cluster maintenance on", 0, "");
-    first.wait_for("lb ctl cluster remove-node lb3", 0, "");
+    first.wait_for("lb cluster remove-node lb3", 0, "");
     third.wait_for("ls data", 0, "removed");
     third.run(&format!("sed -i s/{}/{}/ haproxy.cfg", vip.ip(), third.address));
     reload(&third, "Success=1");
