@@ -16,7 +16,7 @@ pub(super) const DEFAULT_PORT: u16 = 7000;
 const CANDIDATE_PORTS: u16 = 100;
 /// Number of sweeps. A sweep is a series of ARP or NDP probes that queries each VIP at least once.
 const SWEEPS: usize = 3;
-const NEEDS_ADDRESS: &str = "Name this machine's address with --address IP[:PORT].";
+pub(super) const NEEDS_ADDRESS: &str = "Name this machine's address with --address IP[:PORT].";
 
 /// The value of `--address`.
 #[derive(Clone, Copy, Default)]
@@ -43,8 +43,8 @@ impl Requested {
     }
 
     /// Returns the requested IP address, or else the local address that reaches `peer`. Temporary and deprecated
-    /// addresses are avoided, because they expire.
-    pub(super) fn ip_towards(self, peer: IpAddr) -> Result<IpAddr, &'static str> {
+    /// addresses are avoided, because they expire, and so are the `vips`.
+    pub(super) fn ip_towards(self, peer: IpAddr, vips: &[IpAddr]) -> Result<IpAddr, &'static str> {
         if let Some(ip) = self.ip {
             return Ok(ip);
         }
@@ -54,7 +54,10 @@ impl Requested {
             _ => return Err(NEEDS_ADDRESS),
         };
         let network = Network::read();
-        if network.is_unstable(source) { network.source_for(peer).ok_or(NEEDS_ADDRESS) } else { Ok(source) }
+        if network.is_unstable(source) || !source.is_loopback() && vips.contains(&source) {
+            return network.source_for(peer, vips).ok_or(NEEDS_ADDRESS);
+        }
+        Ok(source)
     }
 }
 

@@ -2,9 +2,10 @@
 //!
 //! The command first *enrolls* the node, which stores its name, address and key in the data directory. It also records
 //! the section that the options describe. A later run compares its own options with these, to decide whether it
-//! repeats a finished run, continues an interrupted one, or conflicts with the existing cluster.
+//! repeats a finished run, continues an interrupted one, or conflicts with the existing cluster. If the file has a
+//! section but the data directory is empty, as after restoring a backup, the command only enrolls the node.
 
-use super::address::{self, DEFAULT_PORT, Requested};
+use super::address::{self, DEFAULT_PORT, NEEDS_ADDRESS, Requested};
 use super::push;
 use super::start::{self, Parsed};
 use crate::cli::Fallible;
@@ -14,7 +15,7 @@ use crate::commands::errors::wrong_usage;
 use crate::commands::path_value;
 use crate::load::cluster::{Network, changed, enrollment, kept};
 use crate::sys::reason;
-use haproxy_cfg_parser::model::{Config, Holding, Statement};
+use haproxy_cfg_parser::model::{Cluster, Config, Holding, Statement, VirtualAddress};
 use lb_consensus::state::Member;
 use lb_consensus::transport::join::{Enrollment, is_node_name};
 use lb_push::disk::tree::Tree;
@@ -25,9 +26,11 @@ use std::path::PathBuf;
 
 pub(super) const USAGE: &str = "\
 Usage: lb cluster init [OPTIONS] --vip IP[/LEN]...
+       lb cluster init [-f FILE] [--name NAME] [--address IP[:PORT]]
 
-Appends a 'cluster' section to the configuration, and starts or reloads lb as the cluster's first node.
-A second run with the same options changes nothing. With --address and --set 'notify PROGRAM', --vip is optional.
+Appends a 'cluster' section to the configuration, and starts or reloads lb as the cluster's first node. The VIP may
+be an address of this machine. With --address and --set 'notify PROGRAM', --vip is optional.
+A second run with the same options changes nothing. On restored files, it starts their cluster again.
     -f FILE              the configuration (default: $LB_CONFIG, or /etc/haproxy/haproxy.cfg)
     --name NAME          this node's name (default: the host name)
     --address IP[:PORT]  its address for other nodes (default: the one that reaches the VIP; 7000, or the next free port)
@@ -42,9 +45,10 @@ A second run with the same options changes nothing. With --address and --set 'no
 ";
 
 const DEFAULT_DATA_DIR: &str = "/var/lib/lb";
+const NEEDS_VIP: &str = "Expected a virtual IP address with '--vip'.";
 
 /// The options that end up in the configuration.
-#[derive(Default)]
+#[derive(Clone, PartialEq)]
 struct Section {
     name: String,
     data_dir: String,
@@ -55,9 +59,23 @@ struct Section {
     lines: Vec<String>,
 }
 
+impl Default for Section {
+    fn default() -> Self {
+        Self {
+            name: "lb".into(),
+            data_dir: DEFAULT_DATA_DIR.into(),
+            vips: Vec::new(),
+            interface: None,
+            is_bind_only: false,
+            lines: Vec::new(),
+        }
+    }
+}
+
 /// The command line of `lb cluster init`.
 struct Arguments {
-    section: Section,
+    /// `None` if no option describes the section, so that the file must have one.
+    section: Option<Section>,
     file: PathBuf,
     name: String,
     requested_address: Requested,
@@ -68,7 +86,7 @@ struct Arguments {
 
 fn parse_arguments(words: &[String]) -> Fallible<Arguments> {
     let mut parser = lexopt::Parser::from_args(words);
-    let mut section = Section { name: "lb".into(), data_dir: DEFAULT_DATA_DIR.into(), ..Section::default() };
+    let mut section = Section::default();
     let mut file = default_file();
     let mut name = lb_wire::process::hostname();
     let mut requested_address = Requested::default();
@@ -98,6 +116,15 @@ fn parse_arguments(words: &[String]) -> Fallible<Arguments> {
     if !is_node_name(&name) {
         return Err(format!("'{name}' cannot name a node; choose another name with --name.").into());
     }
+
+    // A cluster may have no VIP if a `notify` program moves the address, as in a cloud. The node's address is normally
+    // the one that reaches the first VIP, so `--address` is then required.
+    let notifies = section.lines.iter().any(|line| line.starts_with("notify"));
+    let is_complete = !section.vips.is_empty() || notifies && requested_address.ip.is_some();
+    if !is_complete && section != Section::default() {
+        return Err(wrong_usage(NEEDS_VIP));
+    }
+    let section = is_complete.then_some(section);
     Ok(Arguments { section, file, name, requested_address, should_probe, should_start })
 }
 
@@ -108,61 +135,179 @@ fn parse_vip(text: &str) -> Result<(IpAddr, String), std::net::AddrParseError> {
 }
 
 pub(super) fn run(words: &[String]) -> Fallible<u8> {
-    let Arguments { section, file, name, requested_address, should_probe, should_start } =
-        parse_arguments(words)?;
-    // The node's default address is the one that reaches the first VIP. A cluster may have no VIP if a `notify` program
-    // moves the address, as in a cloud, and `--address` is then required.
-    let notifies = section.lines.iter().any(|line| line.starts_with("notify"));
-    let route_target = match (section.vips.first(), requested_address.ip) {
-        (Some((ip, _)), _) => *ip,
-        (None, Some(ip)) if notifies => ip,
-        (None, _) => return Err(wrong_usage("Expected a virtual IP address with '--vip'.")),
+    let arguments = parse_arguments(words)?;
+    let tree = start::enter_config_directory(&arguments.file)?;
+    let Parsed { config: installed, .. } =
+        if arguments.section.is_some() { Parsed::installed(&tree) } else { Parsed::restored(&tree) };
+
+    let data_dir = match (&installed.cluster, &arguments.section) {
+        (Some(cluster), _) if cluster.is_invited && enrollment::require_vacant(&cluster.data_dir).is_ok() => {
+            arguments.restore(&tree, cluster, &installed)?;
+            &cluster.data_dir
+        }
+        (Some(cluster), _) => {
+            arguments.check_repeated(cluster)?;
+            start::finish_repeated_run(&tree, &cluster.data_dir, &arguments.name, arguments.should_start)?;
+            return Ok(0);
+        }
+        (None, Some(section)) => {
+            arguments.create(&tree, section, &installed)?;
+            &section.data_dir
+        }
+        (None, None) => return Err(wrong_usage(NEEDS_VIP)),
     };
-
-    let tree = start::enter_config_directory(&file)?;
-    let text = section.text();
-    let data_dir = section.data_dir.as_str();
-    let installed = Parsed::installed(&tree);
-    let recorded = start::recorded_input(data_dir);
-    let is_same_node = start::current_enrollment(data_dir).is_some_and(|node| {
-        node.inviter.is_none() && node.me.name == name && requested_address.allows(node.me.address)
-    });
-    if let Some((installed_dir, _)) = &installed.section {
-        // Pushes may have changed the section since the first run, so the text that it recorded counts as a match too.
-        let is_same_section = recorded.as_ref().is_some_and(|recorded| recorded.ends_with(&text)) || section.is_installed_in(&installed.config);
-        if !is_same_node || !is_same_section || installed_dir != data_dir {
-            return Err(format!(
-                "{} already has a 'cluster' section, which these options did not create. Edit that section to \
-                 change it. Nothing was changed.",
-                file.display()
-            )
-            .into());
-        }
-        start::finish_repeated_run(&tree, data_dir, &name, should_start)?;
-        return Ok(0);
+    if arguments.should_start {
+        start::start(&tree, data_dir)?;
     }
-
-    let original = tree.read(tree.manifest())?;
-    // An interrupted run may have enrolled the node without writing the section.
-    if !is_same_node || recorded.as_ref() != Some(&text) {
-        enrollment::require_vacant(data_dir)?;
-        let address = section.node_address(requested_address, route_target, &installed.config)?;
-        section.check_vips(should_probe)?;
-        start::record_input(data_dir, &text)?;
-        enrollment::write(data_dir, &Enrollment::new(Member { name, address, witness: false })?)?;
-    }
-
-    if let Err(error) = install(&tree, [&original.config[..], text.as_bytes()].concat()) {
-        if !enrollment::has_run(data_dir) {
-            start::delete_enrollment(data_dir)?;
-        }
-        tree.replace(&original, &Default::default())?;
-        return Err(format!("{}\nNothing was changed.", error.trim_end()).into());
-    }
-
-    start::finish(&tree, data_dir, should_start)?;
     show("To add a node, run 'lb cluster invite NAME'.\n");
     Ok(0)
+}
+
+impl Arguments {
+    /// Enrolls the node, and appends `section` to the file, whose parsed form is `config`.
+    fn create(&self, tree: &Tree, section: &Section, config: &Config) -> Fallible<()> {
+        let data_dir = section.data_dir.as_str();
+        let original = tree.read(tree.manifest())?;
+        let text = section.with_prefixes_of(&Network::read()).text();
+        // An interrupted run may have enrolled the node without writing the section.
+        if !self.is_enrolled_in(data_dir) || !section.is_recorded() {
+            let cluster = Parsed::new(text.as_bytes()).config.cluster.unwrap_or_default();
+            let vips: Vec<IpAddr> = section.vips.iter().map(|(ip, _)| *ip).collect();
+            self.enroll(data_dir, &cluster, &vips, config)?;
+        }
+
+        if let Err(error) = install(tree, [&original.config[..], text.as_bytes()].concat()) {
+            if !enrollment::has_run(data_dir) {
+                start::delete_enrollment(data_dir)?;
+            }
+            tree.replace(&original, &Default::default())?;
+            return Err(format!("{}\nNothing was changed.", error.trim_end()).into());
+        }
+        show(&format!("Wrote {}.\n", tree.path.display()));
+        Ok(())
+    }
+
+    /// Enrolls the first node of the `cluster` that `config` describes.
+    fn restore(&self, tree: &Tree, cluster: &Cluster, config: &Config) -> Fallible<()> {
+        if self.section.as_ref().is_some_and(|section| !section.describes(cluster)) {
+            return Err(self.conflict("To restore that cluster, give only -f, --name and --address.").into());
+        }
+
+        let data_dir = cluster.data_dir.as_str();
+        let vips: Vec<IpAddr> = cluster.addresses.iter().map(|vip| vip.ip).collect();
+        self.enroll(data_dir, cluster, &vips, config)?;
+        if let Err(error) = start::check(tree) {
+            start::delete_enrollment(data_dir)?;
+            return Err(format!("{}\nNothing was changed.", error.trim_end()).into());
+        }
+        show(&format!("Restored the cluster '{}' from {}.\n", cluster.name, tree.path.display()));
+        Ok(())
+    }
+
+    /// Fails unless an earlier run with these arguments has made this machine a node of `cluster`.
+    fn check_repeated(&self, cluster: &Cluster) -> Result<(), String> {
+        // Pushes may have changed the section since the first run, so the text that it recorded counts as a match too.
+        let is_same_section = self.section.as_ref().is_none_or(|section| {
+            section.describes(cluster) || section.data_dir == cluster.data_dir && section.is_recorded()
+        });
+        if is_same_section && self.is_enrolled_in(&cluster.data_dir) {
+            return Ok(());
+        }
+        Err(self.conflict("Edit that section to change it."))
+    }
+
+    fn conflict(&self, remedy: &str) -> String {
+        format!(
+            "{} already has a 'cluster' section, which these options did not create. {remedy} Nothing was changed.",
+            self.file.display()
+        )
+    }
+
+    fn is_enrolled_in(&self, data_dir: &str) -> bool {
+        start::current_enrollment(data_dir).is_some_and(|node| {
+            node.inviter.is_none() && node.me.name == self.name && self.requested_address.allows(node.me.address)
+        })
+    }
+
+    /// Checks the addresses, and stores the node's identity and the section's options in `data_dir`.
+    fn enroll(&self, data_dir: &str, cluster: &Cluster, vips: &[IpAddr], config: &Config) -> Fallible<()> {
+        enrollment::require_vacant(data_dir)?;
+        let address = self.node_address(cluster, vips, config)?;
+        let interface_vips = place_vips(cluster, address.ip())?;
+        if self.should_probe && !interface_vips.is_empty() {
+            require_unclaimed(interface_vips)?;
+        }
+
+        start::record_input(data_dir, &self.section.as_ref().map(Section::text).unwrap_or_default())?;
+        let member = Member { name: self.name.clone(), address, witness: false };
+        Ok(enrollment::write(data_dir, &Enrollment::new(member)?)?)
+    }
+
+    /// Selects this node's address for peer traffic, and checks that it is free.
+    fn node_address(&self, cluster: &Cluster, vips: &[IpAddr], config: &Config) -> Result<SocketAddr, String> {
+        let requested = self.requested_address;
+        let route_target = vips.first().copied().or(requested.ip).ok_or(NEEDS_ADDRESS)?;
+        let ip = requested.ip_towards(route_target, vips)?;
+        let port = match requested.port {
+            Some(port) => port,
+            None if cluster.bind.is_some() => DEFAULT_PORT,
+            None => address::free_port(ip, config, vips).unwrap_or(DEFAULT_PORT),
+        };
+        if requested.port.is_none() && port != DEFAULT_PORT {
+            show(&format!("Port {DEFAULT_PORT} is in use, so the nodes use TCP and UDP port {port}.\n"));
+        }
+        address::require_free(SocketAddr::new(ip, port))
+    }
+}
+
+/// Selects the interface of each VIP that needs one. This machine may already have a VIP in the form in which lb would
+/// add it, and lb then manages that address. Any other form would stay behind when the VIP moves.
+fn place_vips(cluster: &Cluster, node: IpAddr) -> Result<Vec<InterfaceAddress>, String> {
+    let network = Network::read();
+    let without_vips = Network::read().without(&cluster.addresses.iter().map(|vip| vip.ip).collect());
+    let mut placed = Vec::new();
+    for &VirtualAddress { ip, prefix, ref holding, .. } in &cluster.addresses {
+        let Holding::Interface(named) = holding else { continue };
+        if ip == node {
+            return Err(format!("{ip} cannot be both a VIP and the node's address. {NEEDS_ADDRESS}"));
+        }
+        let interface = match without_vips.place(ip, None) {
+            _ if !named.is_empty() => named.clone(),
+            Some(placement) => placement.interface,
+            None => return Err(format!("No interface reaches {ip}; name one with --interface.")),
+        };
+
+        if network.subnet_of(ip).is_some_and(|own| own.interface == interface && own.prefix == prefix) {
+            show(&format!(
+                "{ip} is an address of {interface}, which lb takes over. Afterwards stop keepalived, or remove the \
+                 address from the network configuration.\n"
+            ));
+        } else {
+            address::require_absent(ip)?;
+        }
+        placed.push(InterfaceAddress { ip, prefix: host_prefix(ip), interface });
+    }
+    Ok(placed)
+}
+
+fn host_prefix(ip: IpAddr) -> u8 {
+    if ip.is_ipv4() { 32 } else { 128 }
+}
+
+/// Fails if another machine answers for one of `vips`.
+fn require_unclaimed(vips: Vec<InterfaceAddress>) -> Result<(), String> {
+    let names = vips.iter().map(|vip| vip.ip.to_string()).collect::<Vec<_>>().join(" or ");
+    match address::is_claimed(vips) {
+        Ok(false) => {}
+        Ok(true) => {
+            return Err(format!(
+                "Another machine answers for {names}. If it is a node, run 'lb cluster invite' there and 'lb \
+                 cluster join' here. Otherwise release the address, or use --force. Nothing was changed."
+            ));
+        }
+        Err(error) => show(&format!("Cannot check whether {names} is in use: {}.\n", reason(&error))),
+    }
+    Ok(())
 }
 
 /// Writes and checks the configuration, and keeps a copy of its section.
@@ -177,73 +322,39 @@ fn install(tree: &Tree, config: Vec<u8>) -> Result<(), String> {
 }
 
 impl Section {
-    /// Selects this node's address for peer traffic, and checks that it is free.
-    fn node_address(
-        &self,
-        requested_address: Requested,
-        vip: IpAddr,
-        config: &Config,
-    ) -> Result<SocketAddr, String> {
-        let ip = requested_address.ip_towards(vip)?;
-        let vips: Vec<IpAddr> = self.vips.iter().map(|(ip, _)| *ip).collect();
-        let has_bind = self.lines.iter().any(|line| line.split_whitespace().next() == Some("bind"));
-        let port = match requested_address.port {
-            Some(port) => port,
-            None if has_bind => DEFAULT_PORT,
-            None => address::free_port(ip, config, &vips).unwrap_or(DEFAULT_PORT),
-        };
-        if requested_address.port.is_none() && port != DEFAULT_PORT {
-            show(&format!("Port {DEFAULT_PORT} is in use, so the nodes use TCP and UDP port {port}.\n"));
-        }
-        address::require_free(SocketAddr::new(ip, port))
-    }
-
-    /// Checks that an interface reaches each VIP, and that this machine does not have the VIP already. With
-    /// `should_probe`, also checks that no other machine answers for the VIP.
-    fn check_vips(&self, should_probe: bool) -> Result<(), String> {
-        let network = Network::read();
-        let mut interface_vips = Vec::new();
-        for (ip, _) in self.vips.iter().filter(|(ip, _)| !self.is_bind_only && !ip.is_loopback()) {
-            address::require_absent(*ip)?;
-            let interface = self.interface.clone().or_else(|| Some(network.place(*ip, None)?.interface));
-            let interface =
-                interface.ok_or(format!("No interface reaches {ip}; name one with --interface."))?;
-            interface_vips.push(InterfaceAddress {
-                ip: *ip,
-                prefix: if ip.is_ipv4() { 32 } else { 128 },
-                interface,
-            });
-        }
-
-        if !should_probe || interface_vips.is_empty() {
-            return Ok(());
-        }
-        let names = interface_vips.iter().map(|vip| vip.ip.to_string()).collect::<Vec<_>>().join(" or ");
-        match address::is_claimed(interface_vips) {
-            Ok(false) => {}
-            Ok(true) => {
-                return Err(format!(
-                    "Another machine answers for {names}. If it is a node, run 'lb cluster invite' there and 'lb \
-                     cluster join' here. Otherwise release the address, or use --force. Nothing was changed."
-                ));
+    /// Gives each VIP that this machine already has its current prefix length, unless the option has one.
+    fn with_prefixes_of(&self, network: &Network) -> Self {
+        let mut section = self.clone();
+        for (ip, text) in &mut section.vips {
+            if let Some(own) = network.subnet_of(*ip)
+                && own.prefix != host_prefix(*ip)
+                && !self.is_bind_only
+                && !text.contains('/')
+            {
+                *text = format!("{ip}/{}", own.prefix);
             }
-            Err(error) => show(&format!("Cannot check whether {names} is in use: {}.\n", reason(&error))),
         }
-        Ok(())
+        section
     }
 
-    /// Returns whether `installed` has this section. Without `--interface`, it may name any interface.
-    fn is_installed_in(&self, installed: &Config) -> bool {
+    /// Returns whether an earlier run had these options. Version 0.7 recorded a `stats socket` before the section.
+    fn is_recorded(&self) -> bool {
+        start::recorded_input(&self.data_dir).is_some_and(|recorded| recorded.ends_with(&self.text()))
+    }
+
+    /// Returns whether `installed` is this section. It may have any interface or prefix length that the options omit.
+    fn describes(&self, installed: &Cluster) -> bool {
         let expected = Parsed::new(self.text().as_bytes()).config;
-        let mut cluster = installed.cluster.clone();
-        if self.interface.is_none()
-            && let Some(cluster) = &mut cluster
-        {
-            for vip in cluster.addresses.iter_mut().filter(|vip| vip.holding != Holding::BindOnly) {
+        let mut installed = installed.clone();
+        for vip in installed.addresses.iter_mut().filter(|vip| vip.holding != Holding::BindOnly) {
+            if self.interface.is_none() {
                 vip.holding = Holding::Interface(String::new());
             }
+            if self.vips.iter().any(|(ip, text)| *ip == vip.ip && !text.contains('/')) {
+                vip.prefix = host_prefix(vip.ip);
+            }
         }
-        changed(expected.cluster.as_ref(), cluster.as_ref()).is_empty()
+        changed(expected.cluster.as_ref(), Some(&installed)).is_empty()
     }
 
     fn text(&self) -> String {

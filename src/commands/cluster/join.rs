@@ -174,7 +174,7 @@ fn join(token: &Token, file: &Path, requested: Requested, should_start: bool) ->
     }
 
     let port = requested.port.unwrap_or(inviter.address.port());
-    let ip = requested.ip_towards(inviter.address.ip())?;
+    let ip = requested.ip_towards(inviter.address.ip(), &[])?;
     let address = address::require_free(SocketAddr::new(ip, port))?;
     let (node, mut cluster_files) = redeem(token, address, draft, &attempt_path)?;
 
@@ -206,7 +206,10 @@ fn join(token: &Token, file: &Path, requested: Requested, should_start: bool) ->
              repeat this command."
         )
     })?;
-    start::finish(&tree, &data_dir, should_start)?;
+    show(&format!("Wrote {}.\n", tree.path.display()));
+    if should_start {
+        start::start(&tree, &data_dir)?;
+    }
     Ok(0)
 }
 

@@ -45,6 +45,16 @@ impl Parsed {
     pub(super) fn installed(tree: &Tree) -> Self {
         Self::new(&kept::attach(&tree.path, fs::read(&tree.path).unwrap_or_default(), &world()))
     }
+
+    /// Like [`Self::installed`], but also uses the kept section if the node's data directory is gone.
+    pub(super) fn restored(tree: &Tree) -> Self {
+        let mut text = fs::read(&tree.path).unwrap_or_default();
+        if let Ok(copy) = kept::copy(&tree.path, &[Source::new("", text.clone())], &world()) {
+            text.push(b'\n');
+            text.extend(copy.bytes);
+        }
+        Self::new(&text)
+    }
 }
 
 fn world() -> HostWorld {
@@ -104,12 +114,6 @@ pub(super) fn check(tree: &Tree) -> Result<(), String> {
     Ok(())
 }
 
-/// Starts or reloads lb if `should_start` is set, and waits until it is a member.
-pub(super) fn finish(tree: &Tree, data_dir: &str, should_start: bool) -> Result<(), String> {
-    show(&format!("Wrote {}.\n", tree.path.display()));
-    if should_start { start(tree, data_dir) } else { Ok(()) }
-}
-
 /// Finishes an `init` or `join` that an earlier run has already performed. Starts lb if `should_start` is set and the
 /// node is not running.
 pub(super) fn finish_repeated_run(
@@ -128,7 +132,8 @@ pub(super) fn finish_repeated_run(
     start(tree, data_dir)
 }
 
-fn start(tree: &Tree, data_dir: &str) -> Result<(), String> {
+/// Starts or reloads lb, and waits until it is a member.
+pub(super) fn start(tree: &Tree, data_dir: &str) -> Result<(), String> {
     let description = launch(tree, data_dir).map_err(|error| {
         format!("Cannot start lb: {error}. The files are ready; correct the cause and start lb.")
     })?;

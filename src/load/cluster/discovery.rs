@@ -268,7 +268,7 @@ fn select_address(index: usize, candidates: &[Vec<IpAddr>], network: &Network) -
 
     // Debian's /etc/hosts maps the machine's own name to 127.0.1.1, so use the source address of the route to a peer.
     let peers: BTreeSet<IpAddr> = others.into_iter().flatten().collect();
-    peers.into_iter().find_map(|peer| network.source_for(peer))
+    peers.into_iter().find_map(|peer| network.source_for(peer, &[]))
 }
 
 impl Discovered {

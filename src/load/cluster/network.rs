@@ -131,11 +131,17 @@ impl Network {
         kept.cloned().or(routed)
     }
 
-    /// Returns the stable address from which this machine reaches `peer`.
-    pub(crate) fn source_for(&self, peer: IpAddr) -> Option<IpAddr> {
+    /// Returns the interface and prefix length with which this machine has the address `ip`.
+    pub(crate) fn subnet_of(&self, ip: IpAddr) -> Option<&Subnet> {
+        self.addresses.iter().map(|own| &own.subnet).find(|own| own.ip == ip)
+    }
+
+    /// Returns the stable address from which this machine reaches `peer`, other than those in `excluded`.
+    pub(crate) fn source_for(&self, peer: IpAddr, excluded: &[IpAddr]) -> Option<IpAddr> {
         let route = self.route_to(peer)?;
         let next_hop = route.gateway.unwrap_or(peer);
-        let usable = self.addresses.iter().filter(|own| own.is_stable).map(|own| &own.subnet);
+        let usable = self.addresses.iter().filter(|own| own.is_stable && !excluded.contains(&own.subnet.ip));
+        let usable = usable.map(|own| &own.subnet);
         let usable = usable.filter(|own| own.ip.is_ipv4() == peer.is_ipv4() && !is_link_local(own.ip));
         // Prefer the route's interface, then the next hop's subnet, then the longest common prefix.
         let best = usable.min_by_key(|own| {
@@ -236,7 +242,7 @@ pub(super) mod tests {
     #[test]
     fn a_temporary_address_is_no_source() {
         let network = network(&["eth0 fe80::1/64", "eth0 fd00::abcd/64 temporary", "eth0 fd00::1/64"]);
-        assert_eq!(network.source_for("fd00::abce".parse().unwrap()), "fd00::1".parse().ok());
+        assert_eq!(network.source_for("fd00::abce".parse().unwrap(), &[]), "fd00::1".parse().ok());
         let table = format!("fd{0}1 02 40 00 80 eth0\nfd{0}2 02 40 00 01 eth0\n", "0".repeat(29));
         assert_eq!(unstable_addresses(&table), ["fd00::2".parse::<IpAddr>().unwrap()]);
     }

@@ -479,8 +479,10 @@ impl Worker {
 
         let mut is_removed = true;
         // Go backwards, because removing the first address of a subnet makes the kernel reinsert all later ones.
-        for vip in self.addresses.iter().rev() {
+        for vip in self.addresses.iter_mut().rev() {
             let Some(link) = links.get(&vip.interface) else { continue };
+            // Another program may have added the VIP before the node's own address.
+            address::enable_promote_secondaries(vip);
             if let Err(error) = address::remove(&mut self.routes, vip, link.index) {
                 tracing::debug!("cluster: cannot remove VIP {}: {error}", vip.ip);
                 is_removed = false;

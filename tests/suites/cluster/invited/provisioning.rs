@@ -116,6 +116,27 @@ fn the_last_node_leaves_without_its_data_directory() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn init_restores_the_section_of_the_file_or_of_the_kept_copy() {
+    let ([node], vip) = first_node(PROXY);
+    let init = format!("lb cluster init --name lb1 --address {}", node.address);
+    for is_rewritten in [false, true] {
+        node.crash();
+        node.run("rm -r data");
+        if is_rewritten {
+            rewrite(&node, vip);
+        } else {
+            node.expect(&format!("{init} --data-dir data --vip 127.0.0.9"), 1, "To restore that cluster");
+        }
+        let file = node.run("cat haproxy.cfg");
+        node.wait_for(&init, 0, "lb1 is a member");
+        node.expect("lb ctl show cluster", 0, &format!("address: {}", vip.ip()));
+        node.expect(&init, 0, "Nothing was changed");
+        assert_eq!(node.run("cat haproxy.cfg"), file);
+    }
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn a_listed_node_refuses_a_reload_without_its_section() {
     let network = Network::reserve().unwrap();
     let node = Machine::new("lb1", network.host(1), None);

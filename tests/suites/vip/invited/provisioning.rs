@@ -56,6 +56,31 @@ fn init_refuses_a_vip_that_another_machine_has() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn init_adopts_a_vip_that_is_the_primary_address() {
+    let Some(world) = World::new("adopt", 2) else { return };
+    let [first] = enter(&world);
+    first.configure(SITE);
+    first.run(
+        "echo 0 | tee /proc/sys/net/ipv4/conf/all/promote_secondaries /proc/sys/net/ipv4/conf/eth0/promote_secondaries
+         ip -4 address flush eth0
+         ip address add 10.77.0.100/24 dev eth0
+         ip address add 10.77.0.1/24 dev eth0",
+    );
+    let init = "lb cluster init --name lb1 --data-dir data --set 'election-timeout 500ms 1s' --vip 10.77.0.100";
+    first.expect(&format!("{init}/25"), 1, "already an address of eth0");
+    first.expect(&format!("{init} --address 10.77.0.100"), 1, "cannot be both");
+    first.expect(init, 0, "lb takes over");
+    first.expect(init, 0, "Nothing was changed");
+    first.expect("cat data/node.json", 0, "10.77.0.1:7000");
+    wait::until("the VIP", is_served);
+
+    first.run("kill $(cat data/lb.pid)");
+    first.wait_for("ip -4 address show eth0 | grep -F 10.77.0.100", 1, "");
+    first.expect("ip -4 address show eth0", 0, "10.77.0.1/24");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn init_selects_no_temporary_address() {
     let Some(world) = World::new("temp", 2) else { return };
     let [first] = enter(&world);
