@@ -108,7 +108,9 @@ impl Cluster {
 
         // Configure the driver of the main cluster.
         let may_serve_after_handover = may_serve_after_handover(&about.addresses);
+        let is_bind_only = about.addresses.iter().all(|(_, guard)| *guard == "bind-only");
         let mut driver_config = DriverConfig::new(settings, first_backend, notify, view_tx)
+            .with_bind_only(is_bind_only)
             .with_requests(requests)
             .with_serving_after_handover(may_serve_after_handover);
         if !extra_groups.is_empty() {
@@ -133,6 +135,7 @@ impl Cluster {
             let driver_config = DriverConfig::new(extra.settings(), vip_backend, notify, view_tx);
             let driver_config = driver_config
                 .with_group_name(extra.group.name())
+                .with_bind_only(is_bind_only)
                 .with_serving_after_handover(may_serve_after_handover)
                 .with_parent(events.clone(), parent.clone());
             flags.push(driver_config.flags());

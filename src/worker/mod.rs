@@ -32,6 +32,7 @@ use haproxy_cfg_parser::Severity;
 use inheritance::{Increments, Links, VipConnections};
 use lb_cluster::Cluster;
 use lb_engine::engine::Engine;
+use lb_proxy::base::lease::ListenLease;
 use lb_proxy::base::operation;
 use lb_proxy::change::deploy::FilesVerdict;
 use lb_proxy::transfer;
@@ -351,8 +352,9 @@ impl Worker<'_> {
     /// Returns whether the VIPs have connections that can finish after a handover to another node.
     fn has_vip_connections(&self) -> bool {
         let Some(cluster) = self.cluster.as_ref() else { return false };
-        let can_drain_after_handover = cluster.can_drain();
-        can_drain_after_handover && (self.engine.plan().permits.running() > 0 || cluster.is_sending())
+        let plan = self.engine.plan();
+        let has_kept_connections = plan.permits.all().any(ListenLease::has_kept_connections);
+        has_kept_connections || cluster.can_drain() && (plan.permits.running() > 0 || cluster.is_sending())
     }
 
     fn reload_for_request(&mut self, request: ReloadRequest) {

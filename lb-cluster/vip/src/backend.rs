@@ -274,6 +274,10 @@ impl VipBackend for DefaultVipBackend {
         self.listen_lease.start_draining();
     }
 
+    fn keep_connections(&mut self) {
+        self.listen_lease.keep_connections();
+    }
+
     fn set_refusing(&mut self, refuses: bool) {
         if refuses {
             self.listen_lease.refuse();

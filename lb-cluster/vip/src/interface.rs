@@ -81,6 +81,8 @@ pub trait VipBackend: Send {
     }
     /// Makes each client connection to the VIPs close after its next response.
     fn disable_keep_alive(&mut self) {}
+    /// Lets the established connections finish, although the guard is about to close.
+    fn keep_connections(&mut self) {}
     /// Stops (`true`) or resumes accepting new connections on the VIPs. Established ones continue.
     fn set_refusing(&mut self, _refuses: bool) {}
     /// Returns the number of open connections to the VIPs.

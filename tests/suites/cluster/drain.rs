@@ -1,4 +1,4 @@
-//! A soft stop drains the requests in progress on the VIP.
+//! A soft stop or maintenance drains the requests in progress on the VIP.
 
 use crate::cluster::fixture::{Nodes, TIMEOUT};
 use crate::cluster::watch::Watch;
@@ -76,4 +76,24 @@ fn drain_times_out_on_a_stuck_request() {
     let _request = receive(&server);
     site.signal(first, Signal::SIGUSR1);
     site.holder_among(|index| index != first);
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn maintenance_and_a_later_stop_let_a_running_request_finish() {
+    let (mut site, server) = start();
+    let first = site.holder();
+    let mut running = send(&site, "/slow");
+    let mut request = receive(&server);
+
+    site.wait_until("maintenance", || site.command(first, "cluster maintenance on") == "\n");
+    site.holder_among(|index| index != first);
+    site.signal(first, Signal::SIGTERM);
+    site.wait_for_log(first, "stopped (cumulated conns");
+    request.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nslow").unwrap();
+    let mut response = String::new();
+    running.read_to_string(&mut response).unwrap();
+    assert!(response.ends_with("slow"), "{response}");
+    drop(running);
+    site.reap(first);
 }

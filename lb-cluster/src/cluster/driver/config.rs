@@ -48,6 +48,8 @@ pub struct DriverConfig {
     /// Whether this node keeps serving clients after a VIP handover, even without packet relaying. Clients
     /// still reach this node until the new holder's `notify` command has rerouted the VIPs.
     pub(super) serves_after_handover: bool,
+    /// Whether all VIPs are `bind-only`. The packets of established connections then reach this node without a relay.
+    pub(super) is_bind_only: bool,
     pub(super) preference: Preference,
     pub(super) view_tx: watch::Sender<Option<View>>,
     pub(super) events: Events,
@@ -93,6 +95,7 @@ impl DriverConfig {
             backend,
             notify,
             serves_after_handover: false,
+            is_bind_only: false,
             preference,
             view_tx,
             events: settings.events.clone(),
@@ -129,6 +132,10 @@ impl DriverConfig {
         let has_script = self.notify.is_some() || has_notify_master;
         self.flags.has_notify_script.store(has_script, std::sync::atomic::Ordering::Relaxed);
         Self { serves_after_handover: has_script && is_allowed, ..self }
+    }
+
+    pub(in crate::cluster) fn with_bind_only(self, is_bind_only: bool) -> Self {
+        Self { is_bind_only, ..self }
     }
 
     /// Returns the progress of the runtime API changes, which all VIP groups share.

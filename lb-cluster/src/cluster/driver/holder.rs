@@ -98,6 +98,12 @@ impl Driver {
             self.reset_if_stopping();
         }
 
+        // A stopping node has already given its connections time to finish.
+        let is_stopping = self.retiring_since.is_some() || self.stopping_since.is_some();
+        if is_planned_release && !drains && !is_stopping && self.config.is_bind_only {
+            self.config.backend.keep_connections();
+        }
+
         if actions.iter().any(|action| matches!(action, Action::Acquired(_))) {
             // This node has reacquired the VIPs. Cancel any drain first, so that it accepts connections
             // before VIP traffic arrives again: a client whose SYN is dropped retries only after a second.

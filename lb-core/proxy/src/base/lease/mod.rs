@@ -12,7 +12,8 @@
 //! 2. `refuse` drops new SYNs, so that their retransmissions reach the next holder.
 //! 3. `withdraw` revokes the lease.
 //!
-//! `admit` undoes the first two steps.
+//! `admit` undoes the first two steps. Established connections normally end with the lease, unless `keep_connections`
+//! has preceded its revocation.
 
 pub mod failover;
 mod filter;
@@ -67,6 +68,9 @@ struct Inner {
     /// Counter that increases each time the lease is granted after a gap. Comparing two readings shows
     /// whether the lease was lost in between.
     term_number: AtomicU64,
+    /// Number of the last term whose TCP connections may outlive it, or 0. Those of earlier terms may too, unless they
+    /// were closed when their term ended.
+    kept_term: AtomicU64,
     /// Signals grants and revocations. Expiry is not signalled; waiters use a timer for it.
     changes: watch::Sender<()>,
     /// Signals a request to run the listener self-test (a local test connection) immediately.
@@ -105,6 +109,7 @@ impl Default for ListenLease {
             origin: Instant::now(),
             until: AtomicU64::new(0),
             term_number: AtomicU64::new(0),
+            kept_term: AtomicU64::new(0),
             changes: watch::Sender::new(()),
             probe_requested: Notify::new(),
             sockets: Mutex::default(),
@@ -254,6 +259,20 @@ impl ListenLease {
     /// Connections accepted from now on are counted separately from older ones.
     pub fn start_draining(&self) {
         self.0.is_draining.store(true, Ordering::Release);
+    }
+
+    /// Lets the established TCP connections finish after the current term has ended. That works only if their packets
+    /// keep reaching this node, as with a `bind-only` VIP.
+    pub fn keep_connections(&self) {
+        if let Some(term) = self.current_term() {
+            self.0.kept_term.store(term, Ordering::Release);
+            self.start_draining();
+        }
+    }
+
+    /// Returns whether connections are still open that [`Self::keep_connections`] has kept beyond the lease.
+    pub fn has_kept_connections(&self) -> bool {
+        self.0.kept_term.load(Ordering::Acquire) > 0 && !self.is_granted() && self.running().1 > 0
     }
 
     /// Makes the sockets listening under this lease silently drop incoming SYNs. Connections that were

@@ -1,5 +1,6 @@
 //! Lease terms. A term is one uninterrupted period in which this node holds a VIP. A client connection to the
-//! VIP must close when its term ends. These terms are unrelated to Raft's election terms.
+//! VIP must close when its term ends, unless a planned move keeps it. These terms are unrelated to Raft's election
+//! terms.
 
 use super::roster::Ticket;
 use super::{ListenLease, ListenLeases, SharedSocket};
@@ -18,6 +19,8 @@ pub struct LeaseTerm {
     number: u64,
     /// Whether the connection was accepted during a drain.
     began_in_drain: bool,
+    /// Whether the connection can continue without the lease. QUIC cannot, because it shares the listener's socket.
+    is_tcp: bool,
     /// The connection's entry in the list of connections that the next holder resets, if it has one.
     reset_entry: Option<Ticket>,
 }
@@ -28,13 +31,16 @@ impl LeaseTerm {
         let number = lease.current_term()?;
         let began_in_drain = lease.is_draining();
         lease.connection_counter(began_in_drain).fetch_add(1, Ordering::AcqRel);
-        Some(Self { lease: lease.clone(), number, began_in_drain, reset_entry: None })
+        Some(Self { lease: lease.clone(), number, began_in_drain, is_tcp: false, reset_entry: None })
     }
 
     /// Like [`Self::of`], for a TCP connection that the next holder must reset if this node dies or loses the
     /// lease. If this returns `None`, the caller must close the connection.
     pub fn of_tcp(lease: &ListenLease, endpoints: Option<(SocketAddr, SocketAddr)>) -> Option<Self> {
         let mut term = Self::of(lease);
+        if let Some(term) = &mut term {
+            term.is_tcp = true;
+        }
         if let Some((failover, endpoints)) = lease.failover().zip(endpoints) {
             match &mut term {
                 Some(term) => term.reset_entry = failover.roster.insert(endpoints),
@@ -47,13 +53,18 @@ impl LeaseTerm {
     /// Returns true if the lease term has ended, in which case all work started in it must stop.
     #[inline]
     pub fn is_over(&self) -> bool {
-        self.lease.is_over(self.number)
+        self.lease.is_over(self.number) && !self.is_kept()
     }
 
     /// Like [`Self::is_over`], for a caller that has just read the clock.
     #[inline]
     pub(crate) fn is_over_at(&self, now: Instant) -> bool {
-        self.lease.term_at(now) != Some(self.number)
+        self.lease.term_at(now) != Some(self.number) && !self.is_kept()
+    }
+
+    #[cold]
+    fn is_kept(&self) -> bool {
+        self.is_tcp && self.number <= self.lease.0.kept_term.load(Ordering::Acquire)
     }
 
     /// Returns true if the VIP is being drained for a handover, so that the connection holding this guard
