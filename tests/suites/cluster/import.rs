@@ -404,13 +404,28 @@ fn virtual_servers_become_proxies() {
          check-ssl verify none check-sni a.test",
         "# 'bindto 10.0.0.9': no equivalent in lb",
         "udp-lb udp_service2",
-        "stick-table type ipv6 size 100k expire 2147483s",
+        "stick-table type ipv6 size 100k expire 2147483s store conn_cur",
+        "tcp-request connection track-sc0 src",
         "tcp-check send-binary AB0103",
         "tcp-check expect rbinary ^1C..",
         "server server1 10.0.0.2:1123 weight 1 check inter 60000ms fastinter 1000ms rise 1 fall 2",
     ] {
         assert!(output.lines().any(|found| found.trim() == line), "{line}\n{output}");
     }
+}
+
+#[test]
+fn a_server_that_may_occupy_the_port_of_its_service_is_reported() {
+    let tasks = |nodes: &str, server: &str| {
+        let service = format!("virtual_server 192.0.2.100 53 {{\n real_server {server} {{\n }}\n}}\n");
+        let output = import(&[&(instance("a", "192.0.2.100", nodes) + &service)]).unwrap();
+        lines(&output, &["# To do: the server", "# To do: if a server"]).join("\n")
+    };
+    let pair = unicast(1, 2);
+    assert_contains(&tasks(&pair, "192.0.2.2 53"), &["192.0.2.2:53"]);
+    assert_contains(&tasks(&pair, "192.0.2.2"), &["192.0.2.2:53"]);
+    assert_contains(&tasks("", "192.0.2.9 53"), &["port 53"]);
+    assert_eq!(tasks(&pair, "192.0.2.2 5353") + &tasks(&pair, "192.0.2.9 53"), "");
 }
 
 #[test]

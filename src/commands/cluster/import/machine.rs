@@ -8,7 +8,7 @@ use super::input::View;
 use super::notes::Notes;
 use super::{script, virtual_server};
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// Maximum number of instances, which bounds the time to group them.
 const MAX_INSTANCES: usize = 2048;
@@ -56,6 +56,8 @@ pub(super) struct Machine {
     pub(super) advert_interval: Option<f64>,
     /// The sections that replace the virtual servers.
     pub(super) proxies: String,
+    /// The servers that use the same port as their virtual server.
+    pub(super) servers_on_service_ports: BTreeSet<SocketAddr>,
 }
 
 /// The addresses between which an instance sends VRRP packets.
@@ -106,6 +108,7 @@ impl Machine {
             script_user: user.filter(|user| user.words.len() > 1).map(|user| script::account(user, 1)),
             advert_interval: intervals.reduce(f64::min),
             proxies: virtual_server::convert(&file.block),
+            servers_on_service_ports: virtual_server::servers_on_service_ports(&file.block),
         })
     }
 }

@@ -28,7 +28,8 @@ use lb_wire::net::routes::ip_of;
 use machine::Machine;
 use nodes::LocalAddress;
 use notes::{Notes, comment};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::Path;
 
 pub(super) const USAGE: &str = "\
@@ -85,6 +86,7 @@ fn convert(
     if machines.iter().any(|machine| machine.proxies != proxies) {
         notes.add_todo("the virtual servers differ between machines; check the proxies");
     }
+    note_local_servers(&machines, local, &mut notes);
 
     machines.retain(|machine| !machine.groups.is_empty());
     if machines.is_empty() {
@@ -101,6 +103,27 @@ fn convert(
     let mut lines = section::lines(&machines, port, &mut notes)?;
     lines.extend(notes.comments());
     comment_out_rejected_lines(&format!("cluster edge\n    {}\n{proxies}", lines.join("\n    ")))
+}
+
+/// Adds a task for each port on which a server may run on the same machine as lb. If the files do not name all the
+/// machines, that can be any server.
+fn note_local_servers(machines: &[Machine], local: &[LocalAddress], notes: &mut Notes) {
+    let nodes: BTreeSet<IpAddr> = machines.iter().flat_map(|machine| machine.unicast.addresses()).collect();
+    // Several files name each other's machines, but a single one may name only its peers.
+    let has_all_nodes = machines.iter().all(|machine| {
+        !machine.unicast.peers.is_empty() && (machine.unicast.own.is_some() || machines.len() > 1)
+    });
+
+    for server in machines.iter().flat_map(|machine| &machine.servers_on_service_ports) {
+        let ip = server.ip();
+        let port = server.port();
+        let remedy = "it must listen only on its own address, or lb cannot bind that port on the VIP";
+        if ip.is_loopback() || nodes.contains(&ip) || local.iter().any(|address| address.ip == ip) {
+            notes.add_todo(format!("the server {server} runs on lb's machine; {remedy}"));
+        } else if !has_all_nodes {
+            notes.add_todo(format!("if a server on port {port} runs on lb's machine, {remedy}"));
+        }
+    }
 }
 
 /// Checks `text` with lb's parser. Lines that it rejects become comments; any remaining error fails the import.

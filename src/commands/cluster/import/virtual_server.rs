@@ -3,6 +3,7 @@
 use super::checker::{self, Check};
 use super::entry::Entry;
 use super::notes::comment;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
 
@@ -57,6 +58,21 @@ pub(super) fn convert(file: &[Entry]) -> String {
         }
     }
     out
+}
+
+/// Returns the servers of `file` that listen on a port of their own virtual server. IPVS needs no socket on that port,
+/// but a proxy does, so the two may collide if the server runs on a node.
+pub(super) fn servers_on_service_ports(file: &[Entry]) -> BTreeSet<SocketAddr> {
+    let mut found = BTreeSet::new();
+    for block in file.iter().filter(|entry| entry.name() == "virtual_server") {
+        let services = addresses(file, block).unwrap_or_default();
+        let servers = block.all("real_server").chain(block.all("sorry_server"));
+        for server in servers.filter_map(|server| socket_address(server.words.get(1..)?)) {
+            let shared = services.iter().filter(|service| [0, service.port()].contains(&server.port()));
+            found.extend(shared.map(|service| SocketAddr::new(server.ip(), service.port())));
+        }
+    }
+    found
 }
 
 /// Parses `IP PORT`.
@@ -128,7 +144,9 @@ impl Section<'_> {
             && seconds > 0
         {
             let seconds = seconds.min(MAX_PERSISTENCE);
-            self.lines.push(format!("stick-table type ipv6 size 100k expire {seconds}s"));
+            // As in IPVS, a client's entry lasts while it has a connection, and for the timeout after its last one.
+            self.lines.push(format!("stick-table type ipv6 size 100k expire {seconds}s store conn_cur"));
+            self.lines.push("tcp-request connection track-sc0 src".to_owned());
             self.lines.push("stick on src".to_owned());
         }
     }
