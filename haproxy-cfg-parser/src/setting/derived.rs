@@ -79,7 +79,9 @@ impl Config {
         match &self.cluster {
             Some(cluster) if cluster.is_restricted => setting::SharedConfig::Restricted,
             Some(cluster) if cluster.shared_config => setting::SharedConfig::On,
-            Some(cluster) if !cluster.refuses_pushes => in_global.unwrap_or(setting::SharedConfig::Restricted),
+            Some(cluster) if !cluster.refuses_pushes => {
+                in_global.unwrap_or(setting::SharedConfig::Restricted)
+            }
             _ => in_global.unwrap_or(setting::SharedConfig::Off),
         }
     }

@@ -225,7 +225,9 @@ impl Arguments {
 
     fn is_enrolled_in(&self, data_dir: &str) -> bool {
         start::current_enrollment(data_dir).is_some_and(|node| {
-            node.inviter.is_none() && node.me.name == self.name && self.requested_address.allows(node.me.address)
+            node.inviter.is_none()
+                && node.me.name == self.name
+                && self.requested_address.allows(node.me.address)
         })
     }
 
@@ -244,7 +246,12 @@ impl Arguments {
     }
 
     /// Selects this node's address for peer traffic, and checks that it is free.
-    fn node_address(&self, cluster: &Cluster, vips: &[IpAddr], config: &Config) -> Result<SocketAddr, String> {
+    fn node_address(
+        &self,
+        cluster: &Cluster,
+        vips: &[IpAddr],
+        config: &Config,
+    ) -> Result<SocketAddr, String> {
         let requested = self.requested_address;
         let route_target = vips.first().copied().or(requested.ip).ok_or(NEEDS_ADDRESS)?;
         let ip = requested.ip_towards(route_target, vips)?;

@@ -163,8 +163,10 @@ pub(super) fn run(words: &[String]) -> u8 {
     if !wants_help {
         return fail(unknown_command(name), 1);
     }
-    let list: String =
-        descriptions().iter().map(|command| format!("    {:13}{}\n", command.name, command.summary)).collect();
+    let list: String = descriptions()
+        .iter()
+        .map(|command| format!("    {:13}{}\n", command.name, command.summary))
+        .collect();
     show(&format!("Usage: lb cluster COMMAND [--help]\n\n{list}"));
     0
 }

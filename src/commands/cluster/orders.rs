@@ -76,7 +76,10 @@ pub(super) fn step_down(words: &[String]) -> Fallible<u8> {
 pub(super) fn usage(command: &OperatorCommand) -> String {
     let name = command.name();
     let synopsis = command.synopsis();
-    format!("Usage: lb cluster {name} [-f FILE] [--socket ADDRESS] {synopsis}\n\n{name}: {}.\n", command.summary())
+    format!(
+        "Usage: lb cluster {name} [-f FILE] [--socket ADDRESS] {synopsis}\n\n{name}: {}.\n",
+        command.summary()
+    )
 }
 
 /// Runs a command whose operands the node checks.

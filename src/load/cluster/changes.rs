@@ -20,7 +20,8 @@ pub(crate) fn changed(old: Option<&Cluster>, new: Option<&Cluster>) -> Vec<&'sta
             |vip: &VirtualAddress| (vip.ip, vip.prefix, vip.holding.clone(), vip.with, vip.preferred.clone());
         cluster.addresses.iter().map(address).collect()
     };
-    let push_access = |cluster: &Cluster| (cluster.shared_config, cluster.is_restricted, cluster.refuses_pushes);
+    let push_access =
+        |cluster: &Cluster| (cluster.shared_config, cluster.is_restricted, cluster.refuses_pushes);
     let scripts_differ = |state: GroupState| {
         let old_scripts = old.state_scripts.iter().filter(|script| script.value.state == state);
         let new_scripts = new.state_scripts.iter().filter(|script| script.value.state == state);

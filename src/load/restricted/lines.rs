@@ -65,7 +65,9 @@ fn data_dir(statements: &[Statement]) -> Option<&str> {
     for line in statements.iter().filter(|line| line.is_active) {
         match line.words.as_slice() {
             [keyword, ..] if line.is_header => is_in_cluster = keyword == "cluster",
-            [keyword, directory] if is_in_cluster && keyword == "data-dir" => found = Some(directory.as_str()),
+            [keyword, directory] if is_in_cluster && keyword == "data-dir" => {
+                found = Some(directory.as_str())
+            }
             _ => {}
         }
     }

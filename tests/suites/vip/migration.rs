@@ -5,14 +5,13 @@ use crate::support::cluster::Cluster;
 use crate::support::cluster::config::{DEFAULTS, LONG_TIMEOUTS, keygen};
 use crate::vip::client::{LocalClient, probe_http};
 use crate::vip::fixture::{OBSERVATION_TIME, TIMEOUT, start_keepalived};
+use crate::vip::invited::{enter, front};
 use crate::vip::load::Load;
 use crate::vip::world::{VIP, World};
 use lb_harness::{Proxy, debian, try_get_on};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use std::fs;
-use std::net::{SocketAddr, TcpStream};
-use std::path::PathBuf;
+use std::net::TcpStream;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -20,71 +19,28 @@ use std::time::Duration;
 /// unreachable for a second or two and TCP has to retransmit the lost packets.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Two nodes that serve traffic, and a witness.
 type Hosts = Cluster<World>;
-
-/// The pidfile of a daemon, which is killed on drop.
-struct Daemon(PathBuf);
-
-impl Drop for Daemon {
-    fn drop(&mut self) {
-        if let Ok(pid) = fs::read_to_string(&self.0).unwrap_or_default().trim().parse() {
-            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
-        }
-    }
-}
 
 fn stop(mut process: Proxy, signal: Signal) {
     process.signal(signal).unwrap();
     process.wait(TIMEOUT).expect("the process does not exit");
 }
 
-fn keepalived(site: &Hosts, host: usize) -> Proxy {
-    let me = host + 1;
-    let peer = 2 - host;
-    let (state, priority) = if host == 0 { ("MASTER", 150) } else { ("BACKUP", 100) };
-    let config = format!(
-        "vrrp_instance site {{\nstate {state}\ninterface eth0\nvirtual_router_id 51\npriority {priority}\nadvert_int 1\n\
-         unicast_src_ip 10.77.0.{me}\nunicast_peer {{\n10.77.0.{peer}\n}}\nvirtual_ipaddress {{\n10.77.0.100\n}}\n}}\n"
-    );
-    start_keepalived(site, host, &config)
-}
-
-fn haproxy(site: &Hosts, host: usize, program: &str) -> Proxy {
-    let config = format!(
-        "defaults
-             mode http
-             timeout client 30s
-             timeout connect 5s
-             timeout server 5s
-         frontend site
-             bind *:80
-             http-request return status 200 content-type text/plain string haproxy{}\n",
-        host + 1
-    );
-    let path = site.node_file(host, "haproxy");
-    fs::write(&path, config).unwrap();
-    site.on_host(host, &[program, "-db", "-f", &path]).start().unwrap()
-}
-
-/// Writes the configuration of an lb node and returns its path.
-fn write_config(site: &Hosts, host: usize) -> String {
-    let config = format!(
-        "{}{DEFAULTS}frontend site\n bind 10.77.0.100:80\n \
-         http-request return status 200 content-type text/plain string {}\n\
-         {} virtual-ip 10.77.0.100 interface eth0\n{LONG_TIMEOUTS}",
-        site.global_section(host),
-        Hosts::name(host),
-        site.cluster_section(host)
-    );
-    let file = site.node_file(host, "cfg");
-    fs::write(&file, config).unwrap();
-    file
-}
-
-fn start_lb(site: &mut Hosts, host: usize) {
-    let launch = site.on_host(host, &[crate::lb(), "-f", &write_config(site, host)]);
-    site.spawn(host, launch);
+/// Starts the master on the first host.
+fn keepalived(site: &Hosts) -> Proxy {
+    let config = "vrrp_instance site {
+            state MASTER
+            interface eth0
+            virtual_router_id 51
+            unicast_src_ip 10.77.0.1
+            unicast_peer {
+                10.77.0.2
+            }
+            virtual_ipaddress {
+                10.77.0.100
+            }
+        }\n";
+    start_keepalived(site, 0, config)
 }
 
 /// Waits until `name` responds on the VIP.
@@ -94,66 +50,38 @@ fn wait_for_responder(site: &Hosts, name: &str) {
     LocalClient::assert_served(site, &[0, 1, 2], &[VIP.into()], name);
 }
 
-/// Runs the manual's script, which starts lb on host 0 beside HAProxy and waits until it holds the VIP.
-fn run_documented_script(site: &Hosts) -> Daemon {
-    let page = include_str!("../../../docs/from-keepalived.md");
-    let (_, rest) = page.split_once("#!/bin/sh\n").unwrap();
-    let (script, _) = rest.split_once("```").unwrap();
-    let script = script
-        .replace("10.0.0.100", "10.77.0.100")
-        .replace(" lb -W", &format!(" {} -W", crate::lb()))
-        .replace("/run/lb.pid", &site.node_file(0, "pid"))
-        .replace("/run/haproxy/admin.sock", &site.node_file(0, "sock"))
-        .replace("haproxy.cfg", &write_config(site, 0));
-    let daemon = Daemon(site.node_file(0, "pid").into());
-    // The daemon must not inherit the shell's own working directory, which is deleted when the shell exits.
-    let script = format!("cd {}\n{script}", site.directory().display());
-    let (status, output) = site.on_host(0, &["sh", "-c", &script]).run_to_exit().unwrap();
-    assert!(status.success(), "{output}{}", site.all_logs());
-    daemon
-}
-
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn migration_from_keepalived_fails_no_request() {
-    let socat = debian::Tool { program: "socat", package: "socat" };
-    let Some([haproxy_program, ..]) = debian::require_all([debian::HAPROXY, debian::KEEPALIVED, socat])
-    else {
-        return;
-    };
-    let Some(world) = World::new("swap", 3) else { return };
-    let program = haproxy_program.display().to_string();
-    let mut site = world.into_cluster(|world| world);
-    site.witness = Some(2);
-    site.create_keys();
-
-    let mut before: Vec<_> =
-        [0, 1].map(|host| (keepalived(&site, host), haproxy(&site, host, &program))).into();
-    wait_for_responder(&site, "haproxy1");
+    let Some([haproxy, _]) = debian::require_all([debian::HAPROXY, debian::KEEPALIVED]) else { return };
+    let Some(world) = World::new("swap", 2) else { return };
+    world.add_default_routes();
+    let site = world.into_cluster(|world| world);
+    let [first, second] = enter(&site);
+    first.configure(
+        "global
+             stats socket unix@old.sock level admin expose-fd listeners
+         frontend site
+             bind *:80
+             http-request return status 200 content-type text/plain string ok\n",
+    );
+    first.run(&format!("{} -D -f haproxy.cfg -p old.pid", haproxy.display()));
+    let master = keepalived(&site);
+    site.wait_until("the VIP", || probe_http(VIP.into()).is_some());
     let load = Load::with_timeout(&site, (VIP, 80).into(), CLIENT_TIMEOUT);
-    sleep(OBSERVATION_TIME * 2);
+    sleep(OBSERVATION_TIME);
 
-    // Start the witness (an lb node that only votes), then replace the keepalived standby with an lb node
-    // that is prevented from taking the VIP.
-    start_lb(&mut site, 2);
-    let (vrrp, proxy) = before.pop().unwrap();
-    stop(vrrp, Signal::SIGTERM);
-    stop(proxy, Signal::SIGUSR1);
-    start_lb(&mut site, 1);
-    site.wait_until("the start of lb2", || site.command(1, "@local disable frontend site") == "\n");
-    sleep(OBSERVATION_TIME * 2);
-
-    // Start lb next to HAProxy on the VIP holder, then stop keepalived and HAProxy.
-    let (vrrp, proxy) = before.pop().unwrap();
-    let open = site.on_client(|| TcpStream::connect(SocketAddr::from((VIP, 80))).unwrap()).join().unwrap();
-    let _first = run_documented_script(&site);
-    wait_for_responder(&site, "lb1");
-    assert_eq!(try_get_on(open, CLIENT_TIMEOUT).as_deref(), Some("haproxy1"));
-    stop(vrrp, Signal::SIGTERM);
-    stop(proxy, Signal::SIGUSR1);
-    assert_eq!(site.command(1, "@local enable frontend site"), "\n");
-    sleep(OBSERVATION_TIME * 2);
-    wait_for_responder(&site, "lb1");
+    stop(master, Signal::SIGTERM);
+    first.run("ip address add 10.77.0.100 dev eth0");
+    first.run("lb -W -D -f haproxy.cfg -x old.sock -sf $(cat old.pid)");
+    first.wait_for("grep -s '^State:.[^Z]' /proc/$(cat old.pid)/status || echo ended", 0, "ended");
+    let open = TcpStream::connect(front()).unwrap();
+    first.init("--pair --vip 10.77.0.100");
+    second.join(&first);
+    second.wait_for("lb cluster status", 0, "OK");
+    assert_eq!(try_get_on(open, CLIENT_TIMEOUT).as_deref(), Some("ok"));
+    first.wait_for("lb cluster maintenance on", 0, "");
+    first.wait_for("ip address | grep -F 10.77.0.100", 1, "");
 
     let all = load.stop();
     let failed: Vec<_> = all.iter().filter(|(.., by)| by.is_none()).collect();

@@ -129,7 +129,8 @@ fn create(spec: &BindSpec, path: &Path) -> Result<(Socket, TempPath, Permissions
     }
     let socket = Socket::new(Domain::UNIX, socket_type(spec), None)
         .map_err(|error| ("cannot create receiving socket", error))?;
-    with_unix_address(&file.0, |address| socket.bind(address)).map_err(|error| ("cannot bind UNIX socket", error))?;
+    with_unix_address(&file.0, |address| socket.bind(address))
+        .map_err(|error| ("cannot bind UNIX socket", error))?;
     let permissions = Permissions::read(&file.0)
         .and_then(|defaults| defaults.configured(spec))
         .map_err(ownership_failure)?;

@@ -189,7 +189,8 @@ fn a_file_with_only_a_cluster_section_accepts_every_command() {
 
     let help = first.run("lb ctl help");
     let commands = help.lines().filter_map(|line| line.trim_start().strip_prefix("cluster "));
-    let names: Vec<_> = commands.filter_map(|rest| rest.trim_start_matches("config ").split(' ').next()).collect();
+    let names: Vec<_> =
+        commands.filter_map(|rest| rest.trim_start_matches("config ").split(' ').next()).collect();
     assert!(names.contains(&"recover"), "{help}");
     for name in names {
         first.expect(&format!("lb cluster {name} --help"), 0, &format!("Usage: lb cluster {name} "));

@@ -119,7 +119,8 @@ fn witness_follows_a_new_vip_group_or_rejects_it() {
     assert!(section.contains(&vips[2].ip().to_string()) && !section.contains("hidden"), "{section}");
 
     witness.crash();
-    fs::write(witness.path("haproxy.cfg"), section.replace("shared-config restricted", "shared-config off")).unwrap();
+    fs::write(witness.path("haproxy.cfg"), section.replace("shared-config restricted", "shared-config off"))
+        .unwrap();
     witness.start();
     first.wait_for("lb cluster status", 0, "OK");
     first.expect("lb cluster rollback --watch 1", 1, "this witness accepts no pushes");

@@ -66,7 +66,8 @@ fn init_adopts_a_vip_that_is_the_primary_address() {
          ip address add 10.77.0.100/24 dev eth0
          ip address add 10.77.0.1/24 dev eth0",
     );
-    let init = "lb cluster init --name lb1 --data-dir data --set 'election-timeout 500ms 1s' --vip 10.77.0.100";
+    let init =
+        "lb cluster init --name lb1 --data-dir data --set 'election-timeout 500ms 1s' --vip 10.77.0.100";
     first.expect(&format!("{init}/25"), 1, "already an address of eth0");
     first.expect(&format!("{init} --address 10.77.0.100"), 1, "cannot be both");
     first.expect(init, 0, "lb takes over");

@@ -92,19 +92,18 @@ pub(super) async fn validate_on_witnesses(
 
     let mut validations = Vec::new();
     for (name, mut endpoint) in witnesses {
-        let reason = match send_request(files, me, &mut endpoint, ConfigRequest::CheckLines(lines.clone()))
-            .await
-        {
-            Ok(ConfigResponse::Checked(checked)) => {
-                validations.push((name, Validation::Checked(checked)));
-                continue;
-            }
-            Ok(_) => {
-                "accepts no pushes. Set 'shared-config restricted' in its 'cluster' section and reload it"
-                    .to_owned()
-            }
-            Err(error) => format!("does not answer ({error}). Start it"),
-        };
+        let reason =
+            match send_request(files, me, &mut endpoint, ConfigRequest::CheckLines(lines.clone())).await {
+                Ok(ConfigResponse::Checked(checked)) => {
+                    validations.push((name, Validation::Checked(checked)));
+                    continue;
+                }
+                Ok(_) => {
+                    "accepts no pushes. Set 'shared-config restricted' in its 'cluster' section and reload it"
+                        .to_owned()
+                }
+                Err(error) => format!("does not answer ({error}). Start it"),
+            };
         let reason =
             format!("The file changes the VIP groups, but this witness {reason}, or edit every node's file.");
         validations.push((name, refusal(reason)));

@@ -157,8 +157,7 @@ impl Inspector<'_> {
         let Some(backend) = name.split('/').next().and_then(|name| self.subject.backend(name)) else {
             return false;
         };
-        let is_managed =
-            self.subject.config.has_runtime_socket() || self.layout.is_uncertain(&backend.place);
+        let is_managed = self.subject.config.has_runtime_socket() || self.layout.is_uncertain(&backend.place);
         !is_managed
             && all_servers(backend, |server| !is_monitored(server) && server.resolve.resolvers.is_none())
     }
