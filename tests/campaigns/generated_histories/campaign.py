@@ -11,7 +11,6 @@ import parts
 import scenario
 from config import Kind
 from job import Job, Result
-from lab.certificates import self_signed
 from lab.processes import executable
 from scenario import GROUP_SIZE, Scenario
 
@@ -105,7 +104,6 @@ def summarise(seeds_by_scenario: dict[Scenario, list[int]], results: list[Result
 
 
 def play_all(options: argparse.Namespace, seeds_by_scenario: dict[Scenario, list[int]]) -> list[Result]:
-    certificates = [self_signed(f"/O={number}/CN=site.test") for number in range(3)]
     kind = Kind.KEEPALIVED if options.keepalived else Kind.SINGLE if options.single else Kind.CLUSTER
     program = options.haproxy if options.keepalived else options.lb
     # The references are played ahead. Each takes about half as long as a cluster.
@@ -113,7 +111,7 @@ def play_all(options: argparse.Namespace, seeds_by_scenario: dict[Scenario, list
     clusters = ThreadPoolExecutor(options.jobs)
     futures = []
     for drawn, seeds in seeds_by_scenario.items():
-        reference = Job(options.haproxy, Kind.SINGLE, drawn, seeds, certificates)
+        reference = Job(options.haproxy, Kind.SINGLE, drawn, seeds)
         job = replace(reference, program=program, kind=kind, is_calm=options.calm or options.single, old_program=options.old,
                       keep=options.keep and options.keep.absolute() / str(drawn.group * GROUP_SIZE))
         futures.append(clusters.submit(confirm, job, reference, references.submit(reference.play), options.plays))

@@ -1,9 +1,12 @@
-"""Writes the configuration of one proxy, of an lb cluster, or of HAProxys with keepalived and peers."""
-import base64
-from enum import Enum
+"""Writes the configuration of one proxy, of an lb cluster, or of HAProxys with keepalived and peers.
 
-from parts import OK, Part
-from scenario import ANYCAST, CLIENTS, Scenario
+A cluster gets HAProxy's file and a `cluster` section. Only one that starts on 0.7 gets the options which that needed.
+"""
+from enum import Enum
+from pathlib import Path
+
+from part import OK, Part
+from scenario import ANYCAST, CLIENTS, SERVERS, Scenario
 
 CLUSTER_PORT = 7000
 PEERS_PORT = 10000
@@ -11,10 +14,11 @@ HOLDER_PORT = 80
 LOAD_PORT = 81
 
 # With several threads, even HAProxy may count another request of a burst between a rule's `track-sc` and its comparison.
-COMMON = """\
+COMMON = f"""\
 global
     nbthread 1
     maxconn 2000
+    stats socket unix@admin.sock level admin
 defaults
     mode http
     timeout connect 2s
@@ -25,6 +29,10 @@ defaults
 cache pages
     total-max-size 4
     max-age 3600
+resolvers dns
+    nameserver only {SERVERS}:53
+    timeout resolve 300ms
+    timeout retry 300ms
 """
 SIGNATURE = 'http-after-response set-header x-process "${NODE}/%[pid]"'
 
@@ -44,8 +52,9 @@ def files(kind: Kind, scenario: Scenario, parts: list[Part]) -> dict[str, str]:
     contents = {
         "haproxy.cfg": main_file(kind, scenario, parts),
         "secret": "0123456789abcdef" * 2,
-        "tickets": 3 * (base64.b64encode(bytes(range(48))).decode() + "\n"),
-        "quic.pem": "CERTIFICATE0",
+        "tickets": "PKI(ticket_key 0)\n" * 3,
+        "quic.pem": "PKI(certificate site.test 0)",
+        "writes.lua": Path(__file__).with_name("writes.lua").read_text(),
     }
     for part in parts:
         contents.update(part.files)
@@ -57,16 +66,20 @@ def section(title: str, lines: list[str]) -> str:
 
 
 def main_file(kind: Kind, scenario: Scenario, parts: list[Part]) -> str:
-    text = section("global", ["stats socket unix@admin.sock level admin" + " cluster-write" * (kind is Kind.CLUSTER)]) + COMMON
+    text = section("global", sorted({line for part in parts for line in part.global_lines})) + COMMON
     if kind is Kind.CLUSTER:
         text += cluster_section(scenario)
-    if kind is Kind.KEEPALIVED or (kind is Kind.CLUSTER and any(part.sharing == "peers" for part in parts)):
+    if kind is Kind.CLUSTER and scenario.is_upgrade:
+        text = text.replace("level admin", "level admin cluster-write")
+    if kind is Kind.KEEPALIVED or any(part.peers == "edge" for part in parts):
         text += section("peers edge", [f"peer {node} {node_address(node)}:{PEERS_PORT}" for node in scenario.nodes])
+    if kind is not Kind.KEEPALIVED and any(part.peers == "own" for part in parts):
+        text += section("peers own", [f'peer "$HAPROXY_LOCALPEER" 127.0.0.1:{PEERS_PORT}'])
 
     text += section("frontend holder", [*(f"bind {vip}:{HOLDER_PORT}" for vip in scenario.vips), SIGNATURE, OK])
     if scenario.has_load:
         lines = [f"bind {address}:{LOAD_PORT}" for address in scenario.addresses]
-        lines.append(f"stick-table type string size 10k expire 10s store http_req_rate(10s) {sharing(kind, 'cluster')}")
+        lines.append(f"stick-table type string size 10k expire 10s store http_req_rate(10s) {sharing(kind, scenario, None)}")
         text += section("frontend load", [*lines, "http-request track-sc0 path", OK])
     return text + "".join(part_section(kind, part) for part in parts)
 
@@ -79,13 +92,16 @@ def cluster_section(scenario: Scenario) -> str:
         "spread": ["spread on", "preempt-delay 1s"],
         "anycast": [f"virtual-ip {ANYCAST} anycast"],
     }.get(scenario.layout, [])
-    return section("cluster edge", [*lines, "data-dir data", "secret-file secret", "shared-config on"])
+    return section("cluster edge", [*lines, "data-dir data", "secret-file secret"])
 
 
-def sharing(kind: Kind, wanted: str | None) -> str:
-    if kind is Kind.SINGLE:
-        return ""
-    return "cluster" if kind is Kind.CLUSTER and wanted == "cluster" else "peers edge"
+def sharing(kind: Kind, scenario: Scenario, peers: str | None) -> str:
+    """Returns the end of a `stick-table` line."""
+    if kind is Kind.KEEPALIVED:
+        return "peers edge"
+    if kind is Kind.CLUSTER and scenario.is_upgrade:
+        return "cluster"
+    return f"peers {peers}" if peers else ""
 
 
 def part_section(kind: Kind, part: Part) -> str:
@@ -96,8 +112,7 @@ def part_section(kind: Kind, part: Part) -> str:
         lines.append(SIGNATURE)
 
     text = section(f"listen {part.name}", lines + part.lines)
-    text = text.replace("SHARED", sharing(kind, part.sharing))
-    text = text.replace("FAILOVER", "option session-failover" if kind is Kind.CLUSTER else "")
+    text = text.replace("SHARED", sharing(kind, part.scenario, part.peers))
     return text.replace("TICKETS", "tls-ticket-keys tickets" if kind is Kind.KEEPALIVED else "")
 
 

@@ -26,7 +26,7 @@ class Sighting:
 
     began: float
     ended: float
-    process: str  # NODE/PID, or in `mode tcp` only the node or, for a session that can move, "vip:ADDRESS"
+    process: str  # NODE/PID, or in `mode tcp` only the node
 
 
 class Connection:
@@ -35,7 +35,7 @@ class Connection:
         self.sightings = sightings
         self.address: str = client.socket.getpeername()[0]
         self.opened = self.used = time.monotonic()
-        self.node: str | None = None  # "vip" for a session that moves with the VIP
+        self.node: str | None = None
 
     def __enter__(self) -> Self:
         return self
@@ -75,6 +75,5 @@ class Connection:
             for response in sorted(responses, key=lambda response: response.head_time):
                 if process := response.header("x-process") or response.header("x-via"):
                     self.node = process.split("/")[0]
-                    origin = f"vip:{self.address}" if process == "vip" else process
-                    self.sightings.append(Sighting(self.used, response.head_time, origin))
+                    self.sightings.append(Sighting(self.used, response.head_time, process))
         return responses

@@ -3,12 +3,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from connection import Sighting
-from parts import Part, Step
-from scenario import EVENT, FAULTS
+from part import Part, Step
+from scenario import EVENT
 from steps import Outcome
 
-ACCESS_FEATURES = ("rate", "connections", "ban", "expiry")
-RESTARTS = ("stop", "restart", "rolling-restart", "new-worker", "upgrade-by-restart", "upgrade-by-reload")
+ACCESS_FEATURES = ("rate", "connections", "ban", "expiry", "full", "large", "client_certificates")
 
 
 def served(outcome: Outcome) -> int:
@@ -25,7 +24,6 @@ class Difference:
     entry: dict[str, int]
     earlier: list[Sighting]  # the user's responses before this step
     current: list[Sighting]  # and those in it
-    has_old_nodes: bool
 
     @property
     def excess(self) -> int:
@@ -34,14 +32,16 @@ class Difference:
 
     @property
     def direction(self) -> str:
-        if self.part.feature not in ACCESS_FEATURES:
+        if self.part.feature not in ACCESS_FEATURES or self.step.verb == "command":
             return "differs"
         return "admits" if self.excess > 0 else "fails" if self.has_failures else "denies"
 
     @property
     def has_failures(self) -> bool:
         """Whether a client saw anything but the statuses and closes with which the part admits and denies."""
-        usual = {"200", "403", "404", "429", "open", "at once"} | ({"ended"} if "conn_rate" in self.part.traits else set())
+        usual = {"200", "403", "404", "429", "open", "at once"}
+        if "conn_rate" in self.part.traits or self.part.feature == "client_certificates":
+            usual.add("ended")
         return not isinstance(self.got, dict) or not usual.issuperset(self.got)
 
     @property
@@ -69,13 +69,6 @@ def several_nodes_at_once(difference: Difference) -> bool:
     return 0 < difference.excess <= max(map(unreported, difference.current), default=0)
 
 
-def list_written_by_rule(difference: Difference) -> bool:
-    """What a rule writes to an ACL or map stays on its node."""
-    part = difference.part
-    processes = {sighting.process for sighting in difference.earlier + difference.current}
-    return part.feature == "ban" and not part.sharing and "by-rule" in part.traits and len(processes) > 1 and not difference.has_failures
-
-
 def empty_cache(difference: Difference) -> bool:
     """The next holder's cache is empty."""
     return difference.part.feature == "cache" and str(difference.got).startswith("edition") and difference.has_new_process
@@ -96,27 +89,9 @@ def maxconn_while_draining(difference: Difference) -> bool:
     return is_doubled and len(processes) > 1 and not difference.has_failures
 
 
-def checks_of_departed_node(difference: Difference) -> bool:
-    """A server's change of health is noticed a second late if the node that checks it has just left."""
-    part, phase = difference.part, difference.step.phase
-    if phase % 3 != EVENT or part.scenario.events[phase // 3].kind not in FAULTS + RESTARTS:
-        return False
-    changed = [step.arguments[0] for step in part.steps if step.phase == phase and step.verb == "health"]
-    return str(difference.got).startswith("s") and (difference.expected in changed or difference.got in changed)
-
-
-def shares_of_old_nodes(difference: Difference) -> bool:
-    """Until it is upgraded, a node of 0.6 uses only its share of a limit."""
-    is_limit = difference.part.feature in ("rate", "connections")
-    return is_limit and difference.has_old_nodes and difference.excess < 0 and not difference.has_failures
-
-
 ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "several-nodes-at-once": several_nodes_at_once,
-    "list-written-by-rule": list_written_by_rule,
     "empty-cache": empty_cache,
     "session-without-ticket": session_without_ticket,
     "maxconn-while-draining": maxconn_while_draining,
-    "checks-of-departed-node": checks_of_departed_node,
-    "shares-of-old-nodes": shares_of_old_nodes,
 }

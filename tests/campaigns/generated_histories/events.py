@@ -14,7 +14,6 @@ from nodes import WORK, Nodes, Outage, PlayError
 from scenario import FAULTS, Event
 
 FAILOVER_SECONDS = 1  # the time after a holder's failure in which a new request may fail or stall
-OLD_DRAIN_SECONDS = 30  # the time after which a worker of 0.6 that is being replaced ends its connections
 
 
 class Events:
@@ -53,14 +52,14 @@ class Events:
     def _move(self, event: Event, node: str) -> Iterator[None]:
         nodes = self.nodes
         yield
-        nodes.command(node, "cluster step-down" if event.kind == "step-down" else "cluster maintenance on")
+        nodes.operate(node, *(["step-down"] if event.kind == "step-down" else ["maintenance", "on"]))
         nodes.stop_keepalived(node)
         until(lambda: nodes.holder() != node, 6)
         if nodes.scenario.layout == "anycast":
             until(lambda: node not in nodes.announcers(), 6)
         yield
         if event.kind == "maintenance":
-            nodes.command(node, "cluster maintenance off")
+            nodes.operate(node, "maintenance", "off")
         nodes.start_keepalived(node)
 
     def _change(self, event: Event, targets: list[str]) -> None:
@@ -77,7 +76,6 @@ class Events:
                 else:
                     nodes.stop(node)
                     nodes.start(node)
-                nodes.old.discard(node)
                 nodes.wait_until_whole()
 
     def _reload(self, targets: list[str]) -> None:
@@ -95,8 +93,6 @@ class Events:
             return nodes.worker(node) not in (previous, None)
 
         self._reload([node])
-        if node in nodes.old and not until(is_replaced, OLD_DRAIN_SECONDS - 2, interval=0.25):
-            nodes.outages.append(Outage(time.monotonic(), node, (), is_death=True))
         if not until(is_replaced, 45, interval=0.25):
             raise PlayError(f"{node} starts no new worker: {nodes.log_tail(node)}")
 
@@ -113,10 +109,7 @@ class Events:
 
         # The trial must not judge the servers and clients that the parts make fail.
         (directory / "pushed.cfg").write_text(text)
-        push = nodes.spawn(directory.name, self.program, "cluster", "push", "-f", "haproxy.cfg",
-                           "--watch", "1", "--min-up", "0", "pushed.cfg")
-        if push.wait(60):
-            raise PlayError(f"the push fails: {nodes.log_tail(directory.name)}")
+        nodes.operate(directory.name, "push", "--watch", "1", "--min-up", "0", "pushed.cfg")
 
     def _fail(self, event: Event, node: str) -> Iterator[None]:
         nodes = self.nodes

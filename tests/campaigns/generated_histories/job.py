@@ -38,7 +38,6 @@ class Job:
     kind: Kind
     scenario: Scenario
     seeds: list[int]
-    certificates: list[str]
     is_calm: bool = True
     old_program: str | None = None
     reference: Result | None = None  # without it, the play records one

@@ -11,10 +11,11 @@ from pathlib import Path
 
 from config import CLUSTER_PORT, PEERS_PORT, node_address
 from lab.namespaces import command_on, shell, visiting
-from scenario import ANYCAST, CLIENTS, SERVERS, Scenario
+from scenario import ANYCAST, CLIENTS, MACHINES, SERVERS, Scenario
 
 SIOCGIFADDR = 0x8915
 BGP_PORT = 179
+NODE_SUBNET = "10.80.0.0/29"
 
 
 def has_address(node: str, device: str) -> bool:
@@ -64,6 +65,7 @@ class Network:
         for machine, address in addresses.items():
             route = "local 10.81.0.0/16 dev lo" if machine == "clients" else f"default via {CLIENTS}"
             shell(machine, "ip link set lo up", "ip link set eth0 up", f"ip addr add {address}/24 dev eth0", f"ip route add {route}")
+        shell("servers", *(f"ip addr add {address}/24 dev eth0" for address in MACHINES.values()))
 
         self.daemons: dict[str, RoutingDaemon] = {}
         if scenario.layout == "anycast":
@@ -71,6 +73,16 @@ class Network:
             self.daemons = {node: RoutingDaemon(node) for node in nodes}
         if self.is_impaired:
             self._impair(scenario, nodes)
+        if scenario.is_slow:
+            for node in nodes:
+                self._limit_bandwidth(node)
+
+    def _limit_bandwidth(self, node: str) -> None:
+        """Limits what a node receives from the other nodes. Packets that match no filter bypass HTB."""
+        shell("switch", f"tc qdisc add dev {node} root handle 1: htb",
+              f"tc class add dev {node} parent 1: classid 1:1 htb rate 10mbit quantum 1514",
+              f"tc qdisc add dev {node} parent 1:1 tbf rate 10mbit burst 32k latency 40ms",
+              f"tc filter add dev {node} parent 1: protocol ip u32 match ip src {NODE_SUBNET} flowid 1:1")
 
     def _route_anycast(self, nodes: list[str]) -> None:
         lines = [f"ip route add {ANYCAST} via {node_address(nodes[0])}"]
@@ -92,7 +104,7 @@ class Network:
             subprocess.Popen(command_on("switch", sys.executable, program, "line", str(scenario.delay)), stdout=subprocess.DEVNULL)
 
         ports = f"{{ {CLUSTER_PORT}, {PEERS_PORT} }}"
-        between_nodes = f"ip daddr {{ {', '.join(map(node_address, nodes))} }} ip saddr 10.80.0.0/29 meta l4proto {{ tcp, udp }}"
+        between_nodes = f"ip daddr {{ {', '.join(map(node_address, nodes))} }} ip saddr {NODE_SUBNET} meta l4proto {{ tcp, udp }}"
         shell("switch", f"""nft 'table netdev wire {{
             set cut {{ type ifname; }}
             chain impair {{ {"; ".join(actions)}; }}

@@ -1,5 +1,7 @@
 """Starts, queries and stops the proxies of one play."""
+import base64
 import contextlib
+import json
 import os
 import re
 import signal
@@ -11,15 +13,18 @@ from pathlib import Path
 
 import config
 import network
+import pki
 from config import Kind
 from lab import namespaces, processes
 from lab.proxy import command
 from lab.waits import until
-from parts import Part
+from part import Part
 from scenario import ANYCAST, Scenario
 
 WORK = Path("/run/immortal")
 DRAIN_SECONDS = 3.5  # the time that the operator grants a node that stops
+# The beginnings of the problem codes that the parts and the scenario cause, and for which the operator does not wait.
+EXPECTED_PROBLEMS = ("frontend-", "backend-", "server", "table-full", "certificate-expiry", "peer-down", "node-slow", "versions-differ")
 
 
 class PlayError(Exception):
@@ -37,16 +42,14 @@ class Outage:
 
 
 class Nodes:
-    def __init__(self, kind: Kind, scenario: Scenario, certificates: list[str]) -> None:
+    def __init__(self, kind: Kind, scenario: Scenario) -> None:
         self.kind = kind
         self.scenario = scenario
-        self.certificates = certificates
         self.names = ["n1"] if kind is Kind.SINGLE else scenario.nodes
         self.network = network.Network(scenario, self.names)
         self.proxies: dict[str, subprocess.Popen[bytes]] = {}
         self.keepalived: dict[str, subprocess.Popen[bytes]] = {}
         self.away: set[str] = set()  # the nodes to which the operator sends no commands
-        self.old: set[str] = set()  # the nodes that have yet to be upgraded
         self.outages: list[Outage] = []
 
     def set_up(self, program: str, parts: list[Part]) -> None:
@@ -56,7 +59,8 @@ class Nodes:
             files = config.files(self.kind, self.scenario, parts)
             files |= {"node.cfg": config.node_file(0), "keepalived.conf": config.keepalived_file(self.scenario, node)}
             for name, text in files.items():
-                (WORK / node / name).write_text(self.with_certificates(text))
+                content = pki.expand(text).encode()
+                (WORK / node / name).write_bytes(base64.b64decode(content) if name.endswith(".ocsp") else content)
                 (WORK / node / name).chmod(0o600)
 
             if self.kind is Kind.SINGLE:
@@ -65,9 +69,6 @@ class Nodes:
                 namespaces.shell(node, "echo 1 > /proc/sys/net/ipv4/ip_nonlocal_bind", f"ip addr add {ANYCAST}/32 dev lo")
             self.install(node, program)
             self.start(node)
-
-    def with_certificates(self, text: str) -> str:
-        return re.sub(r"CERTIFICATE(\d)", lambda found: self.certificates[int(found[1])], text)
 
     def install(self, node: str, program: str) -> None:
         """Replaces the node's binary, as a package does."""
@@ -119,6 +120,14 @@ class Nodes:
             return command(WORK / node / "admin.sock", line, timeout=5) or None
         return None
 
+    def operate(self, node: str, subcommand: str, *arguments: str) -> None:
+        """Runs `lb cluster SUBCOMMAND` as root, and repeats it if an election or a node's start is in the way."""
+        def succeeds() -> bool:
+            return not self.spawn(node, str(WORK / node / "proxy"), "cluster", subcommand, "-f", "haproxy.cfg", *arguments).wait(60)
+
+        if self.kind is Kind.CLUSTER and not until(succeeds, 5, interval=1):
+            raise PlayError(f"'lb cluster {subcommand}' fails: {self.log_tail(node)}")
+
     def worker(self, node: str) -> int | None:
         found = re.search(r"^Pid: (\d+)", self.command(node, "show info") or "", re.MULTILINE)
         return int(found[1]) if found else None
@@ -146,12 +155,12 @@ class Nodes:
         return [node for node in reachable if self.kind is Kind.SINGLE or node in self.keepalived]
 
     def wait_until_whole(self) -> None:
-        """Waits, as a careful operator does before the next change, until every node lists every node as up."""
-        def lists_all(node: str) -> bool:
-            status = self.command(node, "show cluster status") or ""
-            return len(re.findall(r"^n\d .* up ", status, re.MULTILINE)) == len(self.names)
+        """Waits, as a careful operator does before the next change, until no node reports a problem of the cluster."""
+        def is_whole(node: str) -> bool:
+            status = self.command(node, "show cluster status json") or ""
+            return status.startswith("{") and all(problem["code"].startswith(EXPECTED_PROBLEMS) for problem in json.loads(status)["problems"])
 
-        if self.kind is Kind.CLUSTER and not until(lambda: all(map(lists_all, self.names)), 45, interval=0.25):
+        if self.kind is Kind.CLUSTER and not until(lambda: all(map(is_whole, self.names)), 45, interval=0.25):
             raise PlayError(f"the cluster does not become whole: {self.command('n1', 'show cluster status')}")
         if self.kind is Kind.KEEPALIVED:
             time.sleep(4)

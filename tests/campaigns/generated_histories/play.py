@@ -21,7 +21,7 @@ from lab.http1 import Http1
 from lab.sockets import connect
 from lab.waits import background, sleep_until, until
 from nodes import WORK, Nodes, PlayError
-from parts import OPERATOR, Part, Step
+from part import OPERATOR, Part, Step
 from scenario import EVENT, LAST_PHASE, OPENING
 from servers import Servers
 from steps import Outcome, Steps
@@ -35,7 +35,7 @@ class Play:
         self.job = job
         self.scenario = job.scenario
         self.parts = [part for seed in job.seeds for part in parts.draw(job.scenario, seed)]
-        self.nodes = Nodes(job.kind, job.scenario, job.certificates)
+        self.nodes = Nodes(job.kind, job.scenario)
         self.events = Events(self.nodes, job.program)
         self.result = Result()
         self.diverged: set[tuple[str, int]] = set()  # the users whose further differences would only be consequences
@@ -58,20 +58,18 @@ class Play:
 
         self.result.excused_after = [seconds for steps in self.users.values() for seconds in steps.user.excused_after]
         if self.job.keep:
-            for node in self.nodes.names:
+            for node in self.nodes.proxies:
                 (WORK / node / "events").write_text(self.nodes.command(node, "show cluster events") or "")
             shutil.copytree(WORK, self.job.keep, ignore=shutil.ignore_patterns("*.sock*", "data", "proxy"), dirs_exist_ok=True)
         return self.result
 
     def _start(self) -> None:
         nodes = self.nodes
-        nodes.old = set(nodes.names) if self.job.old_program else set()
         nodes.set_up(self.job.old_program or self.job.program, self.parts)
         nodes.wait_until_whole()
         if nodes.kind is not Kind.SINGLE:
             until(lambda: len(set(map(nodes.holder, self.scenario.vips))) == len(self.scenario.vips), 15, interval=0.25)
-        # Servers pass their first checks. A cluster of 0.6 also needs 6 s to share its ticket keys.
-        time.sleep(6.5 if nodes.old else 1)
+        time.sleep(1)  # servers pass their first checks
 
         background(self._measure_stalls)
         if self.scenario.has_load and not self.job.is_calm:
@@ -107,12 +105,12 @@ class Play:
                 sleep_until(self.step_ended.get(key, 0) + self.scenario.lag)
 
             seen = len(steps.user.sightings)
-            has_old_nodes = bool(self.nodes.old)
             try:
                 got: Outcome = getattr(steps, step.verb)(*step.arguments)
             except OSError as error:
                 got = symptom(error)
-            self.step_ended[key] = time.monotonic()
+            if step.verb not in ("command", "write"):
+                self.step_ended[key] = time.monotonic()
 
             if not self.job.reference:
                 self.result.observations[part.name, index] = Observation(got, self._entry(part, step))
@@ -122,12 +120,12 @@ class Play:
                 earlier, current = steps.user.sightings[:seen], steps.user.sightings[seen:]
                 time.sleep(self.scenario.lag)
                 entry = self._entry(part, step)
-                self._report(Difference(part, step, expected.outcome, got, expected.entry, entry, earlier, current, has_old_nodes))
+                self._report(Difference(part, step, expected.outcome, got, expected.entry, entry, earlier, current))
 
     def _report(self, difference: Difference) -> None:
         part, step = difference.part, difference.step
         accepted = difference.accepted_as()
-        if not difference.entry or difference.entry != difference.expected_entry:
+        if step.verb != "command" and (not difference.entry or difference.entry != difference.expected_entry):
             self.diverged.add((part.name, step.user))
 
         history = self.events.history
@@ -139,11 +137,11 @@ class Play:
             f"{self.scenario} | events {', '.join(history) or 'none'}{' (now)' * bool(history and step.phase % 3 == EVENT)}",
             f"{part.name} phase {step.phase} user {step.user} at {time.strftime('%T')}",
         ])
-        cause = accepted or f"{part.feature} {difference.direction}"
+        cause = accepted or f"{part.feature} {'responds differently' if step.verb == 'command' else difference.direction}"
         self.result.findings.append(Finding(part.seed, cause, bool(accepted), difference.direction == "admits", text))
 
     def _entry(self, part: Part, step: Step) -> dict[str, int]:
-        if not part.sharing or step.user == OPERATOR or part.feature == "sticky":
+        if not part.has_entry_per_user or step.user == OPERATOR:
             return {}
         text = self.nodes.command(self.nodes.holder(), f"show table {part.name} key {part.address(step.user)}") or ""
         values = re.findall(r"(\w+)(?:\(\d+\))?=(\d+)", text)

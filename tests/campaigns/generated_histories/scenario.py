@@ -13,9 +13,10 @@ VIPS = ("10.80.0.100", "10.80.0.101", "10.80.0.102")
 ANYCAST = "10.82.0.100"
 CLIENTS = "10.80.0.9"
 SERVERS = "10.80.0.20"
+MACHINES = {f"m{number}": f"10.80.0.2{number}" for number in range(1, 7)}  # the servers that DNS lists
 
 LAYOUT_WEIGHTS = {"three": 4, "pair": 2, "five": 1, "spread": 2, "anycast": 1}
-NETWORK_WEIGHTS = {"lan": 7, "delay": 1, "loss": 1, "delay-and-loss": 1}
+NETWORK_WEIGHTS = {"lan": 6, "slow": 2, "delay": 1, "loss": 1, "delay-and-loss": 1}
 FAULTS = ("crash", "power-cut", "worker-crash", "pause", "link-cut")
 
 
@@ -27,11 +28,6 @@ class Event:
     overlaps: bool = False  # whether steps run during the event, or only after it
     standby: int = 0  # selects one of the standbys
 
-    @property
-    def removes_node(self) -> bool:
-        """Whether a node is absent during the steps of the event's phase."""
-        return self.kind in (*FAULTS, "stop")
-
 
 @dataclass(frozen=True)
 class Scenario:
@@ -39,12 +35,14 @@ class Scenario:
     layout: str
     delay: float  # seconds, in each direction between two nodes
     loss: int  # percent of the packets between nodes
+    is_slow: bool  # whether a node receives only 10 Mbit/s from the others
     has_load: bool
     is_upgrade: bool
     events: tuple[Event, ...]
 
     def __str__(self) -> str:
-        extras = {f"delay {self.delay * 1000:.0f} ms": self.delay, f"loss {self.loss} %": self.loss, "load": self.has_load}
+        extras = {f"delay {self.delay * 1000:.0f} ms": self.delay, f"loss {self.loss} %": self.loss}
+        extras |= {"slow links": self.is_slow, "load": self.has_load}
         return ", ".join([self.layout, *(name for name, value in extras.items() if value)])
 
     @property
@@ -65,9 +63,14 @@ class Scenario:
         return self.layout in ("spread", "anycast")
 
     @property
+    def keeps_connections(self) -> bool:
+        """Whether connections may stay open through an event. Those to an anycast address end with their route."""
+        return self.layout != "anycast"
+
+    @property
     def lag(self) -> float:
         """Seconds within which a change must reach the other nodes. With loss, TCP may have to retransmit twice."""
-        return 0.05 + self.delay + (0.7 if self.loss else 0)
+        return 0.05 + self.delay + (0.7 if self.loss else 0) + (0.15 if self.is_slow else 0)
 
 
 def node_names(layout: str) -> list[str]:
@@ -86,7 +89,8 @@ def draw(group: int, layout: str | None, network: str | None, is_upgrade: bool) 
         # A step-down does not affect an anycast address. Requests that race with a withdrawal are the router's matter.
         events = [replace(event, kind="maintenance") if event.kind == "step-down" else event for event in events]
         events = [replace(event, overlaps=event.kind in (*FAULTS, "reload", "push")) for event in events]
-    return Scenario(group, layout, delay * ("delay" in network), loss * ("loss" in network), has_load, is_upgrade, tuple(events))
+    delay, loss = delay * ("delay" in network), loss * ("loss" in network)
+    return Scenario(group, layout, delay, loss, network == "slow", has_load, is_upgrade, tuple(events))
 
 
 def weighted(rng: random.Random, weights: dict[str, int]) -> str:

@@ -1,17 +1,21 @@
-"""The four HTTP servers behind the proxies."""
+"""The HTTP servers behind the proxies, with their agents and their name server."""
 import functools
 import random
 import socket
+import tempfile
 import threading
 import time
 from collections import Counter
 
+import pki
 from lab import http1, namespaces, sockets
 from lab.messages import Message
-from scenario import SERVERS, VIPS
+from name_server import NameServer
+from scenario import MACHINES, SERVERS
 
 PIECE_BYTES = 16384
 FILE = random.Random(0).randbytes(50 * PIECE_BYTES)  # takes two seconds to send
+TLS_HANDSHAKE = b"\x16"
 
 
 class Servers:
@@ -21,13 +25,35 @@ class Servers:
         self.arrivals: Counter[str] = Counter()  # by path, like the next two
         self.busy: Counter[str] = Counter()
         self.peak: Counter[str] = Counter()
+        with tempfile.NamedTemporaryFile("w", buffering=1) as file:
+            file.write(pki.certificate("site.test", "0"))
+            self.tls_context = sockets.tls_context(certificate=file.name, is_server=True)
+
         with namespaces.visiting("servers"):
+            self.names = NameServer()
             for number in 1, 2, 3, 4:
-                sockets.serve((SERVERS, 8000 + number), functools.partial(self._serve, f"s{number}"))
+                sockets.serve((SERVERS, 8000 + number), functools.partial(self._accept, f"s{number}"))
+            for machine, address in MACHINES.items():
+                sockets.serve((address, 8001), functools.partial(self._accept, machine))
+            agents = {(SERVERS, 8009): b"", (SERVERS, 8010): b"10%", (MACHINES["m1"], 8009): b"20%", (MACHINES["m1"], 8010): b"30%"}
+            for agent, weight in agents.items():
+                sockets.serve(agent, functools.partial(self._report, weight))
+
+    def _report(self, weight: bytes, connection: socket.socket) -> None:
+        """Responds to an agent check with a weight, by default the one that the proxy sends."""
+        received = connection.recv(100)
+        connection.sendall(b"up %b\n" % (weight or received))
+
+    def _accept(self, name: str, connection: socket.socket) -> None:
+        if connection.recv(1, socket.MSG_PEEK) != TLS_HANDSHAKE:
+            self._serve(name, connection)
+            return
+        with self.tls_context.wrap_socket(connection, server_side=True) as stream:
+            self._serve(f"{name} over TLS", stream)
 
     def _serve(self, name: str, connection: socket.socket) -> None:
         source, _ = connection.getpeername()
-        via = "vip" if source in VIPS else f"n{source[-1]}"
+        via = f"n{source[-1]}"
         with connection.makefile("rb") as reader:
             while True:
                 request = http1.read_head(reader)

@@ -1,27 +1,36 @@
 """The steps that users and the operator take. Each public method is a step, and returns what is compared."""
-import hashlib
+import contextlib
+import csv
 import re
 import ssl
+import subprocess
+import tempfile
 import threading
 import time
 from collections import Counter
 from concurrent.futures import Future, wait
+from datetime import datetime
 
+import commands
+import pki
 from config import Kind
 from connection import Connection
 from events import FAILOVER_SECONDS
 from lab.http1 import Http1
 from lab.sockets import tls_context
-from lab.waits import background, sleep_until
+from lab.waits import background, sleep_until, until
+from scenario import MACHINES
 from servers import FILE, Servers
-from user import EXCUSED, User
+from table_parts import KEYS_PER_REQUEST
+from user import EXCUSED, PROMPT_SECONDS, User
 
 Outcome = str | dict[str, int] | None
 
 PACE_SECONDS = 0.04  # between the requests of a slow client
-CHECK_SECONDS = 1  # the time within which checks find out a server's health
-OPERATOR_LOCK = threading.Lock()  # a proxy has only one certificate transaction at a time
-TEMPORARY_REFUSAL = re.compile("Not committed|unknown|No ongoing|in use|stopping")
+CHECK_SECONDS = 1  # the time within which checks find out a server's health, and resolvers a change in DNS
+SURVEY_REQUESTS = 4 * len(MACHINES)  # `roundrobin` is uneven for a while after a server has joined
+SAMPLES = 40  # the banned numbers that a step tries
+SERVER_FIELDS = ("name", "addr", "port", "op_state", "uweight", "use_ssl", "check_addr", "check_port", "agent_addr", "agent_port")
 
 
 class Steps:
@@ -34,6 +43,7 @@ class Steps:
         self.servers = servers
         self.slow_path = f"/slow/{self.part.name}/{user.number}"
         self.cookies: dict[str, str] = {}
+        self.machine: Outcome = None  # the server of the last visit
         self.sessions: list[Connection] = []
         self.jobs: list[Future[str]] = []
         self.stop = threading.Event()
@@ -94,6 +104,75 @@ class Steps:
             self.cookies[cookie.split("=")[0]] = cookie.split(";")[0]
         return response.body.decode() if response.status == "200" else response.status
 
+    def try_frontend(self) -> Outcome:
+        """After `shutdown frontend`, HAProxy's master keeps the port open. A hang therefore counts as a refusal."""
+        with contextlib.suppress(ConnectionRefusedError, TimeoutError), self.user.http1() as connection:
+            connection.client.socket.settimeout(3)
+            return connection.request("/").status
+        return "closed"
+
+    def new_cookie(self) -> Outcome:
+        with self.user.http1() as connection:
+            return connection.request("/").header("set-cookie")
+
+    def come_back(self, *usable: str) -> Outcome:
+        """Visits again. The machine that a new user gets differs even between two HAProxys, so it is not compared."""
+        previous, self.machine = self.machine, self.visit("/")
+        if self.machine not in usable:
+            return f"reaches {self.machine}"
+        return f"moves from {previous} to {self.machine}" if previous in usable and previous != self.machine else "ok"
+
+    def survey(self) -> Outcome:
+        """Returns the machines among which one node balances requests."""
+        with self.user.http2() as connection:
+            responses = connection.burst("/survey", SURVEY_REQUESTS)
+        if len(responses) < SURVEY_REQUESTS:
+            return EXCUSED  # the node has begun to drain
+        return " ".join(sorted({response.body.decode() if response.status == "200" else response.status for response in responses}))
+
+    def write(self, path: str) -> Outcome:
+        """Sends a request that changes what all users get, and gives the change the time to reach other active nodes."""
+        outcome = self.user.once(path)
+        if self.part.scenario.has_several_active_nodes:
+            time.sleep(self._lag())
+        return {outcome: 1}
+
+    def ban_numbers(self, first: int, count: int) -> Outcome:
+        return self._request_all([f"/mark?{number}" for number in range(first, first + count, KEYS_PER_REQUEST)])
+
+    def try_numbers(self, first: int, count: int, tolerance: float) -> Outcome:
+        """Tries some of the numbers. If all but the share `tolerance` are admitted or denied, all count as such."""
+        outcomes = self._request_all([f"/?{number}" for number in range(first, first + count, count // SAMPLES)])
+        usual = max(outcomes, key=outcomes.__getitem__)
+        return {usual: SAMPLES} if outcomes.keys() == {"200", "403"} and outcomes[usual] >= (1 - tolerance) * SAMPLES else outcomes
+
+    def wait_for_entries(self, count: int) -> Outcome:
+        """Waits for the entries to reach all nodes, because they may have been written faster than a link carries them."""
+        def has_all(node: str) -> bool:
+            return bool(re.search(rf"table: {self.part.name},.* used:{count}$", self.nodes.command(node, "show table") or "", re.MULTILINE))
+
+        until(lambda: all(map(has_all, self.nodes.names)), 60, interval=0.5)
+        return None
+
+    def authenticate(self, certificate: str) -> Outcome:
+        if not self.tls_context:
+            with tempfile.NamedTemporaryFile("w", buffering=1) as file:
+                file.write(pki.expand(certificate))
+                self.tls_context = tls_context(certificate=file.name)
+        opened = self.user.open_socket()
+        with contextlib.suppress(ssl.SSLError, ConnectionError):
+            with Connection(Http1(self.tls_context.wrap_socket(opened)), self.user.sightings) as connection:
+                return {connection.request("/").status: 1}
+        return {"ended": 1}
+
+    def stapled_response(self) -> Outcome:
+        """Returns the validity of a handshake's OCSP response. Python's `ssl` cannot request one."""
+        address = f"{self.part.scenario.vips[0]}:{self.part.port}"
+        client = ["openssl", "s_client", "-status", "-connect", address]
+        output = subprocess.run(client, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=30, check=False).stdout
+        updates = [datetime.strptime(text, "%b %d %X %Y") for text in re.findall(r"(?:This|Next) Update: (.*) GMT", output)]
+        return f"valid for {(updates[1] - updates[0]).days} days" if updates else "none"
+
     def handshake(self, version: str, habit: str) -> Outcome:
         if not self.tls_context:
             self.tls_context = tls_context()
@@ -104,7 +183,7 @@ class Steps:
         with Connection(Http1(stream), self.user.sightings) as connection:
             connection.request("/")
             if habit == "new":
-                return "certificate " + hashlib.sha256(stream.getpeercert(True) or b"").hexdigest()[:6]
+                return "certificate " + pki.subject(stream.getpeercert(True) or b"")
             self.tls_session = stream.session
             return "resumed" if stream.session_reused else "full handshake"
 
@@ -114,25 +193,42 @@ class Steps:
             self.servers.unhealthy.discard(check)
         else:
             self.servers.unhealthy.add(check)
-        time.sleep(CHECK_SECONDS + self._lag())
+        return self.settle()
+
+    def publish(self, *machines: str) -> Outcome:
+        self.servers.names.machines[self.part.name] = list(machines)
+        return self.settle()
+
+    def settle(self) -> Outcome:
+        """Waits in ten pieces, so that a stall of the whole machine uses up only one."""
+        for _ in range(10):
+            time.sleep((CHECK_SECONDS + self._lag()) / 10)
         return None
 
     def command(self, where: str, *lines: str) -> Outcome:
-        """Sends the lines to one node of a cluster, or to every HAProxy, and repeats them while they are refused."""
-        nodes = self.nodes
+        """Returns the responses. A command responds once it is in force, so the next step follows at once."""
         time.sleep(self._lag())  # the command follows the user's requests, also on another node
-        for _ in range(25):
-            holder = nodes.holder()
-            targets = sorted(set(nodes.names) - nodes.away, key=lambda node: (node == holder) != (where == "holder"))
-            if nodes.kind is Kind.CLUSTER:
-                targets = targets[:1]
-            with OPERATOR_LOCK:
-                replies = [nodes.command(node, nodes.with_certificates(line)) for node in targets for line in lines]
-            if not any(reply is None or TEMPORARY_REFUSAL.search(reply) for reply in replies):
-                time.sleep((CHECK_SECONDS if any(map(self._enables_failing_server, lines)) else 0.05) + self._lag())
-                return None
-            time.sleep(0.2)
-        return f"refused: {replies}"
+        outcome = commands.send(self.nodes, where, list(lines))
+        if self.part.scenario.is_upgrade or self.nodes.kind is Kind.KEEPALIVED:
+            time.sleep(self._lag())
+        return outcome
+
+    def set_slot(self, machine: str, verb: str) -> Outcome:
+        """Enables or disables the slot of a `server-template` that the machine has on the holder."""
+        slots = [server["name"] for server in self._servers() if server["addr"] == MACHINES[machine]]
+        if len(slots) != 1:
+            return f"{machine} has the slots {slots}"
+        return self.command("holder", f"{verb} server {self.part.name}/{slots[0]}")
+
+    def server_state(self) -> Outcome:
+        return "; ".join(" ".join(f"{field}={server[field]}" for field in SERVER_FIELDS) for server in self._servers())
+
+    def session_limits(self) -> Outcome:
+        rows = csv.DictReader(self._show("show stat").splitlines())
+        return " ".join(f"{row['svname']}={row['slim']}" for row in rows if row["# pxname"] == self.part.name and row["svname"] != "BACKEND")
+
+    def process_setting(self, field: str) -> Outcome:
+        return " ".join(line for line in self._show("show info").splitlines() if line.startswith(f"{field}:"))
 
     def keep_open(self, manner: str, count: int) -> Outcome:
         """Keeps `count` sessions open, as a pool does, and returns how many it has."""
@@ -149,6 +245,10 @@ class Steps:
                 time.sleep(PACE_SECONDS)
         self.sessions += [attempt.result() for attempt in attempts if not attempt.exception()]
         return {"open": len(self.sessions), **Counter(state for state in states if state not in ("ok", EXCUSED))}
+
+    def count_survivors(self) -> Outcome:
+        """Returns how many sessions stay open after the operator has ended them."""
+        return {"open": sum(not session.client.is_readable(PROMPT_SECONDS) for session in self.sessions)}
 
     def begin(self, kind: str) -> Outcome:
         self.jobs.append(background(self._post_steadily) if kind == "steady" else background(self._transfer, kind))
@@ -174,10 +274,22 @@ class Steps:
     def _lag(self) -> float:
         return 0 if self.nodes.kind is Kind.SINGLE else self.part.scenario.lag
 
-    def _enables_failing_server(self, line: str) -> bool:
-        """A server that leaves maintenance is up until its next check, whose time differs even between two HAProxys."""
-        found = re.fullmatch(r"set server \w+/(\w+) state (?:ready|drain)", line)
-        return found is not None and (f"/health/{self.part.name}", found[1]) in self.servers.unhealthy
+    def _show(self, line: str) -> str:
+        """Returns the holder's response. A holder that stops meanwhile has a successor."""
+        def query() -> str | None:
+            node = self.nodes.holder()
+            return None if node in self.nodes.away else self.nodes.command(node, line)
+
+        return until(query, 20) or ""
+
+    def _servers(self) -> list[dict[str, str]]:
+        lines = self._show(f"show servers state {self.part.name}").strip().replace("srv_", "").replace("# ", "").splitlines()
+        return list(csv.DictReader(lines[1:], delimiter=" "))
+
+    def _request_all(self, paths: list[str]) -> dict[str, int]:
+        outcomes = Counter(self.user.reuse(path, is_http3=False) for path in paths)
+        self.user.close_idle()
+        return dict(sorted(outcomes.items()))
 
     def _post_steadily(self) -> str:
         problems = set()

@@ -11,7 +11,7 @@ from lab.http3 import Http3
 from lab.messages import HOST
 from lab.waits import until
 from nodes import Nodes
-from parts import Part
+from part import Part
 from scenario import ANYCAST
 
 EXCUSED = "excused"
@@ -91,6 +91,11 @@ class User:
         self.idle = connection
         return status
 
+    def close_idle(self) -> None:
+        if self.idle:
+            self.idle.client.close()
+        self.idle = None
+
     def burst(self, path: str, count: int, is_http3: bool) -> list[str]:
         """Sends requests at once. Like a browser, it repeats on a new connection those that the proxy declines."""
         statuses: list[str] = []
@@ -102,9 +107,9 @@ class User:
         return statuses + ["declined"] * (count - len(statuses))
 
     def time_of_death(self, connection: Connection) -> float | None:
-        """Returns when the connection's node has died. A session that moves with the VIP outlives a planned stop."""
+        """Returns when the connection's node has died."""
         for outage in self.nodes.outages:
-            is_affected = connection.address in outage.vips if connection.node in ("vip", None) else connection.node == outage.node
+            is_affected = connection.address in outage.vips if connection.node is None else connection.node == outage.node
             if outage.is_death and is_affected and outage.time > connection.opened - 0.1:
                 return outage.time
         return None
@@ -122,7 +127,7 @@ class User:
     def probe(self, session: Connection) -> str:
         """Checks a session. One whose node has died must end although its client only waits."""
         died = self.time_of_death(session)
-        is_overdue = died and session.node != "vip" and not session.client.is_readable(died + PROMPT_SECONDS - time.monotonic())
+        is_overdue = died and not session.client.is_readable(died + PROMPT_SECONDS - time.monotonic())
         try:
             return session.echo()
         except OSError as error:

@@ -15,13 +15,13 @@ const CONFIRMING_PLAYS: &str = "3";
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn three_nodes_match_one_haproxy() {
-    compare_group("535");
+    compare_group("38590");
 }
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn spread_vips_match_one_haproxy() {
-    compare_group("100");
+    compare_group("7450");
 }
 
 /// Plays the five seeds from `first`, which share one cluster.
