@@ -238,6 +238,8 @@ fn a_request_that_retry_on_repeats_waits_too() {
 fn slowstart_holds_although_no_check_has_noticed_the_restart() {
     let site = Site::running(&config("server s <1> maxconn 40 slowstart 1h"));
     let _clients = send_in_order(&site, 5);
+    // The second request may have tried the server while the first was out of the queue as a probe.
+    site.cli("clear counters");
     serve(&TcpListener::bind(site.at[1]).unwrap(), 5);
     assert_eq!(site.stat("app", "s", "smax"), "1");
 }
