@@ -5,7 +5,6 @@ mod datagrams;
 mod fetch_search;
 mod hosts;
 mod inspection;
-mod list_writes;
 mod logs;
 mod modes;
 mod names;
@@ -47,7 +46,6 @@ pub(crate) fn check(cx: &mut Cx<'_>) {
         ring::timeouts(cx),
         program::check(cx),
         acme::check(cx),
-        list_writes::check(cx),
     ];
     for diagnostic in diagnostics.into_iter().flatten() {
         cx.push(diagnostic);

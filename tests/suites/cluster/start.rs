@@ -1,7 +1,6 @@
 //! Errors that prevent a node from starting, and warnings about its configuration.
 
 use crate::cluster::fixture::Nodes;
-use crate::support::cluster::config::DEFAULTS;
 use lb_harness::Launch;
 use std::fs;
 use std::net::TcpListener;
@@ -66,37 +65,6 @@ fn check(site: &Nodes, arguments: &[&str], config: &str) -> String {
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(output.status.success(), "{text}");
     text
-}
-
-#[test]
-fn rules_that_write_to_a_list_get_a_warning_in_a_cluster() {
-    let site = Nodes::new();
-    let rules = [
-        "http-request add-acl(virt@list) %[src]",
-        "http-request del-acl(virt@list) %[src]",
-        "http-response set-map(virt@list) %[src] yes",
-        "http-after-response del-map(virt@list) %[src]",
-    ];
-    let alone = format!(
-        "{}{DEFAULTS}
-         listen site
-             bind {}
-             server s 127.0.0.1:1
-             {}\n",
-        site.global_section(0),
-        site.front,
-        rules.join("\n")
-    );
-    let clustered = format!("{alone}{} virtual-ip {} bind-only\n", site.cluster_section(0), site.front.ip());
-
-    for arguments in [&["-c", "-f"][..], &["lint"][..]] {
-        let output = check(&site, arguments, &clustered);
-        for rule in rules {
-            let (action, _) = rule.split_once('(').unwrap();
-            assert!(output.contains(&format!("'{action}' changes the list on one node only")), "{output}");
-        }
-        assert!(!check(&site, arguments, &alone).contains("one node only"));
-    }
 }
 
 #[test]

@@ -15,7 +15,7 @@ macro_rules! codes {
 }
 
 codes! { OF_NODE:
-    FRONTEND_STOPPED = "frontend-stopped": "Run 'enable frontend', or reload after 'shutdown frontend' or a pause.";
+    FRONTEND_STOPPED = "frontend-stopped": "Run 'enable frontend', or, outside a cluster, reload after 'shutdown frontend' or a pause.";
     FRONTEND_FULL = "frontend-full": "Raise the 'maxconn' of the frontend or its 'bind' line, or its 'rate-limit'. Shorter idle timeouts may help too.";
     PROCESS_FULL = "process-full": "Raise the global 'maxconn', or shorten the idle timeouts.";
     FRONTEND_ERRORS = "frontend-errors": "Read the termination codes in the log; a rule, a certificate or a missing backend causes these errors.";
