@@ -6,6 +6,7 @@ mod commands;
 mod linearizability;
 mod linearizability_checker;
 mod peers;
+mod plain_file;
 mod reload;
 mod repeated_commands;
 mod tables;

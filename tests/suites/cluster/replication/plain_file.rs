@@ -1,0 +1,151 @@
+//! A file with none of lb's options but the `cluster` section: whatever changes on one node is in force on the others,
+//! also after their restart.
+
+use crate::cluster::replication::trio::{Trio, socket_command};
+use crate::support::cluster::layout::{free_ports, members};
+use lb_harness::{DnsReply, NameServer, http_request, wait};
+use std::net::IpAddr;
+
+fn status(trio: &Trio, index: usize, target: &str) -> u16 {
+    http_request(trio.front(index), &format!("GET /b/{target}"), &[], "").unwrap().status
+}
+
+fn restart(trio: &mut Trio, index: usize) {
+    trio.kill(index);
+    trio.start_node(index);
+    trio.wait_until_ready(index);
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn what_rules_and_scripts_write_is_in_force_on_all_nodes() {
+    let directory = tempfile::tempdir().unwrap();
+    let script = directory.path().join("ban.lua");
+    let action = "core.register_action('ban', {'http-req'}, function(txn)
+        core.add_acl('virt@banned', txn.sf:query())
+        core.backends.b.servers.s2:set_weight('9')
+    end)";
+    std::fs::write(&script, action).unwrap();
+    let scripted = free_ports();
+    let lines = format!(
+        "
+            stick-table type string size 100 store gpt0
+            http-request track-sc0 query
+            http-request sc-set-gpt0(0) 1 if {{ path /b/table }}
+            http-request add-acl(virt@banned) %[query] if {{ path /b/list }}
+            http-request set-var(proc.banned) query if {{ path /b/variable }}
+            http-request deny if {{ sc_get_gpt0(0) eq 1 }}
+            http-request deny if {{ query -m str -f virt@banned }}
+            http-request deny if {{ query,strcmp(proc.banned) eq 0 }}
+            http-request return status 200
+        global
+            lua-load {}
+        frontend scripted
+            http-request lua.ban
+            default_backend b\n",
+        script.display()
+    );
+    let mut trio = Trio::start_with(|index| format!("{lines} bind {}\n", scripted[index]));
+    let assert_banned = |trio: &Trio, index: usize, clients: &[&str]| {
+        for client in clients {
+            wait::for_value(403, || status(trio, index, &format!("page?{client}")));
+        }
+        trio.wait_for_output(index, "get weight b/s2", "9 (initial 1)");
+    };
+
+    let clients = ["table", "variable", "script", "list"];
+    for client in clients {
+        let front = if client == "script" { scripted[0] } else { trio.front(0) };
+        assert_eq!(http_request(front, &format!("GET /b/{client}?{client}"), &[], "").unwrap().status, 403);
+    }
+    for index in members() {
+        assert_banned(&trio, index, &clients);
+        assert_eq!(status(&trio, index, "page?other"), 200);
+    }
+
+    // An operator's command overrides a rule's write, and no full sync brings that write back.
+    assert_eq!(trio.command(1, "del acl virt@banned list"), "\n");
+    trio.reload(0);
+    for index in [1, 0] {
+        restart(&mut trio, index);
+        assert_banned(&trio, index, &clients[..3]);
+    }
+    for index in members() {
+        wait::for_value(200, || status(&trio, index, "page?list"));
+    }
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn tls_to_a_server_and_shut_frontends_and_added_backends_are_shared() {
+    let lines = "
+            server secure 127.0.0.1:4 ssl verify none
+        defaults pattern
+            mode http\n";
+    let mut trio = Trio::start_with(|_| lines.to_owned());
+    for line in ["set server b/secure ssl off", "shutdown frontend other"] {
+        assert_eq!(trio.command(0, line).trim(), if line.contains("ssl") { "server ssl setting updated." } else { "" });
+    }
+    trio.command(0, "add backend extra from pattern");
+    let assert_changed = |trio: &Trio, index: usize| {
+        trio.wait_for_output(index, "show backend", "\nextra\n");
+        assert!(row(trio, index, "show stat", "other,FRONTEND,").contains(",STOP,"));
+        // The column `srv_use_ssl`.
+        assert_eq!(row(trio, index, "show servers state b", " secure ").split(' ').nth(20), Some("0"));
+    };
+
+    assert_changed(&trio, 1);
+    trio.reload(1);
+    assert_changed(&trio, 1);
+    restart(&mut trio, 1);
+    assert_changed(&trio, 1);
+
+    assert_eq!(trio.command(1, "enable frontend other"), "\n");
+    trio.command(1, "del backend extra");
+    wait::until("the deletion", || !trio.command(0, "show backend").contains("extra"));
+    assert!(row(&trio, 0, "show stat", "other,FRONTEND,").contains(",OPEN,"));
+}
+
+fn row(trio: &Trio, index: usize, command: &str, part: &str) -> String {
+    trio.command(index, command).lines().find(|line| line.contains(part)).unwrap().to_owned()
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_restarted_node_gives_each_dns_slot_the_same_machine() {
+    let dns = NameServer::start().unwrap();
+    let publish = |hosts: &[u8]| {
+        let addresses = hosts.iter().map(|host| IpAddr::from([127, 0, 1, *host]));
+        dns.a("app.test", DnsReply::Addresses(addresses.collect()));
+    };
+    publish(&[5, 6]);
+    let lines = format!(
+        "
+            server-template web 6 app.test:80 resolvers dns resolve-prefer ipv4 init-addr none
+        resolvers dns
+            nameserver local {}
+            timeout resolve 100ms\n",
+        dns.address()
+    );
+    let mut trio = Trio::start_with(|_| lines.clone());
+    let slots = |trio: &Trio, index: usize| -> Vec<String> {
+        let state = socket_command(&trio.socket(index), "@local show servers state b").unwrap();
+        let rows = state.lines().filter(|row| row.contains(" web"));
+        rows.map(|row| row.split(' ').nth(4).unwrap().to_owned()).collect()
+    };
+    let wait_for_slots = |trio: &Trio, count: usize| {
+        wait::for_some("the same slots on all nodes", || {
+            let first = slots(trio, 0);
+            let is_complete = first.iter().filter(|address| *address != "-").count() == count;
+            (is_complete && members().all(|index| slots(trio, index) == first)).then_some(first)
+        })
+    };
+
+    // The older machines keep the first slots, which a node that starts afresh would give to others.
+    wait_for_slots(&trio, 2);
+    publish(&[1, 2, 3, 4, 5, 6]);
+    let before = wait_for_slots(&trio, 6);
+    let follower = members().find(|index| *index != trio.leader()).unwrap();
+    restart(&mut trio, follower);
+    assert_eq!(wait_for_slots(&trio, 6), before);
+}
