@@ -23,7 +23,7 @@
 //! Replication:
 //!
 //! - Only `replication::commands::applier` applies changes, in log order. The exceptions are `@local` commands, Lua
-//!   scripts and certificates. Replaying the compacted journal has the same result as applying every change.
+//!   scripts, certificates and the commands of a node that serves without a quorum. Replaying the compacted journal has the same result as applying every change.
 //! - The changes of one request are one log entry (`Decision::Batch`), if its size and the members' versions allow.
 //!   Several entries of the journal can therefore have the same log index.
 //! - After a reload, a node applies only the stored changes whose setting was not inherited (`Change::is_inherited`).

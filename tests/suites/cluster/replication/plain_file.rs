@@ -84,7 +84,10 @@ fn tls_to_a_server_and_shut_frontends_and_added_backends_are_shared() {
             mode http\n";
     let mut trio = Trio::start_with(|_| lines.to_owned());
     for line in ["set server b/secure ssl off", "shutdown frontend other"] {
-        assert_eq!(trio.command(0, line).trim(), if line.contains("ssl") { "server ssl setting updated." } else { "" });
+        assert_eq!(
+            trio.command(0, line).trim(),
+            if line.contains("ssl") { "server ssl setting updated." } else { "" }
+        );
     }
     trio.command(0, "add backend extra from pattern");
     let assert_changed = |trio: &Trio, index: usize| {
