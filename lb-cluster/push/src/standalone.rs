@@ -33,6 +33,7 @@ use lb_proxy::change::{ActivePlan, Applied, Authority, Change, Requester};
 use lb_tls::FileCopy;
 use lb_wire::process::{self, Severity};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -68,6 +69,13 @@ impl Standalone {
         let this = Self::default();
         this.files.attach_writer(writer, is_writable);
         this
+    }
+
+    /// Applies the edits of TLS files that a worker without a cluster has `exported`, and returns those that `plan` keeps.
+    pub fn restore_tls_edits(exported: &[u8], plan: &lb_proxy::compile::Plan) -> Vec<FileCopy> {
+        let ExportedState { mut tls_edits, .. } = serde_json::from_slice(exported).unwrap_or_default();
+        tls_edits.restore(&Files::default(), plan, None);
+        tls_edits.in_force().cloned().collect()
     }
 
     /// Returns the runtime API commands for pushes, if those are enabled.
@@ -427,6 +435,15 @@ impl Authority for Standalone {
         for copy in copies {
             edits.record(&plan, copy);
         }
+    }
+
+    fn edited_tls_files(&self) -> BTreeSet<String> {
+        self.tls_edits
+            .lock()
+            .in_force()
+            .filter(|copy| !copy.equals_base())
+            .map(|copy| copy.name.clone())
+            .collect()
     }
 
     fn prepare(&self, plan: &lb_proxy::compile::Plan) {

@@ -1,6 +1,7 @@
 //! `lb ctl`: runs runtime API commands, with an exit code.
 
 mod payload;
+mod replay;
 mod tap;
 
 use super::client::{Target, execute, execute_raw};
@@ -9,19 +10,23 @@ use super::path_value;
 use crate::cli::Fallible;
 use crate::cli::message::{fail, note};
 use crate::sys::reason;
+use lb_engine::admin::FOR_PREFIX;
+pub(super) use lb_engine::admin::escape;
 use lexopt::prelude::*;
 use std::io::{self, IsTerminal};
 use tap::Output;
 
 const USAGE: &str = "\
-Usage: lb ctl [-f FILE]... [--socket PATH|IP:PORT] [--payload FILE] [--raw] [@all|@sum|@NODE] COMMAND...
+Usage: lb ctl [-f FILE]... [--socket PATH|IP:PORT] [--payload FILE] [--raw] [--for TIME] [@all|@sum|@NODE] COMMAND...
 
 Runs a runtime API command; 'lb ctl help' lists them. A single argument is sent as it is, and may have
 several commands separated by ';'. They stop at the first failure. Options may follow the command; words
-after '--' are never options.
+after '--' are never options. The command '-' runs each line of the standard input, such as the output of
+'lb ctl show changes', and reports the lines that fail.
     -f         the configuration that names the socket (default: $LB_CONFIG, or /etc/haproxy/haproxy.cfg)
     --payload  a file to send with the command, such as a certificate; '-' is the standard input
     --raw      for HAProxy and master sockets, which report no status: any response is a success
+    --for      undo 'add acl', 'add map', 'set map', or a server's state or weight after TIME, such as 1h
     @all       run the command on every node of the cluster; @NODE on one
     @sum       add up 'show stat' over the nodes
 
@@ -37,6 +42,7 @@ fn parse_and_send(words: &[String]) -> Fallible<u8> {
     let mut target = Target::default();
     let mut payload_file = None;
     let mut is_raw = false;
+    let mut lifetime = None;
     let mut words: Vec<String> = Vec::new();
     loop {
         // A command has flags of its own, such as `show events -w`, and negative numbers.
@@ -53,6 +59,7 @@ fn parse_and_send(words: &[String]) -> Fallible<u8> {
             Short('s') | Long("socket") => target.socket = Some(parser.value()?.string()?),
             Long("payload") => payload_file = Some(parser.value()?.string()?),
             Long("raw") => is_raw = true,
+            Long("for") => lifetime = Some(parser.value()?.string()?),
             Short('h') | Long("help") => {
                 crate::cli::message::show(USAGE);
                 return Ok(0);
@@ -65,12 +72,30 @@ fn parse_and_send(words: &[String]) -> Fallible<u8> {
     if words.is_empty() {
         return Err(wrong_usage("Expected a command; 'lb ctl help' lists them."));
     }
-    if words.iter().any(|word| word.trim().is_empty() || word.contains(['\n', '\r'])) {
+    if words == ["-"] {
+        if payload_file.is_some() || is_raw || lifetime.is_some() {
+            return Err(wrong_usage("'-' cannot be combined with --payload, --raw or --for."));
+        }
+        return replay::run(&target);
+    }
+    if words.iter().chain(&lifetime).any(|word| word.trim().is_empty() || word.contains(['\n', '\r'])) {
         return Err("An argument is empty or has a line break; send several lines with --payload.".into());
     }
-    let line = command_line(&words);
+    let mut line = command_line(&words);
     let payload = payload_file.map(|file| payload::read(&file, &line)).transpose()?;
+    if let Some(time) = lifetime {
+        line = with_lifetime(&line, &escape(&time));
+    }
     send(&target, line, payload, is_raw)
+}
+
+/// Inserts `--for TIME` into each command of `line`, after any prefix that selects nodes.
+fn with_lifetime(line: &str, time: &str) -> String {
+    let insert = |command: &str| match command.trim_start().split_once(' ') {
+        Some((nodes, rest)) if nodes.starts_with('@') => format!("{nodes} {FOR_PREFIX} {time} {rest}"),
+        _ => format!("{FOR_PREFIX} {time} {command}"),
+    };
+    lb_engine::admin::commands(line).into_iter().map(insert).collect::<Vec<_>>().join(";")
 }
 
 /// Joins the arguments into one line. A single argument is not escaped, and a prefix applies to each command in it.
@@ -137,22 +162,10 @@ fn continues_command(words: &[String], word: &str) -> bool {
         (["tap", ..], "-f") => command.contains(&"if"),
         // Keys, values and conditions can be any text. Elsewhere, a misspelt option must not go unnoticed.
         ([_, "acl" | "map" | "table" | "var", ..] | ["tap" | "echo", ..], _) if word.starts_with("--") => {
-            !["--", "--socket", "--payload", "--raw", "--help", "--dry-run"]
+            !["--", "--socket", "--payload", "--raw", "--for", "--help", "--dry-run"]
                 .contains(&word.split('=').next().unwrap_or(word))
         }
         _ if word.starts_with("--") => false,
         _ => !["-f", "-s", "-h"].contains(&word),
     }
-}
-
-/// Makes `word` a single argument of a command.
-pub(super) fn escape(word: &str) -> String {
-    let mut escaped = String::new();
-    for c in word.chars() {
-        if matches!(c, ' ' | '\t' | ';' | '\\' | '<') {
-            escaped.push('\\');
-        }
-        escaped.push(c);
-    }
-    escaped
 }

@@ -1,6 +1,7 @@
 //! Runtime API, statistics, metrics and logs.
 
 mod api;
+mod changes;
 mod controllers;
 mod counters;
 mod ctl;

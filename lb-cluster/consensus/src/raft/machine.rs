@@ -3,7 +3,7 @@
 
 use super::encoding::{decode, encode};
 use super::{Replica, Types};
-use crate::state::{LeaseTerm, Outcome, State, Verdicts};
+use crate::state::{FeatureLevel, LeaseTerm, NodeId, Outcome, State, Verdicts};
 #[cfg(test)]
 use crate::store::Contents;
 use crate::store::{Fact, Write, Writer};
@@ -105,6 +105,12 @@ impl Applied {
     /// Returns the index of the last applied entry, or 0 if there is none.
     pub(super) fn index(&self) -> u64 {
         self.last.as_ref().map_or(0, |last| last.index)
+    }
+
+    pub(super) fn member_below(&self, level: FeatureLevel) -> Option<String> {
+        let is_below =
+            |node: NodeId| self.state.fingerprints_of(node).is_some_and(|published| published.level < level);
+        self.membership.nodes().find(|(node, _)| is_below(**node)).map(|(_, member)| member.name.clone())
     }
 
     fn apply(&mut self, entry: &EntryOf<Types>) -> Outcome {

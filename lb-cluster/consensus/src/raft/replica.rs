@@ -2,7 +2,7 @@
 
 use super::encoding::decode;
 use super::machine::Applied;
-use crate::state::State;
+use crate::state::{FeatureLevel, State};
 use crate::store::{Contents, Fact};
 use parking_lot::{Mutex, MutexGuard};
 use std::io;
@@ -57,6 +57,11 @@ impl Replica {
     pub fn look<T>(&self, read: impl FnOnce(&State, u64) -> T) -> T {
         let applied = self.applied();
         read(&applied.state, applied.index())
+    }
+
+    /// Returns the name of a member that advertises a lower feature level than `level`, if there is one.
+    pub fn member_below(&self, level: FeatureLevel) -> Option<String> {
+        self.applied().member_below(level)
     }
 
     /// Subscribes to changes of the applied log index.

@@ -6,8 +6,8 @@
 //!
 //! To add a [`Decision`](super::Decision) variant, append it to the enum, and:
 //! - Raise `CURRENT`, at most once per release, by making it a new named level.
-//! - Propose the variant only while all members, including learners and witnesses, advertise at least that level. A
-//!   node that joins advertises none at first, so the proposer must be able to wait or to refuse.
+//! - Propose the variant only while no member, including learners and witnesses, advertises a lower level. A member
+//!   that has never run advertises none, and counts like a node that joins later.
 //! - Apply the variant regardless of the level, or replaying the log would give another result.
 //! - Keep the bytes of a snapshot unchanged until the first such entry is applied. Decoding rejects trailing bytes.
 //!
@@ -26,7 +26,9 @@ impl FeatureLevel {
     /// Edits of pattern lists may name an ACL by its `-u` ID.
     pub const V0_4: Self = Self(1);
     /// One log entry may hold a batch of changes.
-    pub(crate) const V0_6: Self = Self(2);
+    pub const V0_6: Self = Self(2);
+    /// A change may start or end a timer.
+    pub const V0_8: Self = Self(3);
     /// The level of this version.
-    pub const CURRENT: Self = Self::V0_6;
+    pub const CURRENT: Self = Self::V0_8;
 }

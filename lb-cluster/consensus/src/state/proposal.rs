@@ -121,6 +121,8 @@ pub fn describe(change: &Change) -> String {
         Change::AddBackend { backend, .. } => format!("backend {backend} is added"),
         Change::DeleteBackend { backend } => format!("backend {backend} is deleted"),
         Change::ClearCounters { .. } | Change::ClearServer { .. } => "counters are cleared".to_owned(),
+        Change::Timer(_) => "the change is temporary".to_owned(),
+        Change::Expiry(_) => "a temporary change ends".to_owned(),
         Change::Tls(_) => "certificates are changed".to_owned(),
         Change::Encryption { encrypted, .. } => {
             format!("traffic to {server} is {}", if *encrypted { "encrypted" } else { "in clear text" })

@@ -48,6 +48,28 @@ fn later_change_replaces_only_what_it_supersedes() {
 }
 
 #[test]
+fn only_a_timer_that_no_change_has_cancelled_expires() {
+    // The stored form of a timer that takes the weight of `b/s` from 6 back to 5, after the number of its variant.
+    let decode = |variant: u8| -> Change {
+        postcard::from_bytes(&[&[variant][..], b"\x00\x01b\x01s\x09\x00\x01\x00\x05\x00\x06"].concat())
+            .unwrap()
+    };
+    let timer = decode(24);
+    let expiry = decode(25);
+    let start = [weight("s", 6), timer.clone(), weight("other", 1)];
+    assert_eq!(journal(&start), start);
+    assert_eq!(journal(&[weight("s", 6), timer.clone(), expiry.clone(), weight("s", 5)]), [weight("s", 5)]);
+
+    let mut cancelled = Journal::default();
+    for (index, change) in (1..).zip([&timer, &weight("s", 6)]) {
+        assert_eq!(cancelled.record(index, &proposal(index, change)), Outcome::Done);
+    }
+    let outcome = cancelled.record_all(3, &[proposal(3, &expiry), proposal(3, &weight("s", 5))]);
+    assert!(matches!(outcome, Outcome::Refused(_)));
+    assert_eq!(cancelled.last_index(), 2);
+}
+
+#[test]
 fn disable_and_enable_leave_draining_as_it_was() {
     use ServerState::{Disabled, Drain, Enabled, Ready};
     let kept = journal(&[state("a", Drain), state("a", Disabled), state("a", Enabled)]);

@@ -86,6 +86,11 @@ impl TlsEdits {
         }
     }
 
+    /// Iterates over the edits that no version has ended.
+    pub(crate) fn in_force(&self) -> impl Iterator<Item = &FileCopy> {
+        self.0.iter().filter(|edit| edit.state != TlsCommandState::Ended).map(|edit| &edit.copy)
+    }
+
     /// Applies the surviving edits to a newly loaded `plan`. Of the others, keeps those that a rollback could
     /// reinstate. `load` is `None` for a plain reload.
     pub(crate) fn restore(&mut self, files: &Files, plan: &Plan, load: Option<&VersionLoad>) {

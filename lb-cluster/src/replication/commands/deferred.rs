@@ -43,6 +43,10 @@ impl CommandReplicator {
     /// Queues a change that is already in force in `plan`.
     pub(super) fn defer(&self, plan: &Plan, change: Change) {
         let (change, base) = self.stored_form(plan, change);
+        self.defer_with_base(change, base);
+    }
+
+    pub(super) fn defer_with_base(&self, change: Change, base: u64) {
         self.shared.deferred.send_modify(|queue| queue.push_back(DeferredChange { change, base }));
     }
 
@@ -59,6 +63,8 @@ impl CommandReplicator {
     pub(super) fn restore_deferred(&self, plan: &Plan) {
         let queue = self.shared.deferred.borrow().clone();
         for DeferredChange { change, base } in queue {
+            // The journal's replay has restored the timers that this change had cancelled.
+            change.cancel_timers(plan);
             if !change.is_inherited(plan) && !change.is_transient(plan) && change.matches_base(plan, base) {
                 // A change fails if the configuration no longer has its object.
                 let _ = change.settle(plan);
@@ -89,6 +95,10 @@ pub(super) async fn commit_deferred(node: &Node, shared: &SharedState) {
         }));
         let outcome = if !fits_in_entry(&decision) {
             Outcome::Refused("It is too large.".to_owned())
+        } else if let Err(reason) =
+            shared.check_feature_level(changes.iter().map(|deferred| &deferred.change))
+        {
+            Outcome::Refused(reason)
         } else if let Ok((_, outcome)) = node.commit(decision, now() + COMMIT_TIMEOUT).await {
             outcome
         } else {

@@ -24,6 +24,7 @@ mod differences;
 mod dispatcher;
 mod ended_keys;
 mod failure_log;
+mod feature_gate;
 mod list_history;
 mod list_loads;
 mod load_intent;
@@ -429,6 +430,7 @@ impl Authority for CommandReplicator {
         by: &Requester,
         deadline: Instant,
     ) -> Result<(), CommitError> {
+        self.shared.check_feature_level([&change]).map_err(CommitError::Refused)?;
         if self.serves_alone() {
             return active_plan.with(|plan| self.apply_and_defer(plan, change));
         }
@@ -445,6 +447,7 @@ impl Authority for CommandReplicator {
         by: &Requester,
         deadline: Instant,
     ) -> Result<Option<Applied>, CommitError> {
+        self.shared.check_feature_level(changes).map_err(CommitError::Refused)?;
         if self.serves_alone() {
             return Ok(None);
         }
@@ -503,6 +506,11 @@ impl Authority for CommandReplicator {
         if let Some(secrets) = self.replication.secrets() {
             secrets.publish(copies);
         }
+    }
+
+    fn edited_tls_files(&self) -> BTreeSet<String> {
+        let copies = self.replication.secrets().map(SecretReplicator::edited_files).unwrap_or_default();
+        copies.into_iter().filter(|copy| !copy.equals_base()).map(|copy| copy.name).collect()
     }
 
     /// Returns whether this node is the leader.

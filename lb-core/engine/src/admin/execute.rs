@@ -20,7 +20,7 @@ use super::confirm::{Route, Unconfirmed, confirm};
 use audit::{Origin, Record};
 use lb_proxy::change::{
     ActivePlan, Authority, COMMIT_TIMEOUT, Change, CommitError, PatternEdit, Requester, VERSION_CONFLICT,
-    find_list,
+    apply_with_timers, find_list,
 };
 use lb_proxy::model::plan::Plan;
 use lb_tls::Edit;
@@ -194,6 +194,13 @@ struct Batch<'a> {
 
 impl Batch<'_> {
     async fn apply_all(&mut self, changes: Vec<Change>) -> Result<(), AdminError> {
+        if !self.is_shared && changes.iter().any(Change::is_timer) {
+            // No other command may come between a change and its timer.
+            return self
+                .active_plan
+                .with(|plan| apply_with_timers(plan, &changes))
+                .map_err(AdminError::Invalid);
+        }
         if self.is_shared && needs_single_commit(&changes) {
             let commit = self.authority.commit_all(self.active_plan, &changes, self.actor.by, self.deadline);
             // `None` means that the cluster cannot commit several changes atomically, so they are committed one by one.

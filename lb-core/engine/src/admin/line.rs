@@ -56,6 +56,18 @@ pub fn words(command: &str) -> Vec<String> {
     words
 }
 
+/// Makes `word` a single argument of a command.
+pub fn escape(word: &str) -> String {
+    let mut escaped = String::new();
+    for c in word.chars() {
+        if matches!(c, ' ' | '\t' | ';' | '\\' | '<') {
+            escaped.push('\\');
+        }
+        escaped.push(c);
+    }
+    escaped
+}
+
 /// Splits `command <<EOF` into the command and `EOF`, the line that will end its payload. After a bare `<<`,
 /// an empty line ends the payload. Returns `None` if the line announces no payload.
 pub fn payload(line: &str) -> Option<(&str, &str)> {

@@ -12,9 +12,11 @@ mod execute;
 mod line;
 pub mod management;
 pub mod remote;
+mod render;
 mod session;
 mod suggest;
 pub mod tap;
+mod timers;
 
 pub use command::show::servers::ServerRecord;
 pub use command::wait::WaitError;
@@ -24,11 +26,13 @@ pub(crate) use execute::ApiAccessInputs;
 pub use execute::{Actor, AdminError, Role, TableValue, audit, execute, execute_on, set_table_entry};
 pub(crate) use line::matches_command;
 pub use line::words;
-pub use line::{commands, payload};
+pub use line::{commands, escape, payload};
 pub use session::REPORT_STATUS;
 pub use session::detached::Invocation;
 pub(crate) use session::{ClientInfo, End, resume};
 pub use suggest::UNKNOWN_COMMAND;
+pub use timers::FOR_PREFIX;
+pub(crate) use timers::expire_timers;
 
 use crate::extension::Extension;
 use crate::stats::Process;

@@ -29,7 +29,7 @@ use crate::listen::{self, ForwardedSession, Sockets};
 use crate::{admin, stats};
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::setting;
-use lb_proxy::base::timeline;
+use lb_proxy::base::{task, timeline};
 use lb_proxy::change::{ActivePlan, Authority};
 use lb_proxy::compile::{self, Plan};
 use lb_proxy::model::check::ProbePolicy;
@@ -181,7 +181,8 @@ impl Engine {
         shared.active_plan.with(compile::activate);
         // Start the management thread now. Later, there may be no memory for it just when the status must report that,
         // and the cluster thread would pass its priority on.
-        admin::management::runtime().map_err(io::Error::other)?;
+        let management = admin::management::runtime().map_err(io::Error::other)?;
+        management.spawn(task::boxed(admin::expire_timers(Arc::downgrade(&shared.admin))));
         if let Some(peers) = shared.admin.authority.peers() {
             peers.set_responder(admin::remote::responder(&shared.admin));
         }

@@ -254,6 +254,7 @@ pub(crate) fn plan() -> Arc<Plan> {
             ..model::Config::default()
         }),
         saved: Default::default(),
+        timers: Default::default(),
         pinned: Default::default(),
         referenced_backends: Default::default(),
         directory: Default::default(),

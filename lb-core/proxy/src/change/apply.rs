@@ -5,8 +5,9 @@ use super::{Applied, Change, PatternEdit, find, find_list};
 use crate::base::lease::FrontendState;
 use crate::base::pattern::Versions;
 use crate::compile;
+use crate::model::check::Probe;
 use crate::model::log::LEVEL_WARNING;
-use crate::model::plan::Plan;
+use crate::model::plan::{Plan, Timer};
 use crate::model::proxy::{Backend, Frontend};
 use crate::model::sample::VarKey;
 use crate::model::server::ServerSetting;
@@ -89,10 +90,7 @@ impl Change {
                 let server = find(plan, backend, server)?;
                 let probe = if *agent { &server.agent } else { &server.check };
                 if let Some(probe) = probe {
-                    let was_enabled = probe.enabled.swap(*enabled, Ordering::Relaxed);
-                    if *enabled && !was_enabled && !probe.last().report.status.is_result() {
-                        probe.request_first_check();
-                    }
+                    set_check_enabled(probe, *enabled);
                 }
             }
             Self::Frontend { frontend, entrance } => {
@@ -138,6 +136,11 @@ impl Change {
             Self::Encryption { backend, server, encrypted } => {
                 find(plan, backend, server)?.set_encrypted(*encrypted);
             }
+            Self::Timer(timer) => plan.timers.insert(Timer::clone(timer)),
+            Self::Expiry(timer) => plan.timers.remove(timer),
+        }
+        if !self.is_timer() {
+            self.cancel_timers(plan);
         }
         Ok(())
     }
@@ -176,6 +179,13 @@ impl PatternEdit {
 
 fn find_frontend<'a>(plan: &'a Plan, name: &str) -> Result<&'a Arc<Frontend>, &'static str> {
     plan.frontend_named(name).ok_or("No such frontend.")
+}
+
+fn set_check_enabled(probe: &Probe, is_enabled: bool) {
+    let was_enabled = probe.enabled.swap(is_enabled, Ordering::Relaxed);
+    if is_enabled && !was_enabled && !probe.last().report.status.is_result() {
+        probe.request_first_check();
+    }
 }
 
 /// Changes the host name that a server's `resolvers` section resolves.

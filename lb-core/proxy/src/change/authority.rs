@@ -13,6 +13,7 @@ use lb_wire::thread::Progress;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -101,6 +102,11 @@ pub trait Authority: Send + Sync {
     /// Submits TLS files for replication to the other cluster nodes, after runtime API commands have
     /// changed them on this node.
     fn spread(&self, _copies: Vec<FileCopy>) {}
+
+    /// Returns the names of the TLS files that runtime API commands have changed.
+    fn edited_tls_files(&self) -> BTreeSet<String> {
+        BTreeSet::new()
+    }
 
     /// Waits until the cluster node `name` has what this node has written to stick tables and TLS files so far. Never
     /// returns while that node is unreachable. Cancel safe.

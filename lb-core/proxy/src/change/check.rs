@@ -3,7 +3,7 @@
 //! `Change::admit` tests what the configuration forbids, such as enabling a check that does not exist.
 //! `Change::check` tests the current runtime state, such as whether a map has the key that is to be deleted.
 
-use super::{Applied, Change, PatternEdit, find, find_list};
+use super::{Applied, Change, PatternEdit, TIMER_CANCELLED, find, find_list};
 use crate::base::pattern::Versions;
 use crate::compile::{self, DeleteBlocker};
 use crate::model::plan::Plan;
@@ -91,6 +91,7 @@ impl Change {
                 let reference = find_list(plan, list)?;
                 edit.check(&reference.versions(), if reference.is_map() { "map" } else { "acl" })
             }
+            Self::Expiry(timer) if !plan.timers.contains(timer) => Err(TIMER_CANCELLED.to_owned()),
             _ => Ok(()),
         }
     }

@@ -81,6 +81,8 @@ impl Change {
             | Self::AddBackend { .. }
             | Self::DeleteBackend { .. }
             | Self::Tls(_)
+            | Self::Timer(_)
+            | Self::Expiry(_)
             | Self::ClearServer { .. }
             | Self::ClearCounters { .. } => 0,
         }

@@ -14,16 +14,19 @@ mod overrides;
 pub mod peers;
 mod replicated;
 mod setting;
+mod temporary;
 pub mod written;
 
 pub use authority::{ActivePlan, Applied, Authority, Local, Requester};
 pub use authority::{COMMIT_TIMEOUT, CommitError};
+pub use overrides::Override;
 pub use replicated::{added_servers, renumber_patterns, settle_patterns};
+pub use temporary::{CANNOT_BE_UNDONE, TIMER_CANCELLED, apply_with_timers};
 
 use crate::base::lease::FrontendState;
 use crate::base::pattern::Reference;
 use crate::base::sample::Sample;
-use crate::model::plan::Plan;
+use crate::model::plan::{Plan, Timer};
 use crate::model::proxy::Backend;
 use crate::model::server::{Server, ServerState};
 use serde::{Deserialize, Serialize};
@@ -224,6 +227,10 @@ pub enum Change {
         /// Whether connections to the server use TLS.
         encrypted: bool,
     },
+    /// Starts the timer that undoes the preceding change (`--for`).
+    Timer(Box<Timer>),
+    /// Ends a timer, and is refused if that was cancelled. The changes that follow restore the earlier value.
+    Expiry(Box<Timer>),
 }
 
 /// The value of a variable.

@@ -137,6 +137,10 @@ pub fn settle_patterns<'a>(
     list: &str,
     edits: impl IntoIterator<Item = &'a PatternEdit>,
 ) -> Vec<Applied> {
+    let edits: Vec<&PatternEdit> = edits.into_iter().collect();
+    for edit in &edits {
+        edit.cancel_timers(plan, list);
+    }
     let reference = match find_list(plan, list) {
         Ok(reference) => reference,
         Err(error) => return edits.into_iter().map(|_| Err(error.clone())).collect(),

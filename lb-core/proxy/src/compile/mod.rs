@@ -53,6 +53,7 @@ pub use http_client::connector as http_connector;
 pub use registry::succeed;
 pub(crate) use registry::{Snapshot, Tunable, repeat_server_changes};
 pub use registry::{activate, prepare, retire};
+pub(crate) use registry::{repeat_deletions_and_additions, starts_published};
 pub use sections::sections;
 pub use sections::tls_files;
 pub use supported::{Gap, Kind, Support, gaps, supports};
@@ -235,6 +236,7 @@ pub fn compile(
         config: Arc::clone(config),
         saved: Mutex::new(compiler.saved),
         inheritance: Mutex::default(),
+        timers: Default::default(),
         pinned: referenced_servers,
         referenced_backends,
         directory: compiler.directory,

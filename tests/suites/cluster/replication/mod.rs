@@ -10,4 +10,5 @@ mod plain_file;
 mod reload;
 mod repeated_commands;
 mod tables;
+mod timers;
 pub(crate) mod trio;

@@ -3,6 +3,7 @@
 
 use super::{Entry, Position};
 use lb_proxy::change::{Change, PatternEdit};
+use lb_proxy::model::plan::Target;
 use std::collections::BTreeMap;
 
 /// Object that a runtime API change affects. Compaction uses it to find the earlier changes that a new
@@ -20,6 +21,8 @@ pub(super) enum Subject {
     Backend(String),
     Variable(String),
     Process,
+    /// The timer that undoes a temporary change.
+    Timer(Target),
 }
 
 /// For each object that runtime changes affect, the positions of those changes, in ascending order.
@@ -41,6 +44,7 @@ fn subjects(change: &Change, version: u32) -> Vec<Subject> {
         | Change::AddBackend { backend, .. }
         | Change::DeleteBackend { backend } => Subject::Backend(backend.clone()),
         Change::Variable { name, .. } => Subject::Variable(name.clone()),
+        Change::Timer(timer) | Change::Expiry(timer) => Subject::Timer(timer.target().clone()),
         _ => Subject::Process,
     };
     vec![subject]
@@ -114,6 +118,16 @@ impl Index {
     /// Returns the positions of the entries that `change` could supersede, oldest first. If `change`
     /// edits a map or ACL, `version` is the version that it edits.
     pub(super) fn related(&self, change: &Change, version: u32) -> Vec<Position> {
+        let mut positions = self.for_same_object(change, version);
+        for targets in change.timer_scope() {
+            let (first, last) = targets.into_inner();
+            let timers = self.0.range(Subject::Timer(first)..=Subject::Timer(last));
+            positions.extend(timers.flat_map(|(_, positions)| positions));
+        }
+        sorted_unique(positions)
+    }
+
+    fn for_same_object(&self, change: &Change, version: u32) -> Vec<Position> {
         let Change::Patterns { list, edit } = change else {
             return match subjects(change, version).first() {
                 Some(subject) => self.get(subject).to_vec(),

@@ -18,7 +18,7 @@ mod stored;
 
 use super::{Outcome, Proposal, RequestId};
 use index::Index;
-use lb_proxy::change::{Change, PatternEdit};
+use lb_proxy::change::{Change, PatternEdit, TIMER_CANCELLED};
 use list::{ListVersions, VersionedEdit};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -175,6 +175,9 @@ impl Journal {
             // Tombstones are limited by their number, and do not count towards the size.
             self.size = self.size.saturating_sub(entry_size(change));
             self.add_tombstone(position.index, change);
+        } else if matches!(change, Change::Expiry(_)) {
+            // An expiry only removes its timer. The changes that follow it cancel the timer on each node.
+            self.size = self.size.saturating_sub(entry_size(change));
         } else {
             self.index.insert(position, &entry);
             self.entries.insert(position, entry);
@@ -214,6 +217,18 @@ impl Journal {
             Change::ClearCounters { .. } => Admission::Skip,
             Change::AddServer { words, .. } => self.admit_add_server(words, related),
             Change::AddBackend { .. } if self.addition_of_backend(related) == Some(change) => Admission::Skip,
+            // Only timers are related to an addition. Even a repeated one must cancel them on each node.
+            Change::Patterns { edit: PatternEdit::Add { .. }, .. } if !related.is_empty() => {
+                Admission::Record
+            }
+            Change::Expiry(timer) => {
+                let mut stored = related.iter().filter_map(|position| self.entries.get(position));
+                if stored.any(|entry| matches!(&entry.change, Change::Timer(started) if started == timer)) {
+                    Admission::Record
+                } else {
+                    Admission::Refuse(TIMER_CANCELLED.to_owned())
+                }
+            }
             Change::Patterns { list, edit } => self.admit_edit(list, edit, base),
             Change::Health { .. } if self.is_in_maintenance(related) => Admission::Skip,
             _ => Admission::Record,
@@ -230,7 +245,8 @@ impl Journal {
                 let older = VersionedEdit { edit: before, version: old.version };
                 return self.edit_compaction(position, newer, older, list);
             }
-            (Change::FrontendMaxconn { .. }, Change::FrontendMaxconn { .. })
+            (_, Change::Timer(_))
+            | (Change::FrontendMaxconn { .. }, Change::FrontendMaxconn { .. })
             | (Change::Frontend { .. }, Change::Frontend { .. })
             | (Change::Publish { .. }, Change::Publish { .. })
             | (Change::Variable { .. }, Change::Variable { .. })

@@ -272,6 +272,7 @@ pub(super) static COMMANDS: &[Command] = &[
     pattern::SHOW_ACL,
     show::threads::ACTIVITY,
     show::backend::BACKEND,
+    show::changes::CHANGES,
     show::cli::LEVEL,
     show::cli::SOCKETS,
     show::defaults::DEFAULT_SERVERS,

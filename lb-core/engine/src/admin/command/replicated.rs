@@ -23,6 +23,7 @@ const REPLICATED: &[&[&str]] = &[
     &["set", "weight"],
     &["show", "acl"],
     &["show", "backend"],
+    &["show", "changes"],
     &["show", "map"],
     &["show", "servers"],
     &["show", "stat"],
@@ -32,7 +33,8 @@ const REPLICATED: &[&[&str]] = &[
 
 /// Commands that append a warning line to their output when this node lags behind the cluster. The extra line
 /// is safe for these commands, because their output is read by people or by parsers that skip comments.
-const WARN_IF_STALE: &[&[&str]] = &[&["get"], &["show", "acl"], &["show", "backend"], &["show", "map"]];
+const WARN_IF_STALE: &[&[&str]] =
+    &[&["get"], &["show", "acl"], &["show", "backend"], &["show", "changes"], &["show", "map"]];
 
 /// Returns true if the command reads or modifies state that is replicated across the cluster, such as maps
 /// and server weights.

@@ -7,13 +7,13 @@ use super::{DENIED, MessageLevel, NEEDS_CLUSTER_WRITE, Session};
 use crate::admin::audit::Origin;
 use crate::admin::command::{self, Call, Command, Outcome};
 use crate::admin::execute::{Actor, AdminError, Role, execute_until};
-use crate::admin::suggest;
+use crate::admin::{suggest, timers};
 use crate::extension;
-use lb_proxy::change::COMMIT_TIMEOUT;
+use lb_proxy::change::{CANNOT_BE_UNDONE, COMMIT_TIMEOUT, Change};
 use lb_proxy::model::module::{CommandOutput, CommandSpec};
 use lb_wire::thread::Label;
 use std::io;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Execution parameters of one command.
@@ -25,6 +25,8 @@ struct ExecOptions<'a> {
     catch_up_error: Option<&'a str>,
     /// Deadline for committing the change.
     deadline: Instant,
+    /// Time after which the change is undone (`--for`).
+    lifetime: Option<Duration>,
 }
 
 /// Prefix that restricts a command to this node.
@@ -55,6 +57,14 @@ impl Session<'_> {
 
         let is_local = words.first().is_some_and(|word| word == LOCAL_PREFIX);
         let words = if is_local { words.get(1..).unwrap_or_default() } else { words };
+        let (lifetime, words) =
+            match timers::split_prefix(words, is_local && self.context.authority.is_shared()) {
+                Ok(parts) => parts,
+                Err(reason) => {
+                    self.message(MessageLevel::Error, reason, out);
+                    return Ok(false);
+                }
+            };
         let extension = &self.context.extension;
 
         // A built-in command takes precedence over a module's command of the same name, unless it is only a
@@ -106,7 +116,7 @@ impl Session<'_> {
             None
         };
 
-        let options = ExecOptions { shared, catch_up_error: catch_up_error.as_deref(), deadline };
+        let options = ExecOptions { shared, catch_up_error: catch_up_error.as_deref(), deadline, lifetime };
         let mut result = self.run_command(command, words, payload, options).await;
         for _ in 1..MAX_PREPARE_ATTEMPTS {
             if !matches!(result, Err(AdminError::VersionTaken)) {
@@ -200,6 +210,17 @@ impl Session<'_> {
             Outcome::ChangeWithOutput(change, output) => (vec![change], *output),
             Outcome::Changes(changes, text) => (changes, Outcome::Info(text)),
             outcome => return Ok(outcome),
+        };
+
+        let changes = match options.lifetime {
+            Some(lifetime) => {
+                let Ok([change]) = <[Change; 1]>::try_from(changes) else {
+                    return Ok(Outcome::Error(CANNOT_BE_UNDONE.into()));
+                };
+                let result = self.context.active_plan.with(|plan| change.with_lifetime(plan, lifetime));
+                result.map_err(AdminError::Invalid)?
+            }
+            None => changes,
         };
 
         let renamed = command::rename::RenamedStatistics::capture(&plan, &changes);

@@ -177,6 +177,13 @@ impl Versions {
         self.entry(self.nth(key, 0)?)
     }
 
+    /// Returns the values of the entries of the current version that have the key.
+    pub(crate) fn values_of(&self, key: &str) -> Vec<Option<String>> {
+        let Some(entries) = self.current_entries() else { return Vec::new() };
+        let found = entries.ids(key).filter_map(|id| entries.get(id));
+        found.map(|entry| entry.value.as_deref().map(str::to_owned)).collect()
+    }
+
     fn current_entries(&self) -> Option<&Entries> {
         self.entries.get(&self.current).map(Box::as_ref)
     }

@@ -31,9 +31,14 @@ pub(crate) fn repeat_server_changes(plan: &Plan) {
     // A cluster replays its stored commands instead.
     let is_replayed = plan.config.cluster.is_some() && !plan.config.is_refresh;
     if keeps_changes(&plan.config) && !is_replayed {
-        repeat_deletions(plan);
-        repeat_additions(plan);
+        repeat_deletions_and_additions(plan);
     }
+}
+
+/// Like [`repeat_server_changes`], also in a cluster.
+pub(crate) fn repeat_deletions_and_additions(plan: &Plan) {
+    repeat_deletions(plan);
+    repeat_additions(plan);
 }
 
 fn repeat_deletions(plan: &Plan) {

@@ -14,7 +14,8 @@ mod succession;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use membership::repeat_server_changes;
+pub(crate) use membership::{repeat_deletions_and_additions, repeat_server_changes};
+pub(crate) use snapshot::starts_published;
 pub(crate) use snapshot::{Snapshot, Tunable};
 pub use succession::{activate, prepare, retire, succeed};
 pub(super) use succession::{configure_backend, initialise};

@@ -7,7 +7,7 @@
 
 use super::membership::deleted_servers;
 use crate::base::lease::FrontendState;
-use crate::model::plan::{Plan, Setting, keeps_changes};
+use crate::model::plan::{Plan, Setting, Timer, keeps_changes};
 use crate::model::proxy::{Backend, Frontend, Totals};
 use crate::model::server::cookie::DynamicCookie;
 use crate::model::server::{InheritOptions, Server, ServerRecord};
@@ -29,6 +29,7 @@ pub(crate) struct Snapshot {
     tls_rate: Tunable<u32>,
     frontends: HashMap<String, FrontendRecord>,
     backends: HashMap<String, BackendRecord>,
+    timers: Vec<Timer>,
 }
 
 /// A setting that the runtime API can override.
@@ -90,6 +91,7 @@ impl Snapshot {
                 .iter()
                 .map(|backend| (backend.name.clone(), BackendRecord::capture(plan, backend, &includes)))
                 .collect(),
+            timers: plan.timers.select(|_| true),
         }
     }
 
@@ -130,6 +132,12 @@ impl Snapshot {
             (self.tls_rate, &plan.tls_rate, None),
         ] {
             limit.set_max(record.resolve(limit.configured(), plan, setting));
+        }
+
+        if keeps_changes(&plan.config) {
+            for timer in self.timers {
+                plan.timers.insert(timer);
+            }
         }
 
         for frontend in &plan.frontends {
@@ -247,7 +255,7 @@ impl BackendRecord {
 }
 
 /// Returns whether a backend is published initially. One from `add backend`, which has its own `section`, never is.
-fn starts_published(backend: &Backend) -> bool {
+pub(crate) fn starts_published(backend: &Backend) -> bool {
     backend.section.is_none() && !backend.extras.as_ref().is_some_and(|extras| extras.starts_unpublished)
 }
 

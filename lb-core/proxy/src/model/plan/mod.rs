@@ -15,6 +15,7 @@ mod memo;
 mod revision;
 mod routes;
 mod saved;
+mod timers;
 mod variables;
 
 pub(crate) use address::{literal_address, server_address};
@@ -33,6 +34,7 @@ pub use routes::{Routes, can_select, connects};
 pub use saved::Saved;
 pub(crate) use saved::States;
 pub(crate) use saved::{Overrides, mark};
+pub use timers::{Target, TargetValue, Timer, Timers};
 pub use variables::Variables;
 
 use crate::base::http::case::Cases;
@@ -145,6 +147,8 @@ thread_safe!(
         pub inputs: Inputs,
         /// What the plan has inherited at a reload.
         pub inheritance: Mutex<Inheritance>,
+        /// The timers of the temporary changes.
+        pub timers: Timers,
         /// UIDs of servers that the configuration references, which therefore cannot be deleted.
         pub pinned: HashSet<usize>,
         /// Names of backends that the configuration references, which therefore cannot be deleted.

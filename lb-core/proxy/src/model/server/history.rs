@@ -101,6 +101,11 @@ impl History {
         self.inherited.store(u8::MAX, Relaxed);
     }
 
+    /// Returns whether the value of `setting` comes from an agent or from `add server`.
+    pub(crate) fn is_derived(&self, setting: ServerSetting) -> bool {
+        self.derived.load(Relaxed) & setting.bit() != 0
+    }
+
     /// Records whether the value of `setting` comes from an agent or from `add server`. A reload that removes that
     /// source discards the value.
     pub(super) fn set_derived(&self, setting: ServerSetting, is_derived: bool) {

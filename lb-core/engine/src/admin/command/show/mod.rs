@@ -2,6 +2,7 @@
 
 pub(super) mod backend;
 pub(super) mod certificate;
+pub(super) mod changes;
 pub(super) mod cli;
 pub(super) mod defaults;
 pub(super) mod dev;

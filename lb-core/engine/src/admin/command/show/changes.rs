@@ -1,0 +1,37 @@
+//! `show changes`: the runtime changes, as commands.
+
+use super::{Call, Command, Outcome};
+use crate::admin::{management, render};
+use lb_proxy::change::Override;
+use lb_proxy::model::service::pieces_of;
+use std::sync::Arc;
+
+/// The output has cookie keys, variables, and the lists that guard the HTTP API, so it needs `level admin`.
+pub(in crate::admin::command) const CHANGES: Command = Command::admin(
+    &["show", "changes"],
+    "show changes",
+    "print the runtime changes as commands that can be replayed",
+    show,
+);
+
+fn show(call: &Call<'_>) -> Outcome {
+    if !call.args.is_empty() {
+        return Outcome::Error("'show changes' accepts no argument.".into());
+    }
+    let active_plan = Arc::clone(&call.context.active_plan);
+    let tls_files = call.context.authority.edited_tls_files();
+    // Comparing a large list with its file would stall a traffic thread.
+    let derived =
+        management::run(async move { active_plan.with(|plan| (active_plan.plan(), plan.overrides())) });
+
+    Outcome::DeferredChunks(Box::pin(async move {
+        let (plan, mut overrides) = derived.await?;
+        for name in tls_files {
+            overrides.push(Override::Unreplayable(format!("the changes to the TLS file {name}")));
+        }
+        Ok(pieces_of(overrides.into_iter(), move |item, out| {
+            out.push_str(&render::line(&plan, &item));
+            out.push('\n');
+        }))
+    }))
+}
