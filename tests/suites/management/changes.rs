@@ -167,3 +167,30 @@ fn a_timer_restores_the_earlier_value_unless_it_is_cancelled() {
         ["--for T add acl banned.lst /long", "add acl banned.lst /again", "set server web/a weight 5"];
     assert_eq!(lines, expected);
 }
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_running_lb_gives_its_changes_to_its_new_cluster() {
+    let machine = start();
+    machine.run(
+        "for first in 1 2 3 4 5 6 7 8; do seq ${first}0000000 ${first}0001200 | lb ctl --payload - add acl banned.lst; done
+         lb ctl 'set weight web/a 5; del acl banned.lst /old; disable server web/gone; del server web/gone'
+         lb ctl 'add server web/new 127.0.0.1:6; enable server web/new'
+         lb ctl --for 1h set server web/a state drain",
+    );
+    let expected = changes(&machine);
+
+    machine.init("--vip 127.0.0.9");
+    // A command is committed after the changes that the node has brought along.
+    machine.wait_for("lb ctl set weight web/a 5", 0, "");
+    assert_eq!(changes(&machine), expected);
+
+    restart(&machine);
+    machine.wait_for("lb ctl set weight web/a 5", 0, "");
+    assert_eq!(changes(&machine), expected);
+
+    // The file overrides the deletion, as it does any stored command.
+    machine.run("sed -i 's/127.0.0.1:4/127.0.0.1:44/' haproxy.cfg");
+    restart(&machine);
+    machine.wait_for("lb ctl set weight web/gone 2", 0, "");
+}

@@ -200,7 +200,7 @@ impl CommandReplicator {
     }
 
     /// Returns a replicator that can only commit changes.
-    fn commit_handle(&self) -> Self {
+    pub(super) fn commit_handle(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
             requests: self.requests.clone(),

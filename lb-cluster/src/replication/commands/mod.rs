@@ -16,6 +16,7 @@
 //! matches, so that an edit of the configuration wins. ACL and map files have further rules, which are in
 //! `list_history`.
 
+mod adoption;
 mod applier;
 mod batch;
 mod config_drift;
@@ -551,6 +552,10 @@ impl Authority for CommandReplicator {
             writes.import(inherited.writes);
         }
         active_plan.with(|plan| self.restore_runtime_state(plan, load_reason.unwrap_or(LoadReason::Start)));
+        // Only a cluster node exports its ID.
+        if inherited.node.is_none() && !exported.is_empty() {
+            active_plan.with(|plan| self.adopt_changes(plan, &exported));
+        }
         self.replication.attach_engine(active_plan);
 
         let (stop_tx, stop_rx) = oneshot::channel();
