@@ -37,6 +37,9 @@ impl Differences {
     pub(super) fn load(&mut self, plan: &Plan) {
         self.sections = sections(plan);
         self.local.retain(|_, local| local.change.is_inherited(plan));
+        for local in self.local.values() {
+            mark_frontend(plan, &local.change);
+        }
         self.is_changed = true;
     }
 
@@ -59,6 +62,7 @@ impl Differences {
     pub(super) fn apply(&mut self, plan: &Plan, change: &Change) -> Applied {
         let before = change.setting(plan);
         change.apply(plan)?;
+        mark_frontend(plan, change);
         let Some((name, before)) = before else { return Ok(()) };
         let Some((_, current)) = change.setting(plan) else { return Ok(()) };
 
@@ -103,6 +107,15 @@ impl Differences {
         let local =
             self.local.iter().map(|(name, local)| (format!("@local {name}"), local.current.unwrap_or(0)));
         Some(self.sections.iter().cloned().chain(local).collect())
+    }
+}
+
+/// Lets a frontend that only this node has disabled count against the node's health.
+fn mark_frontend(plan: &Plan, change: &Change) {
+    if let Change::Frontend { frontend, .. } = change
+        && let Some(frontend) = plan.frontend_named(frontend)
+    {
+        frontend.gate.mark_local();
     }
 }
 

@@ -124,11 +124,9 @@ impl ListenerProber {
             }
 
             if let Err(failure) = self.test().await {
-                // `disable frontend` applies to all nodes. If they withdrew an anycast address for it, the other
-                // frontends on that address would become unreachable.
-                let is_disabled = self.is_disabled();
-                let affected = self.permits.iter().filter(|lease| !(is_disabled && lease.is_anycast()));
-                _failure_guards = affected
+                _failure_guards = self
+                    .permits
+                    .iter()
                     .flat_map(|lease| std::iter::repeat_n(lease, failure.count()))
                     .map(ListenLease::report_failure)
                     .collect();
@@ -200,7 +198,8 @@ impl ListenerProber {
             return phase != Phase::Paused;
         }
         if self.is_disabled() {
-            return false;
+            // No other node would serve a frontend that is disabled on all of them.
+            return self.with_frontend(|frontend| !frontend.gate.is_local()).unwrap_or(true);
         }
         if hold::is_active() {
             // A probe would wait in the accept queue, and delay the test of the backends.
@@ -337,6 +336,8 @@ mod tests {
         assert!(!prober.is_serving_clients().await);
         plan.frontends[0].gate.set(lb_proxy::base::lease::FrontendState::Paused);
         plan.permit.withdraw();
+        assert!(prober.is_serving_clients().await, "the frontend is paused on all nodes");
+        plan.frontends[0].gate.mark_local();
         assert!(!prober.is_serving_clients().await, "a paused frontend would not serve the VIP");
     }
 

@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::task::Waker;
 
 /// Whether a frontend accepts new connections.
@@ -24,6 +24,8 @@ pub enum FrontendState {
 #[derive(Debug, Default)]
 pub struct Gate {
     state: AtomicU8,
+    /// Whether the state was set on this node of a cluster only.
+    is_local: AtomicBool,
     /// The tasks that accept the frontend's connections, on all threads.
     watchers: Mutex<Vec<Arc<Waker>>>,
 }
@@ -45,9 +47,19 @@ impl Gate {
     /// Sets the frontend's state, and wakes its accept loops.
     pub fn set(&self, state: FrontendState) {
         self.state.store(state as u8, Ordering::Relaxed);
+        self.is_local.store(false, Ordering::Relaxed);
         for waker in self.watchers.lock().iter() {
             waker.wake_by_ref();
         }
+    }
+
+    /// Records that the other nodes of a cluster do not share the current state.
+    pub fn mark_local(&self) {
+        self.is_local.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_local(&self) -> bool {
+        self.is_local.load(Ordering::Relaxed)
     }
 
     /// Returns true if the frontend accepts connections.
