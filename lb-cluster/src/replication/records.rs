@@ -82,7 +82,7 @@ struct Inner {
     has_synced: AtomicBool,
     /// Current peers with which this node has completed a sync since its start.
     synced_peers: Mutex<BTreeSet<NodeId>>,
-    /// The digest of each peer's records in its last response.
+    /// The digest of each peer's records, if it has responded to the last request.
     peer_digests: watch::Sender<BTreeMap<NodeId, u64>>,
 }
 
@@ -243,6 +243,12 @@ impl SecretReplicator {
         self.0.synced_peers.lock().contains(&peer)
             && !self.0.broadcasts.is_catching_up()
             && self.0.processed.load(Ordering::Acquire) >= self.0.queued.load(Ordering::Acquire)
+    }
+
+    /// Returns whether a peer that responds has yet to complete its first sync with this node.
+    pub(super) fn is_receiving_sync(&self) -> bool {
+        let synced = self.0.synced_peers.lock();
+        self.0.peer_digests.borrow().keys().any(|peer| !synced.contains(peer))
     }
 
     /// Waits until `peer` has the same records as this node. Cancel safe.
@@ -459,6 +465,7 @@ async fn sync_peer(mut line: Line, replicator: SecretReplicator) {
             }
             Err(error) => {
                 tracing::debug!("cluster: {error}");
+                replicator.0.peer_digests.send_modify(|digests| _ = digests.remove(&line.to()));
                 last_response = None;
                 // The peer may be back by the time that a record is written.
                 if let Ok(Ok(())) = timeout(PEER_POLL_INTERVAL, written.changed()).await {

@@ -334,7 +334,7 @@ impl Driver {
     fn lacks_tables(&self) -> bool {
         let replication =
             self.config.parent.as_ref().map_or(&self.config.replication, |parent| &parent.replication);
-        self.is_catching_up() && replication.is_receiving_sync()
+        self.is_catching_up() && replication.lacks_data()
     }
 
     /// Returns whether this node would take over with a backend that its own checks have yet to reach. That lowers its

@@ -134,9 +134,15 @@ impl TableReplicator {
             && peers.all(|peer| inner.secrets.is_synced_with(peer) && inner.peers.lock().has_synced(peer))
     }
 
-    /// Returns whether a peer is sending stick tables that this node does not have completely yet.
+    /// Returns whether a peer that is in contact has yet to send all its stick tables, records and certificates.
     pub(crate) fn is_receiving_sync(&self) -> bool {
-        self.inner.as_ref().is_some_and(|inner| inner.peers.lock().is_receiving_sync())
+        let Some(inner) = &self.inner else { return false };
+        inner.secrets.is_receiving_sync() || inner.peers.lock().is_receiving_sync()
+    }
+
+    /// Returns whether a peer is known to have stick table entries or records that have yet to arrive.
+    pub(crate) fn lacks_data(&self) -> bool {
+        self.inner.as_ref().is_some_and(|inner| inner.peers.lock().lacks_data())
     }
 
     /// Connects the replication of stick tables, secrets and configuration files to the local proxy. Called

@@ -169,7 +169,16 @@ impl Peers {
 
     /// Returns whether a peer that is in contact has yet to complete its full sync.
     pub(super) fn is_receiving_sync(&self) -> bool {
-        self.states.values().any(|state| state.last_received.is_some() && state.synced_generation == 0)
+        self.unsynced().next().is_some()
+    }
+
+    /// Returns whether such a peer is known to have data. The full sync of one without any is a single request.
+    pub(super) fn lacks_data(&self) -> bool {
+        self.unsynced().any(|state| state.sync_generation != 0)
+    }
+
+    fn unsynced(&self) -> impl Iterator<Item = &PeerState> {
+        self.states.values().filter(|state| state.last_received.is_some() && state.synced_generation == 0)
     }
 
     pub(super) fn progress_for(&self, peer: NodeId) -> Progress {
@@ -272,7 +281,7 @@ mod tests {
             peers.start_request(PEER, 7, seconds, now);
             peers.finish_request(PEER, Some((seconds == 0, false)), 1);
             peers.expire(|_| true, now);
-            assert!(peers.is_receiving_sync());
+            assert!(peers.is_receiving_sync() && peers.lacks_data());
         }
         peers.expire(|_| true, start + Duration::from_secs(70));
         assert!(!peers.is_receiving_sync());
