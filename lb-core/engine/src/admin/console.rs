@@ -6,6 +6,7 @@ use lb_proxy::change::{Applied, Change};
 use lb_proxy::compile::Plan;
 use lb_proxy::model::module::scripted::{Console, Fields, Subject};
 use lb_proxy::model::server::Server;
+use lb_proxy::model::written::Cause;
 use std::sync::{Arc, Weak};
 
 /// The reference is weak because the configuration that holds the scripts belongs to the context.
@@ -14,11 +15,18 @@ pub(crate) struct ProcessConsole(pub(crate) Weak<Context>);
 impl Console for ProcessConsole {
     fn apply(&self, generation: u64, change: &dyn std::any::Any) -> Applied {
         let change: &Change = change.downcast_ref().ok_or("not a change")?;
-        self.0.upgrade().ok_or("The process is stopping.")?.active_plan.with(|plan| {
+        let context = self.0.upgrade().ok_or("The process is stopping.")?;
+        context.active_plan.with(|plan| {
             if plan.generation != generation {
                 return Err("A reload has replaced this script's configuration.".into());
             }
-            change.apply(plan)
+            change.apply(plan)?;
+            if let Change::Tls(edit) = change
+                && Cause::Task.is_shared()
+            {
+                context.authority.spread(plan.store.copies(edit));
+            }
+            Ok(())
         })
     }
 
