@@ -102,6 +102,7 @@ fn replaying_the_changes_reproduces_the_state() {
     for line in ["set server web/a weight 5\n", "--for T set server web/a weight 6\n", "top\\ secret\n"] {
         assert!(expected_changes.contains(line), "{expected_changes}");
     }
+    assert!(expected_changes.contains("proc.text bin(612c62202863293be9)"), "{expected_changes}");
     assert!(!expected_changes.contains("proc.same"), "{expected_changes}");
     machine.run("lb ctl show changes > backup");
 

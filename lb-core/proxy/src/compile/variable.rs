@@ -5,7 +5,7 @@ use super::supported;
 use crate::base::sample::Sample;
 use crate::model::plan::{Plan, Variables};
 use crate::model::sample::VarKey;
-use haproxy_cfg_parser::{Severity, Source, SystemWorld, parse};
+use haproxy_cfg_parser::{Severity, Source, SystemWorld, parse, raw};
 
 /// Evaluates the arguments after `set var <name>` as an expression, or as a log format after `fmt`.
 /// Returns `None` if the result has no value.
@@ -27,7 +27,7 @@ pub fn evaluate(plan: &Plan, name: &str, words: &[String]) -> Result<Option<Samp
     let words: Vec<String> =
         std::iter::once(name).chain(words.iter().map(String::as_str)).map(quoted).collect();
     let text = format!("global\n {keyword} {}\n", words.join(" "));
-    let (mut config, parsed) = parse(&[Source::new("CLI", text)], &SystemWorld::default());
+    let (mut config, parsed) = parse(&[Source::new("CLI", raw::bytes(&text))], &SystemWorld::default());
     config.environment.clone_from(&plan.config.environment);
     let (variables, compiled) = Variables::compile(&config, &SystemWorld::default());
 
