@@ -139,7 +139,9 @@ impl Target {
         socket.set_read_timeout(Some(timeout)).map_err(no_answer)?;
 
         let mut output = Vec::new();
-        let status = execute(&socket, line, payload, &mut output).map_err(no_answer)?;
+        // A master socket, named by mistake, would otherwise wait for more commands until the timeout.
+        let sent = send(&socket, line, payload).and_then(|()| socket.shutdown(std::net::Shutdown::Write));
+        let status = receive(&socket, sent, &mut output).map_err(no_answer)?;
         status.map_err(QueryError::from_refusal)?;
         Ok(String::from_utf8_lossy(&output).into_owned())
     }
@@ -275,19 +277,26 @@ fn without_empty_lines(text: &str) -> String {
 
 /// Sends a line and copies its output as it arrives. The inner error is the message of the command that failed.
 pub(super) fn execute(
-    mut socket: &Socket,
+    socket: &Socket,
     line: &str,
     payload: Option<&str>,
     output: &mut impl Write,
 ) -> io::Result<Result<(), String>> {
+    receive(socket, send(socket, line, payload), output)
+}
+
+fn send(mut socket: &Socket, line: &str, payload: Option<&str>) -> io::Result<()> {
     let line = format!("{REPORT_STATUS};{line}");
     let request = match payload {
         Some(text) => with_payload(&line, text),
         None => format!("{line}\n"),
     };
-    // lb may refuse a long request before it has received all of it.
-    let sent = socket.write_all(&raw::bytes(&request));
+    socket.write_all(&raw::bytes(&request))
+}
 
+/// Reads the response to a request, even if it was not `sent`, because lb may refuse a long request before it has
+/// received all of it.
+fn receive(mut socket: &Socket, sent: io::Result<()>, output: &mut impl Write) -> io::Result<Result<(), String>> {
     // The output ends at a NUL byte. After a failure, the message and a second NUL follow. `status` collects
     // everything from the first NUL on.
     let mut buffer = vec![0; 64 << 10];

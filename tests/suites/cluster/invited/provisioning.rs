@@ -151,6 +151,7 @@ fn a_listed_node_refuses_a_reload_without_its_section() {
     node.configure(&proxy);
     reload(&node, "this node is a member");
     node.expect("lb ctl show cluster", 0, "lb3");
+    node.expect("lb cluster step-down --socket master.sock", 1, "this is no stats socket of lb");
 }
 
 #[test]
