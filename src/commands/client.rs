@@ -296,7 +296,11 @@ fn send(mut socket: &Socket, line: &str, payload: Option<&str>) -> io::Result<()
 
 /// Reads the response to a request, even if it was not `sent`, because lb may refuse a long request before it has
 /// received all of it.
-fn receive(mut socket: &Socket, sent: io::Result<()>, output: &mut impl Write) -> io::Result<Result<(), String>> {
+fn receive(
+    mut socket: &Socket,
+    sent: io::Result<()>,
+    output: &mut impl Write,
+) -> io::Result<Result<(), String>> {
     // The output ends at a NUL byte. After a failure, the message and a second NUL follow. `status` collects
     // everything from the first NUL on.
     let mut buffer = vec![0; 64 << 10];
