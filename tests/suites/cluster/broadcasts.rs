@@ -61,8 +61,7 @@ fn purge_without(site: &Nodes, origin: usize, paused: usize) {
     // Requests on established connections would wait in the paused node's socket buffers. After this command
     // has timed out, so have those.
     site.command(origin, "purge cache pages url /other");
-    let reply = site.command(origin, PURGE);
-    assert!(reply.contains(&format!("not confirmed by {} (", Nodes::name(paused))), "{reply}");
+    site.command(origin, PURGE);
 }
 
 #[test]

@@ -39,12 +39,12 @@ pub(super) enum SessionRequest {
     },
     /// Obtains the leader's read index.
     ReadIndex { deadline: Instant, answer: oneshot::Sender<Result<u64, String>> },
-    /// Runs a runtime API command on all other nodes. `answer` receives the nodes that did not confirm it.
+    /// Runs a runtime API command on all other nodes. `answer` receives each node that did not confirm it, and why.
     Broadcast {
         broadcasts: Broadcasts,
         words: Vec<String>,
         deadline: Instant,
-        answer: oneshot::Sender<Vec<String>>,
+        answer: oneshot::Sender<Vec<(String, String)>>,
     },
 }
 

@@ -475,7 +475,15 @@ impl Authority for CommandReplicator {
         let broadcasts = self.broadcasts();
         let failed =
             self.request(|answer| SessionRequest::Broadcast { broadcasts, words, deadline, answer }).await;
-        let reason = match failed.map_err(Undecided::reason) {
+        // A node that is down obtains the command, or empties its caches, before it serves again.
+        let nodes = self.peers.as_ref().map(|peers| peers.nodes()).unwrap_or_default();
+        let is_down = |name: &str| nodes.iter().any(|node| node.name == name && !node.may_serve);
+        let describe = |failures: Vec<(String, String)>| -> Vec<String> {
+            let failures = failures.into_iter().filter(|(name, _)| !is_down(name));
+            failures.map(|(name, reason)| format!("{name} ({})", reason.trim_end_matches('.'))).collect()
+        };
+
+        let reason = match failed.map(describe).map_err(Undecided::reason) {
             Ok(nodes) if nodes.is_empty() => return Ok(()),
             Ok(nodes) => format!(
                 "not confirmed by {}. This node passes the command on when an unreachable node returns",

@@ -767,9 +767,12 @@ fn purge_reaches_all_nodes_and_names_those_it_misses() {
     trio.command(0, "@local purge cache c prefix /");
     assert_eq!(fetch(), ["7", "5", "6"]);
 
+    // A node that is down serves nothing. Without a quorum, this node cannot tell that from a partition.
+    let purge = |trio: &Trio| trio.command(0, "purge cache c prefix /");
     trio.kill(2);
-    let response = trio.command(0, "purge cache c prefix /");
-    assert!(response.contains("not confirmed by") && response.contains(&Trio::name(2)), "{response}");
+    wait::until("a purge without an error", || !purge(&trio).contains("not confirmed"));
+    trio.kill(1);
+    wait::until("an error that names the node", || purge(&trio).contains(&format!("{} (", Trio::name(2))));
 }
 
 #[test]

@@ -40,7 +40,12 @@ enum DeliveryError {
 impl Broadcasts {
     /// Runs a command on the other nodes, after it has run on this one. Returns the name of each node that has not
     /// confirmed it by `deadline`, with the reason.
-    pub(crate) async fn send(&self, node: &Node, words: &[String], deadline: Instant) -> Vec<String> {
+    pub(crate) async fn send(
+        &self,
+        node: &Node,
+        words: &[String],
+        deadline: Instant,
+    ) -> Vec<(String, String)> {
         let id = self.append(words);
         let status = node.status();
         let seats = status.seats.iter().filter(|seat| seat.node != status.node && !seat.member.witness);
@@ -57,7 +62,7 @@ impl Broadcasts {
                         .map_err(DeliveryError::Failed),
                 };
                 let reason = result.err()?.to_string();
-                Some(format!("{name} ({})", reason.trim_end_matches('.')))
+                Some((name, reason))
             }
         });
         let calls: Vec<_> = calls.collect();
