@@ -455,7 +455,7 @@ impl PushHandler for ConfigWriter {
 
         let mut names = self.used_files();
         for (name, _) in &self.running_sources {
-            if let Ok(path) = std::path::absolute(name)
+            if let Ok(path) = std::path::absolute(raw::path(name))
                 && path != self.tree.path
             {
                 names.push(path.to_string_lossy().into_owned());

@@ -63,6 +63,16 @@ impl ConfigWriter {
     /// Reads the configuration and the selected files.
     pub(super) fn fetch(&self, selection: &Selection) -> Result<Stored, String> {
         let tree = &self.tree;
+        let working_directory = std::env::current_dir().unwrap_or_default();
+        // The response has both paths as text.
+        if let Some(path) = [&tree.path, &working_directory].into_iter().find(|path| path.to_str().is_none())
+        {
+            return Err(format!(
+                "{}: the path is not UTF-8, which sharing files needs; rename it.",
+                path.display()
+            ));
+        }
+
         let names = self.select(selection)?;
         // `Needed` selects all files for a joining node. Its limit is higher than that of a push, which can leave out
         // the files that the nodes already have.
@@ -87,7 +97,7 @@ impl ConfigWriter {
         Ok(Stored {
             version,
             path: tree.path.clone(),
-            working_directory: std::env::current_dir().unwrap_or_default(),
+            working_directory,
             is_restricted: self.is_restricted,
             self_updating: restricted::written_files(tree),
             bundle,

@@ -328,6 +328,26 @@ fn names_of_certificates_and_of_files_in_directories() {
 }
 
 #[test]
+fn a_push_names_the_path_that_it_cannot_handle() {
+    let mut site = Site::new();
+    site.configure(
+        "global
+             shared-config restricted
+             stats socket unix@push.sock level admin cluster-write
+         frontend f
+             bind <0>",
+    );
+    let directory = path_in(&site, "réglé");
+    std::fs::create_dir(&directory).unwrap();
+    std::fs::copy(site.path("haproxy.cfg"), directory.join("haproxy.cfg")).unwrap();
+    site.start_as_written(|launch| launch.arg("-C").arg(&directory));
+
+    let mut push = Command::new(&site.program);
+    push.args(["cluster", "push", "--socket", "push.sock", "haproxy.cfg"]).current_dir(&directory);
+    assert_contains(&decode(&push.output().unwrap().stderr), "the path is not UTF-8");
+}
+
+#[test]
 fn arguments_of_commands() {
     let mut site = Site::new();
     start(
