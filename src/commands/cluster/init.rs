@@ -16,6 +16,7 @@ use crate::commands::path_value;
 use crate::load::cluster::{Network, changed, enrollment, kept};
 use crate::sys::reason;
 use haproxy_cfg_parser::model::{Cluster, Config, Holding, Statement, VirtualAddress};
+use haproxy_cfg_parser::raw;
 use lb_consensus::state::Member;
 use lb_consensus::transport::join::{Enrollment, is_node_name};
 use lb_push::disk::tree::Tree;
@@ -171,12 +172,12 @@ impl Arguments {
         let text = section.with_prefixes_of(&Network::read()).text();
         // An interrupted run may have enrolled the node without writing the section.
         if !self.is_enrolled_in(data_dir) || !section.is_recorded() {
-            let cluster = Parsed::new(text.as_bytes()).config.cluster.unwrap_or_default();
+            let cluster = Parsed::new(&raw::bytes(&text)).config.cluster.unwrap_or_default();
             let vips: Vec<IpAddr> = section.vips.iter().map(|(ip, _)| *ip).collect();
             self.enroll(data_dir, &cluster, &vips, config)?;
         }
 
-        if let Err(error) = install(tree, [&original.config[..], text.as_bytes()].concat()) {
+        if let Err(error) = install(tree, [&original.config[..], &raw::bytes(&text)[..]].concat()) {
             if !enrollment::has_run(data_dir) {
                 start::delete_enrollment(data_dir)?;
             }
@@ -351,7 +352,7 @@ impl Section {
 
     /// Returns whether `installed` is this section. It may have any interface or prefix length that the options omit.
     fn describes(&self, installed: &Cluster) -> bool {
-        let expected = Parsed::new(self.text().as_bytes()).config;
+        let expected = Parsed::new(&raw::bytes(&self.text())).config;
         let mut installed = installed.clone();
         for vip in installed.addresses.iter_mut().filter(|vip| vip.holding != Holding::BindOnly) {
             if self.interface.is_none() {
