@@ -172,6 +172,22 @@ fn an_agents_verdict_ends_with_the_agent_but_an_operators_does_not() {
 }
 
 #[test]
+fn tls_that_a_command_has_switched_on_outlasts_a_reload() {
+    let config = |options: &str| {
+        format!(
+            "listen b\n bind <0>\n default-server ssl verify none\n server s <3> no-ssl {options}\n{ORIGIN}"
+        )
+    };
+    let site = Site::running(&config(""));
+    assert_eq!(get(site.at[0], "/", &[]).status, 200);
+
+    // The origin speaks no TLS, so it responds only to a request that is sent in clear text.
+    site.cli("set server b/s ssl on");
+    site.reload(&config("weight 2"));
+    assert_eq!(get(site.at[0], "/", &[]).status, 503);
+}
+
+#[test]
 fn an_added_server_is_checked_once_the_file_has_it() {
     let config = "listen b\n bind <0>\n balance roundrobin";
     let site = Site::running(config);

@@ -142,8 +142,7 @@ fn connection_settings(server: &Server) -> Vec<Change> {
             maxconn,
         });
     }
-    let encrypted = server.transport.encryption().is_some();
-    if server.transport.tls.is_some() && !line.is_quic() && encrypted != line.ssl {
+    if let Some(encrypted) = server.encryption_override() {
         changes.push(Change::Encryption {
             backend: server.backend.clone(),
             server: server.name.clone(),

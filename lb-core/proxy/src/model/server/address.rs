@@ -73,6 +73,13 @@ impl Server {
         }
     }
 
+    /// Returns whether traffic is encrypted, if that differs from the server's line.
+    pub(crate) fn encryption_override(&self) -> Option<bool> {
+        let encrypted = self.transport.encryption().is_some();
+        let can_change = self.transport.tls.is_some() && !self.config.is_quic();
+        (can_change && encrypted != self.config.ssl).then_some(encrypted)
+    }
+
     /// Returns the host name that the address is resolved from. `None` for a literal address, or
     /// while no SRV record is assigned.
     pub fn hostname(&self) -> Option<Arc<String>> {

@@ -63,6 +63,8 @@ pub(crate) struct ServerRecord {
     unchanged_millis: u64,
     weight: u32,
     maxconn: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encryption_override: Option<bool>,
     check: Option<ProbeRecord>,
     agent: Option<ProbeRecord>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -147,6 +149,7 @@ impl ServerRecord {
             unchanged_millis: clock::since(&server.changed),
             weight: server.weight.load(Relaxed),
             maxconn: server.maxconn.load(Relaxed),
+            encryption_override: server.encryption_override(),
             check: server.check.as_deref().map(Probe::to_record),
             agent: server.agent.as_deref().map(Probe::to_record),
             ejection: Some(server.ejection()).filter(|ejection| ejection.total > 0),
@@ -334,6 +337,10 @@ impl Server {
         {
             self.maxconn.store(previous.maxconn, Relaxed);
             history.mark_inherited(ServerSetting::Maxconn);
+        }
+        // An edit of `ssl` in the file can only make the line agree with the override.
+        if let Some(encrypted) = previous.encryption_override {
+            self.set_encrypted(encrypted);
         }
 
         for (probe, record) in self.probes(previous) {
