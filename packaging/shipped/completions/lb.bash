@@ -9,7 +9,7 @@ _lb() {
         -C) compopt -o filenames; mapfile -t COMPREPLY < <(compgen -d -- "$word") ;;
         -sf | -st) mapfile -t COMPREPLY < <(compgen -W "$(pidof lb haproxy)" -- "$word") ;;
         -cc | --trace | --reload | --print | -S | -L | -n | -N | -m) : ;;
-        cluster) mapfile -t COMPREPLY < <(compgen -W 'init invite join status maintenance step-down push store history rollback keygen import' -- "$word") ;;
+        cluster) mapfile -t COMPREPLY < <(compgen -W 'init invite join status maintenance step-down push store history rollback keygen import add-node recover remove-node serve-alone' -- "$word") ;;
         *) mapfile -t COMPREPLY < <(compgen -W '-f -cc --modernise --trace -c --report --json --reload --print -vv -vqs -vqb -vq -v -V -q -db -dM -de -dS -dI -dr -dL -dW -dD -dK -dt -dR -dV -dC -d -D -Ws -W -sf -st -x -S -p -C -L -n -N -m -4' -- "$word") ;;
     esac
     [ "$COMP_CWORD" != 1 ] || mapfile -t -O "${#COMPREPLY[@]}" COMPREPLY < <(compgen -W 'status servers ctl diff explain halog lint test cluster version help' -- "$word")

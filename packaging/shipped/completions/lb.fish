@@ -12,7 +12,7 @@ complete -c lb -n __fish_is_first_arg -a test -d 'check a configuration against 
 complete -c lb -n __fish_is_first_arg -a cluster -d 'form and manage a cluster'
 complete -c lb -n __fish_is_first_arg -a version -d 'print the version'
 complete -c lb -n __fish_is_first_arg -a help -d 'describe a command'
-complete -c lb -n '__fish_prev_arg_in cluster' -a 'init invite join status maintenance step-down push store history rollback keygen import'
+complete -c lb -n '__fish_prev_arg_in cluster' -a 'init invite join status maintenance step-down push store history rollback keygen import add-node recover remove-node serve-alone'
 complete -c lb -o f -r -F -d 'load this file, or the *.cfg files in this directory; repeatable'
 complete -c lb -o cc -x -d 'evaluate a condition: exit 0 if true, 1 if false, 2 if invalid'
 complete -c lb -l modernise -r -F -d 'print the configuration in current syntax, with a warning for each changed line'
