@@ -29,8 +29,8 @@ impl Services for Handlers {
         self.tables.receive_with_ack(updates).await
     }
 
-    fn sync_secrets(&self, message: &SyncMessage) -> Option<SyncMessage> {
-        self.tables.secrets().map(|secrets| secrets.handle_sync(message))
+    async fn sync_secrets(&self, message: &SyncMessage) -> Option<SyncMessage> {
+        Some(self.tables.secrets()?.handle_sync(message).await)
     }
 
     async fn sync_broadcasts(&self, from: &str, update: Update) -> Option<Update> {

@@ -71,7 +71,7 @@ struct Inner {
     /// Number of records that were added to `pending` by peers or by ticket rotation.
     queued: AtomicU64,
     /// Value of `queued` up to which the records have been applied to the proxy or have failed.
-    processed: AtomicU64,
+    processed: watch::Sender<u64>,
     /// Wakes the thread that applies pending records.
     wake_tx: Mutex<Option<tokio::sync::mpsc::Sender<()>>>,
     /// Signals a change of `records` to the tasks that synchronise with the peers.
@@ -242,7 +242,7 @@ impl SecretReplicator {
     pub(super) fn is_synced_with(&self, peer: NodeId) -> bool {
         self.0.synced_peers.lock().contains(&peer)
             && !self.0.broadcasts.is_catching_up()
-            && self.0.processed.load(Ordering::Acquire) >= self.0.queued.load(Ordering::Acquire)
+            && *self.0.processed.borrow() >= self.0.queued.load(Ordering::Acquire)
     }
 
     /// Returns whether a peer that responds has yet to complete its first sync with this node.
@@ -264,10 +264,18 @@ impl SecretReplicator {
         }
     }
 
-    /// Merges a peer's sync message and returns the response.
-    pub(crate) fn handle_sync(&self, message: &SyncMessage) -> SyncMessage {
+    /// Merges a peer's sync message, and returns the response once the running proxy has the records. The peer takes the
+    /// response's digest as the confirmation of a command.
+    pub(crate) async fn handle_sync(&self, message: &SyncMessage) -> SyncMessage {
         self.merge(message);
-        self.0.records.lock().sync_message(Some(message))
+        let response = self.0.records.lock().sync_message(Some(message));
+        if self.0.active_plan.get().is_some() {
+            let queued = self.0.queued.load(Ordering::Acquire);
+            let mut processed = self.0.processed.subscribe();
+            // After the timeout, the peer no longer waits for the response.
+            let _ = timeout(REQUEST_TIMEOUT, processed.wait_for(|processed| *processed >= queued)).await;
+        }
+        response
     }
 
     fn merge(&self, message: &SyncMessage) {
@@ -345,7 +353,7 @@ fn apply_pending(inner: &Inner, active_plan: &ActivePlan) {
     let queued = inner.queued.load(Ordering::Acquire);
     let pending = std::mem::take(&mut *inner.pending.lock());
     apply_records(inner, pending, |body, is_new| active_plan.with(|plan| apply(plan, body, is_new)));
-    inner.processed.store(queued, Ordering::Release);
+    inner.processed.send_replace(queued);
 }
 
 fn apply(plan: &Plan, body: &Body, is_new: bool) -> Result<(), String> {
@@ -549,5 +557,19 @@ mod tests {
         assert!(!replicator.is_synced_with(peer));
         apply_pending(&replicator.0, &ActivePlan::new(Arc::new(ArcSwap::from_pointee(plan))));
         assert!(replicator.is_synced_with(peer));
+    }
+
+    #[tokio::test]
+    async fn record_is_confirmed_only_once_applied() {
+        let replicator = SecretReplicator::default();
+        let active_plan = Arc::new(ActivePlan::new(Arc::new(ArcSwap::from_pointee(plan()))));
+        replicator.0.active_plan.get_or_init(|| Arc::clone(&active_plan));
+        let record = Record { version: Default::default(), body: Body::Seeds([[0; 32]; 3], 0) };
+        let message = SyncMessage { notes: vec![("seeds".into(), record)], ..SyncMessage::default() };
+
+        let mut response = std::pin::pin!(replicator.handle_sync(&message));
+        assert!(timeout(Duration::from_millis(10), &mut response).await.is_err());
+        apply_pending(&replicator.0, &active_plan);
+        assert_eq!(response.await.digest, replicator.0.records.lock().digest());
     }
 }

@@ -57,7 +57,7 @@ pub trait Services: Send + Sync {
     /// Applies stick table updates. Returns true to request a full sync.
     async fn update_tables_with_ack(&self, updates: &TableUpdatesWithAck) -> bool;
     /// Returns `None` if this node does not replicate certificates.
-    fn sync_secrets(&self, message: &SyncMessage) -> Option<SyncMessage>;
+    async fn sync_secrets(&self, message: &SyncMessage) -> Option<SyncMessage>;
     /// Returns `None` if this node runs no proxy.
     async fn sync_broadcasts(&self, from: &str, update: Update) -> Option<Update>;
     async fn handle_push(&self, from: &str, request: ConfigRequest) -> ConfigResponse;
@@ -270,7 +270,7 @@ impl Service {
             Request::Handover(message) => {
                 Ok(Response::Handover(self.relay_inbox.deliver(&peer.name, message).await))
             }
-            Request::SyncSecrets(sync) => match self.services.sync_secrets(&sync) {
+            Request::SyncSecrets(sync) => match self.services.sync_secrets(&sync).await {
                 Some(reply) => Ok(Response::SecretsSynced(reply)),
                 None => Err(RequestError::NoCertificateReplication),
             },

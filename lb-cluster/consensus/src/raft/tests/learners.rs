@@ -34,7 +34,7 @@ impl Services for NoServices {
         false
     }
 
-    fn sync_secrets(&self, _message: &SyncMessage) -> Option<SyncMessage> {
+    async fn sync_secrets(&self, _message: &SyncMessage) -> Option<SyncMessage> {
         None
     }
 
