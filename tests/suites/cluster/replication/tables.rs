@@ -229,20 +229,22 @@ fn clear_table_deletes_on_all_nodes_unless_the_entry_is_in_use() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
-fn clear_table_without_a_key_names_the_nodes_that_miss_it() {
-    let trio = Trio::start_with(|_| COUNT_LIMIT_RULES.to_owned());
-    let paused = layout::last();
+fn clear_table_without_a_key_names_the_nodes_that_miss_it_and_may_be_serving() {
+    let mut trio = Trio::start_with(|_| COUNT_LIMIT_RULES.to_owned());
+    let last = layout::last();
     for line in ["clear table b", "operator; clear table b data.gpc0 gt 0"] {
-        assert_eq!(trio.command(paused, "set table b key /b/banned data.gpc0 30"), "\n");
+        assert_eq!(trio.command(last, "set table b key /b/banned data.gpc0 30"), "\n");
         assert_eq!(trio.command(0, line).trim(), "", "{line}");
         let is_cleared = |index| !trio.command(index, "show table b").contains("key=");
         wait::until("an empty table on all nodes", || members().all(is_cleared));
     }
 
-    trio.signal_all(paused, Signal::SIGSTOP);
-    let response = socket_command(&trio.socket(0), "clear table b").unwrap();
-    trio.signal_all(paused, Signal::SIGCONT);
-    assert!(response.contains(&format!("not confirmed by {} (", Trio::name(paused))), "{response}");
+    // Without a quorum, a node cannot tell a dead peer from one that serves behind a partition.
+    let clear = |trio: &Trio| socket_command(&trio.socket(0), "clear table b").unwrap();
+    trio.kill(2);
+    wait::for_value("\n", || clear(&trio));
+    trio.kill(1);
+    wait::until("an error that names the node", || clear(&trio).contains(&format!("{} (", Trio::name(1))));
 }
 
 #[test]

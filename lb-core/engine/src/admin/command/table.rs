@@ -7,6 +7,7 @@ use crate::admin::{Invocation, confirm_table_writes};
 use haproxy_cfg_parser::model::{KeyType, Level};
 use haproxy_cfg_parser::raw;
 use lb_proxy::base::table::{Cell, Column, Data, Entry, Table, parse_key, write_key};
+use lb_proxy::change::peers::Node;
 use lb_proxy::model::service::{PIECE, Pieces};
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -194,13 +195,15 @@ fn clear(call: &Call<'_>) -> CommandResult {
     check_write_access(call, &table)?;
     let query = clear_query(call, &table)?;
     let local = run(call, TableOp::Clear)?;
+    // A node that is down receives the deletions in a table that the cluster shares before it serves again.
+    let is_needed: fn(&Node) -> bool = if table.spec.cluster { |node| node.may_serve } else { |_| true };
     Ok(Outcome::Deferred(Box::pin(async move {
         if let Outcome::Chunks(mut scan) = local {
             while scan.next(&mut String::new()) {
                 tokio::task::yield_now().await;
             }
         }
-        remote::repeat_on_other_nodes(&nodes, |_| true, &query).await.map(|()| String::new())
+        remote::repeat_on_other_nodes(&nodes, is_needed, &query).await.map(|()| String::new())
     })))
 }
 
