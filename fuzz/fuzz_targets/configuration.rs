@@ -44,9 +44,11 @@ fuzz_target!(|bytes: &[u8]| {
     let sources = [Source::new("fuzz.cfg", bytes)];
     let (mut config, findings) = parse(&sources, &StubWorld);
     let (mut printed, _) = parse(&print(&sources, &StubWorld), &StubWorld);
-    // `wrong_files` holds diagnostic counts rather than settings, so exclude it from the comparison below.
-    config.wrong_files.clear();
-    printed.wrong_files.clear();
+    // The counts of diagnostics and the hash of the spelling are no settings, so exclude them from the comparison.
+    for config in [&mut config, &mut printed] {
+        config.wrong_files.clear();
+        config.digests.text_hash = 0;
+    }
     assert!(format!("{config:?}") == format!("{printed:?}"), "printing changed the configuration");
 
     for finding in &findings {
