@@ -210,7 +210,10 @@ impl Writes {
         if self.has_unsent.load(SeqCst) {
             marks::wake();
         }
-        if message.is_empty() { Some(()) } else { None }
+        if !message.is_empty() {
+            return None;
+        }
+        Some(())
     }
 
     /// Stores a received record if it is newer, and returns its value if that is to be applied.
