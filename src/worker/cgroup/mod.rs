@@ -5,8 +5,8 @@
 //! limits the process, so a start or a reload never fails because of it.
 //!
 //! A burst of requests can outrun that thread, which competes with the traffic threads for the CPUs. Each sample
-//! therefore sets an *allowance* of further concurrent requests, and the traffic thread that exceeds it takes the next
-//! sample itself.
+//! therefore sets an *allowance* of bytes for further requests and buffers, and the traffic thread that exceeds it takes
+//! the next sample itself.
 
 mod files;
 mod pressure;
@@ -24,6 +24,8 @@ use std::time::{Duration, Instant};
 const SHEDDING_TIME: Duration = Duration::from_millis(50);
 /// The stack counts towards `-m`, so it is smaller than the default.
 const STACK_SIZE: usize = 256 << 10;
+/// The allowance while no cgroup has a limit.
+const UNLIMITED_ALLOWANCE: i64 = i64::MAX;
 
 /// The open files from which the worker reads its memory usage.
 pub(crate) struct MemoryFiles {
@@ -59,7 +61,7 @@ impl MemoryFiles {
         let thread = std::thread::Builder::new().name("lb-memory".into()).stack_size(STACK_SIZE);
         thread.spawn(move || sampled.run())?;
         let observer = Arc::clone(&shared);
-        shortage::set_growth_observer(Box::new(move || observer.on_growth()));
+        shortage::set_growth_observer(Box::new(move |size| observer.on_growth(size)));
         Ok(MemoryWatch(shared))
     }
 }
@@ -89,7 +91,7 @@ struct Shared {
     files: MemoryFiles,
     /// Incremented at the start and at the end of each reload, so it is odd during one.
     reload_steps: AtomicU64,
-    /// Number of concurrent requests that may be added before the next sample.
+    /// Number of bytes that traffic may allocate before the next sample.
     allowance: AtomicI64,
     samples: Mutex<Samples>,
 }
@@ -131,9 +133,14 @@ impl Shared {
         }
     }
 
-    /// Counts a request against the allowance, and takes a sample if that is used up.
-    fn on_growth(&self) {
-        if self.allowance.fetch_sub(1, SeqCst) > 0 {
+    /// Counts `size` bytes against the allowance, and takes a sample if that is used up.
+    fn on_growth(&self, size: usize) {
+        // Without a limit, the threads need not contend for the counter.
+        if self.allowance.load(SeqCst) == UNLIMITED_ALLOWANCE {
+            return;
+        }
+        let size = i64::from(u32::try_from(size).unwrap_or(u32::MAX));
+        if self.allowance.fetch_sub(size, SeqCst) > size {
             return;
         }
         // Waiting for another thread's sample keeps this one from growing meanwhile.
@@ -147,7 +154,7 @@ impl Shared {
     fn update(&self, samples: &mut Samples) -> Duration {
         let now = Instant::now();
         let mut interval = MAX_INTERVAL;
-        let mut allowance = i64::MAX;
+        let mut allowance = UNLIMITED_ALLOWANCE;
         for (cgroup, watched) in self.files.cgroups.iter().zip(&mut samples.watched) {
             watched.usage = self.sample(cgroup, watched, now);
             let Some(usage) = watched.usage else {

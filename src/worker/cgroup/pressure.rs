@@ -26,10 +26,9 @@ const MIN_INTERVAL: Duration = Duration::from_millis(5);
 /// The longest time between two samples, and so until a changed limit applies.
 pub(super) const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
-/// One more concurrent request is allowed between two samples for each free block of this size. A request that waits
-/// takes about 16 KB.
-const FREE_BYTES_PER_REQUEST: u64 = 128 << 10;
-const MIN_ALLOWANCE: i64 = 4;
+/// Between two samples, traffic may allocate the free memory divided by this.
+const ALLOWANCE_DIVISOR: u64 = 8;
+const MIN_ALLOWANCE: i64 = 64 << 10;
 
 /// One sample of a cgroup that has a limit.
 #[derive(Clone, Copy, Debug)]
@@ -54,10 +53,9 @@ impl Usage {
         full_reserve(self.limit).min(self.growth)
     }
 
-    /// Returns the number of further concurrent requests, which use a small part of the free memory, after which the
-    /// next sample is due.
+    /// Returns the number of bytes that traffic may allocate before the next sample is due.
     pub(super) fn allowance(self) -> i64 {
-        i64::try_from(self.free() / FREE_BYTES_PER_REQUEST).unwrap_or(i64::MAX).max(MIN_ALLOWANCE)
+        i64::try_from(self.free() / ALLOWANCE_DIVISOR).unwrap_or(i64::MAX).max(MIN_ALLOWANCE)
     }
 
     /// Returns the time within which a shortage is unlikely to begin.

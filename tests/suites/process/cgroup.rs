@@ -114,7 +114,11 @@ fn uploads_are_shed_before_the_limit_of_an_ancestor() {
     site.start_with(CONFIG, |launch| launch.arg("-m").arg("2000"));
     let worker = site.pid_of("worker");
 
+    // The worker finds all the uploads at once, as it does when the machine is overloaded.
+    starve_sampling_thread(worker);
+    kill(Pid::from_raw(worker), Signal::SIGSTOP).unwrap();
     let clients = start_uploads(&site);
+    kill(Pid::from_raw(worker), Signal::SIGCONT).unwrap();
     wait::for_text(SHORTAGE, || site.messages());
     wait::for_text("resource-exhausted", || site.cli("show problems json"));
     site.reload(CONFIG);

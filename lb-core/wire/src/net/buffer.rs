@@ -1,5 +1,6 @@
 //! A fixed-capacity byte buffer.
 
+use crate::process::shortage;
 use std::ops::Range;
 
 /// Fixed-capacity buffer of bytes that were read but not consumed yet.
@@ -13,6 +14,7 @@ pub struct Buffer {
 impl Buffer {
     /// Creates an empty buffer of `size` bytes (at least one).
     pub fn new(size: usize) -> Self {
+        shortage::record_growth(size);
         Self { bytes: vec![0; size.max(1)].into_boxed_slice(), start: 0, end: 0 }
     }
 

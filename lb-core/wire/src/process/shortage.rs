@@ -45,7 +45,7 @@ static CGROUP_LIMIT: AtomicU64 = AtomicU64::new(0);
 /// At most one entry per kind of resource.
 static SHORTAGES: Mutex<Vec<Shortage>> = Mutex::new(Vec::new());
 static MEMORY_RECOVERY: OnceLock<fn()> = OnceLock::new();
-static GROWTH_OBSERVER: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
+static GROWTH_OBSERVER: OnceLock<Box<dyn Fn(usize) + Send + Sync>> = OnceLock::new();
 
 thread_local! {
     static DESCRIPTOR_LIMITS: Cell<DescriptorLimits> =
@@ -280,16 +280,16 @@ pub fn must_shed_session() -> bool {
 }
 
 /// Installs the function that [`record_growth`] calls. Only the first call has an effect.
-pub fn set_growth_observer(observer: Box<dyn Fn() + Send + Sync>) {
+pub fn set_growth_observer(observer: Box<dyn Fn(usize) + Send + Sync>) {
     GROWTH_OBSERVER.get_or_init(|| observer);
 }
 
-/// Records that the calling thread allocates the memory for one more concurrent request. This may update the level of
+/// Records that the calling thread allocates about `size` more bytes for traffic. This may update the level of
 /// [`memory`].
 #[cold]
-pub fn record_growth() {
+pub fn record_growth(size: usize) {
     if let Some(observer) = GROWTH_OBSERVER.get() {
-        observer();
+        observer(size);
     }
 }
 

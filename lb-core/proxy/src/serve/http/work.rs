@@ -25,6 +25,8 @@ pub struct Work {
     is_new: bool,
 }
 
+/// The approximate memory of a request that waits, without its buffers.
+const REQUEST_SIZE: usize = 16 << 10;
 /// Maximum length of the pool `WORK_WITH_BUFFERS`. A thread with more requests in progress counts as busy: its waiting
 /// requests share their buffers, which then stay in the CPU's cache.
 const MAX_POOLED_WITH_BUFFERS: usize = 16;
@@ -115,7 +117,7 @@ pub(super) fn take(bufsize: usize) -> Box<Work> {
 pub(super) fn take_bare() -> Box<Work> {
     IN_USE.set(IN_USE.get() + 1);
     BARE_WORK.with_borrow_mut(FreeList::take).unwrap_or_else(|| {
-        shortage::record_growth();
+        shortage::record_growth(REQUEST_SIZE);
         Box::new(Work {
             client: Buffer::none(),
             server: Buffer::none(),
@@ -206,7 +208,7 @@ impl Work {
         // A thread may open thousands of streams before their tasks start and allocate the rest of their memory.
         if self.is_new {
             self.is_new = false;
-            shortage::record_growth();
+            shortage::record_growth(REQUEST_SIZE);
         }
         let (client, server) = take_buffer_pair(bufsize);
         let small = std::mem::replace(&mut self.client, client);
