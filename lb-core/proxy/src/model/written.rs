@@ -3,24 +3,28 @@
 //! A writer changes the running proxy as usual, and then marks the key. The cluster takes the marks every few
 //! milliseconds, and reads the current values (`change::written`). Outside a cluster, nothing is marked. Lists and `proc`
 //! variables outlast reloads, so the marks belong to the process.
+//!
+//! A rule may write for each request. Each list and the store of variables therefore keep their own marks, and writers
+//! wait for each other no more than the write itself requires.
 
 use super::sample::VarKey;
+use crate::base::pattern::Reference;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use tokio::sync::{Notify, watch};
 
-/// Maximum number of marks that wait to be taken.
-const MAX_MARKS: usize = 1_000_000;
+/// Maximum number of marks that wait to be taken: of one list, of the variables, and of all other keys.
+pub(crate) const MAX_MARKS: usize = 1_000_000;
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 static IS_LEADER: AtomicBool = AtomicBool::new(false);
-static MARKS: LazyLock<Mutex<Marks>> = LazyLock::new(Mutex::default);
-/// Whether `MARKS` has any. Written under its lock, and read without it.
+static PENDING: LazyLock<Mutex<Pending>> = LazyLock::new(Mutex::default);
+/// Whether a mark has been stored since [`take`] began.
 static HAS_MARKS: AtomicBool = AtomicBool::new(false);
 static WAKEUP: Notify = Notify::const_new();
 /// The DNS record that the leader has given to each server, by backend and server name.
@@ -87,26 +91,30 @@ impl Cause {
     }
 }
 
-/// The keys that were written since the last [`take`].
+/// The marks that no list or variable stores.
 #[derive(Default)]
-pub struct Marks {
+struct Pending {
     /// For each key, whether its first write created it.
     keys: HashMap<Key, bool>,
-    /// Variables are kept apart, so that a rule which sets one for each request allocates nothing.
-    variables: HashSet<VarKey>,
+    /// The lists that have marks.
+    lists: Vec<Arc<Reference>>,
+}
+
+/// The keys that were written since the last [`take`].
+pub struct Marks {
+    keys: Vec<(Key, bool)>,
     has_overflowed: bool,
 }
 
 impl Marks {
-    /// Returns whether some keys are missing, because there were too many.
+    /// Returns whether some keys may be missing, because there were too many.
     pub fn has_overflowed(&self) -> bool {
         self.has_overflowed
     }
 
     /// Returns each key, and whether its first write created it.
     pub fn into_keys(self) -> impl Iterator<Item = (Key, bool)> {
-        let names = self.variables.into_iter().filter_map(VarKey::process_name);
-        self.keys.into_iter().chain(names.map(|name| (Key::Variable(name), false)))
+        self.keys.into_iter()
     }
 }
 
@@ -126,45 +134,66 @@ pub fn set_leader(is_leader: bool) {
 /// Marks a key that has just been written. `is_created` means that it did not exist before.
 #[inline]
 pub fn mark(cause: Cause, is_created: bool, key: impl FnOnce() -> Key) {
-    if cause.is_shared() {
-        let key = key();
-        edit_marks(|marks| _ = marks.keys.entry(key).or_insert(is_created));
+    if !cause.is_shared() {
+        return;
     }
+    let key = key();
+    let mut pending = PENDING.lock();
+    if pending.keys.len() < MAX_MARKS {
+        pending.keys.entry(key).or_insert(is_created);
+    }
+    drop(pending);
+    announce();
 }
 
-/// Marks a `proc` variable that a client's rule has just written.
-#[inline]
-pub(crate) fn mark_variable(key: VarKey) {
-    if Cause::Client.is_shared() {
-        edit_marks(|marks| _ = marks.variables.insert(key));
+/// Like [`mark`], for an entry of a list. Only a list's first mark since [`take`] needs a process-wide lock.
+pub fn mark_entry(cause: Cause, is_created: bool, list: &Arc<Reference>, key: &str) {
+    if !cause.is_shared() {
+        return;
     }
+    let mut keys = list.marked_keys();
+    if keys.is_empty() {
+        PENDING.lock().lists.push(Arc::clone(list));
+    }
+    if keys.len() < MAX_MARKS && !keys.contains_key(key) {
+        keys.insert(key.to_owned(), is_created);
+    }
+    drop(keys);
+    announce();
 }
 
-#[cold]
-fn edit_marks(edit: impl FnOnce(&mut Marks)) {
-    let mut marks = MARKS.lock();
-    if marks.keys.len() + marks.variables.len() < MAX_MARKS {
-        edit(&mut marks);
-    } else {
-        marks.has_overflowed = true;
-    }
-    let is_first = !HAS_MARKS.swap(true, SeqCst);
-    // The woken thread may preempt this one, which must not hold the lock then.
-    drop(marks);
-    if is_first {
+/// Reports a mark that has just been stored. The woken thread may preempt the caller, which must hold no lock.
+pub(crate) fn announce() {
+    // All writers read this flag, so write only a change.
+    if !HAS_MARKS.load(SeqCst) && !HAS_MARKS.swap(true, SeqCst) {
         wake();
     }
 }
 
-/// Returns whether [`take`] would return any mark. Takes no lock.
+/// Returns whether [`take`] may return any mark. Takes no lock.
 pub fn has_marks() -> bool {
     HAS_MARKS.load(SeqCst)
 }
 
 pub fn take() -> Marks {
-    let mut marks = MARKS.lock();
+    // Clear the flag first, so that a mark which this call misses sets it again.
     HAS_MARKS.store(false, SeqCst);
-    std::mem::take(&mut *marks)
+    let pending = std::mem::take(&mut *PENDING.lock());
+    let variables = VarKey::take_marked();
+    let mut has_overflowed = pending.keys.len().max(variables.len()) >= MAX_MARKS;
+
+    let mut keys: Vec<_> = pending.keys.into_iter().collect();
+    let names = variables.into_iter().filter_map(VarKey::process_name);
+    keys.extend(names.map(|name| (Key::Variable(name), false)));
+    for list in pending.lists {
+        let marked = std::mem::take(&mut *list.marked_keys());
+        has_overflowed |= marked.len() >= MAX_MARKS;
+        let name = list.stored_name();
+        for (key, is_created) in marked {
+            keys.push((Key::Entry { list: name.clone(), key }, is_created));
+        }
+    }
+    Marks { keys, has_overflowed }
 }
 
 /// Waits for a new mark, or for [`wake`]. Only one task may call this.

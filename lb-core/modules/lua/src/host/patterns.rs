@@ -11,7 +11,7 @@ use lb_proxy::base::pattern::{MapView, MatchError, Pattern, Reference, Versions}
 use lb_proxy::base::sample::{Place, Sample, Type};
 use lb_proxy::model::plan::Context;
 use lb_proxy::model::sample::{converter, fetch};
-use lb_proxy::model::written::{self, Key};
+use lb_proxy::model::written;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -196,10 +196,7 @@ fn edit(environment: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcom
         let after = live_entries(&list.versions(), keys);
         for key in before.keys().chain(after.keys()).filter(|key| before.get(*key) != after.get(*key)) {
             let is_created = !before.contains_key(key);
-            written::mark(cause, is_created, || Key::Entry {
-                list: list.stored_name(),
-                key: key.to_string(),
-            });
+            written::mark_entry(cause, is_created, &list, key);
         }
     }
     Ok(edited.unwrap_or_else(Datum::from))

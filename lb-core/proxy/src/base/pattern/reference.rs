@@ -66,6 +66,7 @@ pub struct Reference {
     versions: LazyLock<Mutex<Versions>, LoadVersions>,
     views: Mutex<Vec<Weak<dyn View>>>,
     observers: Mutex<Vec<Weak<ListObserver>>>,
+    marked_keys: Mutex<HashMap<String, bool>>,
 }
 
 impl fmt::Debug for Reference {
@@ -112,6 +113,7 @@ impl Reference {
             versions: LazyLock::new(empty),
             views: Mutex::default(),
             observers: Mutex::default(),
+            marked_keys: Mutex::default(),
         }
     }
 
@@ -173,6 +175,11 @@ impl Reference {
     /// Locks the list's versioned entries for reading.
     pub fn versions(&self) -> MutexGuard<'_, Versions> {
         self.versions.lock()
+    }
+
+    /// Locks the keys that `model::written` has marked, each with whether its first write created it.
+    pub(crate) fn marked_keys(&self) -> MutexGuard<'_, HashMap<String, bool>> {
+        self.marked_keys.lock()
     }
 
     /// Describes the list's origin and versions in the format of `show map` and `show acl`.

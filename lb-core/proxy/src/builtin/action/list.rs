@@ -7,7 +7,7 @@ use crate::model::exchange::Exchange;
 use crate::model::log::Format;
 use crate::model::rule::Verdict;
 use crate::model::rule::action::{ActionBuilder, ActionSpec, BuildResult, Error, act, action};
-use crate::model::written::{self, Cause, Key};
+use crate::model::written::{self, Cause};
 use haproxy_cfg_parser::raw;
 use std::sync::{Arc, OnceLock};
 
@@ -32,7 +32,7 @@ impl LazyList {
     }
 }
 
-type Change = fn(&Reference, &str, Option<&str>);
+type Change = fn(&Arc<Reference>, &str, Option<&str>);
 
 fn change(build: &mut ActionBuilder<'_, '_>, change: Change) -> BuildResult {
     let list = LazyList {
@@ -64,7 +64,7 @@ fn change(build: &mut ActionBuilder<'_, '_>, change: Change) -> BuildResult {
 }
 
 /// Inserts or updates a key. Ignores a key or value that is invalid for the list.
-fn set(list: &Reference, key: &str, value: Option<&str>) {
+fn set(list: &Arc<Reference>, key: &str, value: Option<&str>) {
     if list.check(key, value).is_err() {
         return;
     }
@@ -76,25 +76,21 @@ fn set(list: &Reference, key: &str, value: Option<&str>) {
             versions.add(None, key, value, "map").map(|()| true)
         }
     });
-    mark(list, key, is_created == Ok(true));
+    written::mark_entry(Cause::Client, is_created == Ok(true), list, key);
 }
 
-fn add(list: &Reference, key: &str, _: Option<&str>) {
+fn add(list: &Arc<Reference>, key: &str, _: Option<&str>) {
     if !list.versions().has(key) && list.check(key, None).is_ok() {
         // Adding to the current version cannot fail.
         let _ = list.change(|versions| versions.add(None, key, None, "acl"));
-        mark(list, key, true);
+        written::mark_entry(Cause::Client, true, list, key);
     }
 }
 
-fn delete(list: &Reference, key: &str, _: Option<&str>) {
+fn delete(list: &Arc<Reference>, key: &str, _: Option<&str>) {
     if list.versions().has(key) {
         // This fails only if another thread has just deleted the key.
         let _ = list.change(|versions| versions.delete(key));
-        mark(list, key, false);
+        written::mark_entry(Cause::Client, false, list, key);
     }
-}
-
-fn mark(list: &Reference, key: &str, is_created: bool) {
-    written::mark(Cause::Client, is_created, || Key::Entry { list: list.stored_name(), key: key.to_owned() });
 }

@@ -12,7 +12,7 @@ pub use undeclared::{RuntimeName, VarError};
 mod parent;
 
 use crate::base::sample::{Place, Sample};
-use crate::model::written;
+use crate::model::written::Cause;
 use haproxy_cfg_parser::model::{Scope, VarName};
 use lb_wire::tuning;
 use parking_lot::Mutex;
@@ -126,6 +126,11 @@ impl VarKey {
     /// Returns the `proc` variables that have a value.
     pub(crate) fn process_keys() -> Vec<Self> {
         process::keys()
+    }
+
+    /// Returns the `proc` variables that clients' rules have written since the previous call.
+    pub(crate) fn take_marked() -> Vec<Self> {
+        process::take_marked()
     }
 
     /// Sets a `proc` variable. Does nothing for other scopes.
@@ -458,10 +463,11 @@ impl crate::model::exchange::Exchange {
 
     #[inline(never)]
     fn set_process_var(&self, key: VarKey, value: Value) {
-        process::set(key, value);
         // Without a client, the value comes from the configuration, a health check or another node.
-        if !self.session.listener.is_placeholder() {
-            written::mark_variable(key);
+        if Cause::Client.is_shared() && !self.session.listener.is_placeholder() {
+            process::set_and_mark(key, value);
+        } else {
+            process::set(key, value);
         }
     }
 

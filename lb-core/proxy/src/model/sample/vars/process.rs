@@ -6,17 +6,30 @@
 use super::undeclared::Undeclared;
 use super::{Value, VarError, VarKey};
 use crate::base::sample::Sample;
-use foldhash::HashMap;
+use crate::model::written::{self, MAX_MARKS};
+use foldhash::{HashMap, HashSet};
 use parking_lot::RwLock;
 use std::cell::RefCell;
 use std::sync::{Arc, LazyLock};
 
-/// The values of declared and undeclared variables. No key is in both fields. The number of declared names bounds
+/// The values of declared and undeclared variables. No key has both kinds of value. The number of declared names bounds
 /// `values`.
 #[derive(Default)]
 struct Store {
     values: HashMap<VarKey, Sample<'static>>,
     undeclared: Undeclared,
+    /// The variables that a cluster has yet to copy.
+    marked: HashSet<VarKey>,
+}
+
+impl Store {
+    fn set(&mut self, key: VarKey, value: Value) {
+        self.undeclared.remove(key);
+        match value {
+            Some(value) => self.values.insert(key, value),
+            None => self.values.remove(&key),
+        };
+    }
 }
 
 /// By definition, the scope belongs to the process and not to a plan.
@@ -57,12 +70,23 @@ pub(super) fn set(key: VarKey, mut value: Value) {
         return;
     }
 
+    STORE.write().set(key, value);
+}
+
+/// Like [`set`], for a client's rule in a cluster. Marks the variable under the same lock.
+pub(super) fn set_and_mark(key: VarKey, value: Value) {
     let mut store = STORE.write();
-    store.undeclared.remove(key);
-    match value {
-        Some(value) => store.values.insert(key, value),
-        None => store.values.remove(&key),
-    };
+    store.set(key, value);
+    if store.marked.len() < MAX_MARKS {
+        store.marked.insert(key);
+    }
+    drop(store);
+    written::announce();
+}
+
+pub(super) fn take_marked() -> Vec<VarKey> {
+    let marked = std::mem::take(&mut STORE.write().marked);
+    marked.into_iter().collect()
 }
 
 pub(super) fn set_undeclared(key: VarKey, name: &Arc<str>, value: Sample<'static>) -> Result<(), VarError> {
