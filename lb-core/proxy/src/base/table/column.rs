@@ -184,6 +184,8 @@ pub struct Cell {
 #[derive(Debug)]
 pub struct Layout {
     columns: [Option<Column>; DATA_TYPE_COUNT],
+    /// The values of `columns` in order. Replication visits them for each changed entry.
+    cells: Vec<(Data, Cell)>,
     /// Size of an entry in 32-bit words, excluding the counts that it stores for other cluster nodes.
     pub(super) words: usize,
     /// Layout of the per-node areas of a stick-table entry. In a table that is replicated across the
@@ -203,6 +205,7 @@ impl Layout {
     pub(super) fn new(store: &[Stored], stores_servers: bool, is_clustered: bool) -> Self {
         let mut layout = Self {
             columns: [None; DATA_TYPE_COUNT],
+            cells: Vec::new(),
             words: 0,
             blocks: NodeBlocks::default(),
             stamps_offset: 0,
@@ -250,6 +253,11 @@ impl Layout {
                 column.blocks = layout.blocks;
             }
         }
+
+        for column in layout.columns.iter().flatten() {
+            let cells = (0..column.count).filter_map(|index| column.cell(index));
+            layout.cells.extend(cells.map(|cell| (column.data, cell)));
+        }
         layout
     }
 
@@ -260,8 +268,7 @@ impl Layout {
 
     /// Iterates over all values in order, each with its data type.
     pub(super) fn cells(&self) -> impl Iterator<Item = (Data, Cell)> {
-        self.columns()
-            .flat_map(|column| (0..column.count).filter_map(|index| Some((column.data, column.cell(index)?))))
+        self.cells.iter().copied()
     }
 
     /// Returns whether the table stores a counter or rate that `event` updates.

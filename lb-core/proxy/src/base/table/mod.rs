@@ -143,8 +143,8 @@ impl Entry {
         self.removed.load(Relaxed)
     }
 
-    fn millis_left(&self) -> u64 {
-        self.expires_at.load(Relaxed).saturating_sub(Timestamp::now().0).div_ceil(1000)
+    fn millis_left(&self, now: Timestamp) -> u64 {
+        self.expires_at.load(Relaxed).saturating_sub(now.0).div_ceil(1000)
     }
 
     /// Returns a copy that belongs to no table and is never replicated.
@@ -261,7 +261,7 @@ impl Table {
         let now = Timestamp::now();
         other.each(|entry| {
             // The entry keeps its remaining lifetime, unless the new `expire` is shorter.
-            let ttl_millis = other.left(entry).unwrap_or_else(|| other.ttl_millis(entry));
+            let ttl_millis = other.left(entry).unwrap_or_else(|| other.ttl_millis(entry, now));
             let expires_at = self.received_expiry(now, ttl_millis).min(self.expires_at(now));
             let Some(new) = self.find_or_add_until(&entry.key, now, false, expires_at) else { return };
 
@@ -493,13 +493,13 @@ impl Table {
     /// `expire`.
     pub fn left(&self, entry: &Entry) -> Option<u64> {
         self.spec.expire?;
-        Some(entry.millis_left())
+        Some(entry.millis_left(Timestamp::now()))
     }
 
     /// Returns the remaining lifetime that is sent with a copy of an entry. 0 stands for a whole lifetime, which a
     /// tracked entry gets when its last session ends.
-    fn ttl_millis(&self, entry: &Entry) -> u64 {
-        if entry.trackers() == 0 { entry.millis_left().max(1) } else { 0 }
+    fn ttl_millis(&self, entry: &Entry, now: Timestamp) -> u64 {
+        if entry.trackers() == 0 { entry.millis_left(now).max(1) } else { 0 }
     }
 
     /// Returns the unexpired entries of a partition, or `None` if the index is out of range.

@@ -17,7 +17,7 @@ impl Table {
         self.each(|entry| entries.push((entry.expires_at.load(Relaxed), Arc::clone(entry))));
         entries.sort_unstable_by_key(|(expires_at, _)| *expires_at);
         for (_, entry) in entries {
-            put_varint(&mut out, self.ttl_millis(&entry));
+            put_varint(&mut out, self.ttl_millis(&entry, Timestamp::now()));
             self.encode_entry(&entry, &mut out);
         }
         out

@@ -229,48 +229,43 @@ impl Table {
 
     /// Encodes an entry's key and values.
     pub fn encode_entry(&self, entry: &Entry, out: &mut Vec<u8>) {
-        self.encode_locked_entry(entry, &entry.words(), out);
+        self.encode_locked_entry(entry, &entry.words(), Timestamp::now(), out);
     }
 
     /// Encodes an entry whose data the caller has already locked.
-    pub(super) fn encode_locked_entry(&self, entry: &Entry, words: &[u32], out: &mut Vec<u8>) {
+    pub(super) fn encode_locked_entry(&self, entry: &Entry, words: &[u32], now: Timestamp, out: &mut Vec<u8>) {
         if self.spec.key == KeyType::String {
             put_varint(out, entry.key.len() as u64);
         }
         out.extend_from_slice(&entry.key);
-        self.encode_values(words, out);
+        self.encode_values(words, now, out);
     }
 
     /// Encodes the values at the start of `words`.
-    pub(super) fn encode_values(&self, words: &[u32], out: &mut Vec<u8>) {
-        let now = Timestamp::now().millis();
-        for column in self.layout.columns() {
-            for cell in (0..column.count).filter_map(|index| column.cell(index)) {
-                match column.data.format() {
-                    StorageFormat::Rate => {
-                        let [start, count, previous] = cell.rate(words);
-                        put_varint(out, super::rate::age(start, now).into());
-                        put_varint(out, count.into());
-                        put_varint(out, previous.into());
-                    }
-                    StorageFormat::Name => {
-                        // The peers protocol lets a sender assign an ID to a server name and later send
-                        // only that ID. lb does not use this: it assigns ID 1 to every name and sends the
-                        // name in full each time.
-                        let name = self.names.get(cell.read_unsummed(words, now));
-                        let mut encoded = Vec::new();
-                        if let Some(name) = name {
-                            put_varint(&mut encoded, 1);
-                            put_varint(&mut encoded, name.len() as u64);
-                            encoded.extend_from_slice(name.as_bytes());
-                        }
-                        put_varint(out, encoded.len() as u64);
-                        out.extend_from_slice(&encoded);
-                    }
-                    StorageFormat::Number | StorageFormat::Long => {
-                        put_varint(out, cell.read_unsummed(words, now))
-                    }
+    pub(super) fn encode_values(&self, words: &[u32], now: Timestamp, out: &mut Vec<u8>) {
+        let now = now.millis();
+        for (_, cell) in self.layout.cells() {
+            match cell.format() {
+                StorageFormat::Rate => {
+                    let [start, count, previous] = cell.rate(words);
+                    put_varint(out, rate::age(start, now).into());
+                    put_varint(out, count.into());
+                    put_varint(out, previous.into());
                 }
+                StorageFormat::Name => {
+                    // The peers protocol lets a sender assign an ID to a server name and later send only that ID. lb
+                    // does not use this: it assigns ID 1 to every name and sends the name in full each time.
+                    let name = self.names.get(cell.read_unsummed(words, now));
+                    let mut encoded = Vec::new();
+                    if let Some(name) = name {
+                        put_varint(&mut encoded, 1);
+                        put_varint(&mut encoded, name.len() as u64);
+                        encoded.extend_from_slice(name.as_bytes());
+                    }
+                    put_varint(out, encoded.len() as u64);
+                    out.extend_from_slice(&encoded);
+                }
+                StorageFormat::Number | StorageFormat::Long => put_varint(out, cell.read_unsummed(words, now)),
             }
         }
     }

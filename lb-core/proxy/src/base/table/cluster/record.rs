@@ -12,7 +12,7 @@
 use super::merge::{Record, Source};
 use super::{MAX_STORED_NODES, MESSAGE_SIZE, Stamp};
 use crate::base::table::wire::{DICTIONARY_SIZE, Definition, put_varint, take_varint};
-use crate::base::table::{Entry, Table};
+use crate::base::table::{Entry, Table, Timestamp};
 use std::sync::Arc;
 
 /// The start of every message.
@@ -61,22 +61,23 @@ impl Table {
     pub(super) fn encode_message(&self, entries: &mut Vec<Arc<Entry>>) -> Vec<u8> {
         let mut body = Vec::with_capacity(1024);
         self.put_definition(&mut body);
+        let now = Timestamp::now();
         while body.len() < MESSAGE_SIZE
             && let Some(entry) = entries.pop()
         {
             if !entry.is_removed() {
-                self.encode_record(&entry, &mut body);
+                self.encode_record(&entry, now, &mut body);
             }
         }
         // The time is read last, so that no stamp in the message is later.
         [header(self.clock.now()), body].concat()
     }
 
-    fn encode_record(&self, entry: &Entry, out: &mut Vec<u8>) {
+    fn encode_record(&self, entry: &Entry, now: Timestamp, out: &mut Vec<u8>) {
         let words = entry.words();
         put_varint(out, entry.is_tombstone.into());
-        put_varint(out, self.ttl_millis(entry));
-        self.encode_locked_entry(entry, &words, out);
+        put_varint(out, self.ttl_millis(entry, now));
+        self.encode_locked_entry(entry, &words, now, out);
 
         put_varint(out, self.layout.cleared_at(&words).0);
         for (_, cell) in self.layout.cells() {
@@ -87,7 +88,7 @@ impl Table {
         put_varint(out, others().count() as u64);
         for (node, values) in others() {
             put_varint(out, node);
-            self.encode_values(values, out);
+            self.encode_values(values, now, out);
         }
     }
 
