@@ -1,5 +1,6 @@
 //! Messages that replicate stick tables.
 
+use super::blob::Blob;
 use crate::state::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +15,7 @@ pub struct TableUpdates {
     /// Set during a full sync: whether this is its first batch, and whether it is its last.
     pub full_sync_flags: Option<(bool, bool)>,
     /// Encoded table updates.
-    pub messages: Vec<Vec<u8>>,
+    pub messages: Vec<Blob>,
 }
 
 /// Batch of stick table updates together with acknowledgements.

@@ -135,7 +135,7 @@ pub(super) enum Request {
         write_time: Duration,
     },
     /// Replicates the state of the VIP holder's TCP connections.
-    Sessions(crate::messages::sessions::Blob),
+    Sessions(crate::messages::blob::Blob),
 }
 
 /// Response to a `Request`. Variant order is part of the wire format: only append.

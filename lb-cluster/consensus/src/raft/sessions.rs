@@ -2,7 +2,7 @@
 
 use super::Node;
 use super::network::{Request, Response, send_request};
-use crate::messages::sessions::Blob;
+use crate::messages::blob::Blob;
 use crate::state::Member;
 use crate::transport::{Caller, Error, Link};
 use std::sync::{Arc, OnceLock};

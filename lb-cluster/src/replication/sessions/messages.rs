@@ -4,7 +4,7 @@
 //! If it fails, its successor resets the listed connections, and resumes the sessions that have
 //! `option session-failover`. After a planned handover, it sends those sessions itself, as batches of [`Transfer`]s.
 
-use crate::messages::sessions::Blob;
+use crate::messages::blob::Blob;
 use lb_proxy::base::lease::failover::Context;
 use lb_vip::kernel::Connection;
 use lb_vip::kernel::sessions::record::{Backlog, Record};

@@ -341,7 +341,7 @@ async fn wait_until_acknowledged(sockets: &Sockets) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::messages::sessions::Blob;
+    use crate::messages::blob::Blob;
 
     #[test]
     fn a_half_close_survives_a_second_move() {

@@ -6,7 +6,7 @@ use super::messages::{BatchPart, Entry, Key, Session, Transfer, Update};
 use super::supervisor::Supervisor;
 use super::takeover::Outcome;
 use super::*;
-use crate::messages::sessions::Blob;
+use crate::messages::blob::Blob;
 use lb_vip::kernel::sessions::record::Backlog;
 use lb_vip::kernel::sessions::wire::{Reply, Request, Tagged};
 use lb_wire::channel::Channel;

@@ -15,7 +15,7 @@
 use super::messages::{BatchPart, Key, Message, Transfer};
 use super::supervisor::Sockets;
 use super::{Reroute, Shared, takeover};
-use crate::messages::sessions::Blob;
+use crate::messages::blob::Blob;
 use crate::state::Member;
 use lb_consensus::raft::{SessionDialer, SessionLink};
 use lb_proxy::base::lease::failover::Position;

@@ -242,6 +242,7 @@ impl Inner {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use crate::messages::blob::Blob;
     use futures_util::FutureExt;
     use haproxy_cfg_parser::{Source, SystemWorld, parse};
     use lb_proxy::base::table::{Data, Entry};
@@ -287,7 +288,7 @@ mod tests {
 
         // The second incarnation is a restart of the peer.
         for run_id in [1, 2] {
-            let messages = tables_with_count(5).0.encode_batch();
+            let messages = tables_with_count(5).0.encode_batch().into_iter().map(Blob).collect();
             let updates = TableUpdates { from: NodeId(2), run_id, full_sync_flags: None, messages };
             assert_yields(&entry, replicator.receive(&updates)).await;
         }

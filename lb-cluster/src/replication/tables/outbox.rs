@@ -1,6 +1,7 @@
 //! Per-peer queue of stick table updates waiting to be sent.
 
 use super::peers::Progress;
+use crate::messages::blob::Blob;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ struct Inner {
 /// The part of the queue that fits in one request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Taken {
-    pub(super) messages: Vec<Vec<u8>>,
+    pub(super) messages: Vec<Blob>,
     /// Whether the queue is empty now.
     pub(super) is_complete: bool,
     /// Whether the peer needs a full sync that starts after this call.
@@ -69,7 +70,7 @@ impl Outbox {
             && let Some(message) = inner.messages.pop_front()
         {
             length += message.len();
-            messages.push(Arc::unwrap_or_clone(message));
+            messages.push(Blob(Arc::unwrap_or_clone(message)));
         }
         Taken {
             messages,

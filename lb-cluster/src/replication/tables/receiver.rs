@@ -2,6 +2,7 @@
 
 use super::sender::discount_connections;
 use super::{TableReplicator, TableUpdates, TableUpdatesWithAck, generation};
+use crate::messages::blob::Blob;
 use crate::runtime::now;
 use lb_proxy::base::table::Tables;
 
@@ -34,7 +35,7 @@ impl TableReplicator {
 
         let peer = updates.from;
         let messages = updates.messages.as_slice();
-        let Some(sent_at) = messages.last().and_then(|last| Tables::time_of_message(last)) else {
+        let Some(sent_at) = messages.last().and_then(|last| Tables::time_of_message(&last.0)) else {
             tracing::debug!("cluster: received stick table updates without a time");
             return true;
         };
@@ -43,7 +44,7 @@ impl TableReplicator {
         }
         tables.raise_clock(sent_at);
         // A keepalive then needs no lock, and so no other thread.
-        let messages = messages.strip_suffix(&[Tables::clock_message(sent_at)]).unwrap_or(messages);
+        let messages = messages.strip_suffix(&[Blob(Tables::clock_message(sent_at))]).unwrap_or(messages);
 
         discount_connections(inner, &access, &tables).await;
         if !messages.is_empty() {
@@ -71,8 +72,8 @@ impl TableReplicator {
 }
 
 /// Merges the messages of a peer, up to the first invalid one.
-fn merge_valid(messages: &[Vec<u8>], merge: impl Fn(&[u8]) -> Option<()>) {
-    for message in messages {
+fn merge_valid(messages: &[Blob], merge: impl Fn(&[u8]) -> Option<()>) {
+    for Blob(message) in messages {
         if merge(message).is_none() {
             tracing::debug!("cluster: received an invalid stick table update");
             break;

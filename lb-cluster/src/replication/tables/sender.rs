@@ -7,6 +7,7 @@ use super::access::AccessGuard;
 use super::outbox::Outbox;
 use super::{Inner, TableReplicator};
 use crate::control::View;
+use crate::messages::blob::Blob;
 use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
 use crate::peer_tasks::PeerTasks;
 use crate::replication::records::writes::Cursor;
@@ -200,7 +201,7 @@ impl FullSyncs {
 
         let message = next_sync_message(inner, access, tables, &mut self.cursor).await;
         self.is_running = message.is_some();
-        updates.messages.extend(message);
+        updates.messages.extend(message.map(Blob));
         updates.full_sync_flags = Some((is_first, !self.is_running));
     }
 }
@@ -240,7 +241,7 @@ async fn next_requests(
     let sequence = if taken.is_complete { progress.probe } else { 0 };
     requests.push(TableUpdatesWithAck { updates, sequence, acknowledged });
     for request in &mut requests {
-        request.updates.messages.push(Tables::clock_message(tables.clock_time()));
+        request.updates.messages.push(Blob(Tables::clock_message(tables.clock_time())));
     }
     requests
 }
@@ -256,7 +257,7 @@ async fn send_all(line: &mut Line, requests: Vec<TableUpdatesWithAck>) -> Result
 
 /// Sends an empty request, which shows whether the peer is reachable and runs a stream.
 async fn greet(line: &mut Line, me: NodeId, inner: &Inner, tables: &Tables) -> Result<(), Error> {
-    let messages = vec![Tables::clock_message(tables.clock_time())];
+    let messages = vec![Blob(Tables::clock_message(tables.clock_time()))];
     let updates = TableUpdates { from: me, run_id: inner.incarnation, full_sync_flags: None, messages };
     let request = TableUpdatesWithAck { updates, sequence: 0, acknowledged: (0, 0) };
     let needs_full_sync = line.send_table_updates(request, REQUEST_TIMEOUT).await?;

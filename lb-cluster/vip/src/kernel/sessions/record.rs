@@ -12,7 +12,7 @@
 //! Nodes exchange [`Record`] and [`Backlog`], so their layout is fixed.
 
 use crate::kernel::Connection;
-use crate::messages::sessions::Blob;
+use crate::messages::blob::Blob;
 use lb_proxy::base::lease::failover::{CLIENT, Position, SERVER, opposite};
 use serde::{Deserialize, Serialize};
 

@@ -7,7 +7,7 @@
 use super::record::{Backlog, Leg, PeerAck};
 use super::wire::Queues;
 use crate::kernel::Connection;
-use crate::messages::sessions::Blob;
+use crate::messages::blob::Blob;
 use crate::sys::{Queue, queue_length, set_tcp_words, tcp_option};
 use libc::{TCP_QUEUE_SEQ, TCP_REPAIR, TCP_REPAIR_OPTIONS, TCP_REPAIR_QUEUE};
 use nix::sys::socket::{setsockopt, sockopt::SndBufForce};

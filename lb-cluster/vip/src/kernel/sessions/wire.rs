@@ -5,7 +5,7 @@
 
 use super::record::{Backlog, Continuation, Leg, Record};
 use crate::kernel::Connection;
-use crate::messages::sessions::Blob;
+use crate::messages::blob::Blob;
 use lb_proxy::base::lease::failover::Position;
 use lb_wire::channel::Message;
 use nix::sys::memfd::{MFdFlags, memfd_create};
