@@ -11,7 +11,7 @@ use crate::messages::blob::Blob;
 use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
 use crate::peer_tasks::PeerTasks;
 use crate::replication::records::writes::Cursor;
-use crate::runtime::{now, sleep};
+use crate::runtime::{now, sleep, sleep_coarse};
 use crate::state::NodeId;
 use lb_consensus::raft::{Error, Line, Node};
 use lb_proxy::base::table::{FullSync, Tables};
@@ -41,20 +41,21 @@ pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watc
     inner.peers.lock().set_me(me);
     let mut senders: PeerTasks<Arc<Outbox>> = PeerTasks::default();
     let mut poll_at = now();
+    let mut is_member = false;
     loop {
         let Some(tables) = inner.tables() else {
             senders.clear();
             tokio::select! {
                 biased;
                 () = inner.wakeup.notified() => {}
-                () = sleep(KEEPALIVE_INTERVAL) => {}
+                () = sleep_coarse(KEEPALIVE_INTERVAL) => {}
             }
             continue;
         };
 
         if now() >= poll_at || inner.peers.lock().has_changed() {
             let status = view.borrow().as_ref().map(|view| view.status.clone());
-            let is_member = status.iter().flat_map(|status| &status.seats).any(|seat| seat.node == me);
+            is_member = status.iter().flat_map(|status| &status.seats).any(|seat| seat.node == me);
             poll_at = now() + if is_member { KEEPALIVE_INTERVAL } else { JOIN_POLL_INTERVAL };
             let others = status.map(|status| status.proxy_peers()).unwrap_or_default();
             inner.peers.lock().expire(|peer| others.contains_key(&peer), now());
@@ -72,13 +73,18 @@ pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watc
             sleep(BATCH_INTERVAL).await;
             continue;
         }
+
+        let pause = poll_at.saturating_duration_since(now()).min(until_renewal);
+        // A late renewal would let short-lived entries expire on the other nodes.
+        let may_be_late = is_member && until_renewal >= KEEPALIVE_INTERVAL;
         tokio::select! {
             biased;
             () = inner.wakeup.notified() => {}
             Ok(()) = local_updates.changed() => {}
             () = written::wait_for_news(), if inner.proxy_writes().is_some() => {}
             Some(_) = senders.join_next() => {}
-            () = sleep(poll_at.saturating_duration_since(now()).min(until_renewal)) => {}
+            () = sleep_coarse(pause), if may_be_late => {}
+            () = sleep(pause), if !may_be_late => {}
         }
     }
 }
@@ -319,7 +325,7 @@ async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Ou
             tokio::select! {
                 biased;
                 () = outbox.wait_for_work() => {}
-                () = sleep(KEEPALIVE_INTERVAL) => {}
+                () = sleep_coarse(KEEPALIVE_INTERVAL) => {}
             }
         }
     }
