@@ -25,6 +25,10 @@ notify-master /bin/true"""
 TRACKING = """default-server check
 tcp-request connection track-sc0 src
 stick-table type ip size 100k expire 1m store conn_rate(10s),http_req_rate(10s)"""
+# Nearly every request of a batch changes another entry, as with many clients.
+MANY_KEYS = """http-request track-sc0 rand(100000)
+http-request deny if { sc_http_req_rate(0) gt 1000000 }
+stick-table type integer size 200k expire 1m store http_req_rate(10s)"""
 PEERS = "peers nodes\n" + "".join(f"peer n{one} {BACK}.{one}:7000\n" for one in NODES)
 LOADS = {name: HTTP1[name] for name in ("keep-alive", "short", "site", "large", "tcp")} | {
     "tcp-short": Scenario("`mode tcp`, a new connection per request", TCP, headers=CLOSE),
@@ -62,7 +66,7 @@ def with_session_failover(scenario: Scenario, stack: contextlib.ExitStack, setti
 
 
 def with_all_options(scenario: Scenario, stack: contextlib.ExitStack, settings: Settings) -> Results:
-    ours = with_rule(scenario, f"{TRACKING} cluster")
+    ours = with_rule(scenario, TRACKING)
     if scenario.rules == TCP:
         ours = with_rule(ours, SESSION_FAILOVER)
     theirs = replace(scenario, rules=f"{TRACKING} peers nodes\n{scenario.rules}\n{PEERS}")
@@ -70,7 +74,16 @@ def with_all_options(scenario: Scenario, stack: contextlib.ExitStack, settings: 
     return compare(deployments, stack, settings)
 
 
+def with_shared_table(stack: contextlib.ExitStack, settings: Settings) -> Results:
+    tables = {"lb": MANY_KEYS, "local": f"{MANY_KEYS} local"}
+    deployments = {name: Deployment(settings.lb, with_rule(LOADS["keep-alive"], table)) for name, table in tables.items()}
+    return compare(deployments, stack, settings)
+
+
 CASES = {
+    "vip-shared-table": Case("`keep-alive` with 100,000 keys in a shared table, beside a `local` one", with_shared_table,
+                             throughput.TURN_SECONDS),
+} | {
     f"{prefix}-{name}": Case(f"`{name}` through a VIP{remark}", functools.partial(measure, LOADS[name]), throughput.TURN_SECONDS)
     for prefix, remark, measure, names in (
         ("vip", "", with_defaults, LOADS),

@@ -233,7 +233,13 @@ impl Table {
     }
 
     /// Encodes an entry whose data the caller has already locked.
-    pub(super) fn encode_locked_entry(&self, entry: &Entry, words: &[u32], now: Timestamp, out: &mut Vec<u8>) {
+    pub(super) fn encode_locked_entry(
+        &self,
+        entry: &Entry,
+        words: &[u32],
+        now: Timestamp,
+        out: &mut Vec<u8>,
+    ) {
         if self.spec.key == KeyType::String {
             put_varint(out, entry.key.len() as u64);
         }
@@ -265,7 +271,9 @@ impl Table {
                     put_varint(out, encoded.len() as u64);
                     out.extend_from_slice(&encoded);
                 }
-                StorageFormat::Number | StorageFormat::Long => put_varint(out, cell.read_unsummed(words, now)),
+                StorageFormat::Number | StorageFormat::Long => {
+                    put_varint(out, cell.read_unsummed(words, now))
+                }
             }
         }
     }
