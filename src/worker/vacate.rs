@@ -3,6 +3,9 @@
 //! Nodes restart one at a time, so that the cluster keeps its quorum. This node waits for its turn, hands its VIPs
 //! over to another node, and gives the connections to them time to finish. Those that remain pause until the new node
 //! continues their drain.
+//!
+//! A worker without a node misses every later ban. Idle connections therefore get their grace period and close while
+//! the node still runs, so that they start no request afterwards.
 
 use super::inheritance::VipConnections;
 use crate::channel::VIP_DRAIN_TIMEOUT;
@@ -10,6 +13,7 @@ use crate::sys::signals::{Signals, wait};
 use lb_cluster::Cluster;
 use lb_engine::engine::Engine;
 use lb_proxy::base::lease::ListenLease;
+use lb_wire::thread::GRACE_PERIOD;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
@@ -48,8 +52,15 @@ pub(super) fn vacate(
         is_moving || plan.permits.running() > 0 || cluster.is_sending()
     };
 
+    let mut grace_end = Some(began + GRACE_PERIOD);
     while !signals.has_stop_signal() && began.elapsed() < limit {
         links.poll();
+        if plan.permits.all().any(|lease| lease.is_granted() && !lease.is_draining()) {
+            grace_end = Some(Instant::now() + GRACE_PERIOD);
+        } else if grace_end.take_if(|end| *end <= Instant::now()).is_some() {
+            engine.close_idle_vip_connections();
+        }
+
         let is_still_routed_here = cluster.serves_after_handover();
         // New clients fail on a successor that is cut off from a backend, until the new worker takes the VIPs back.
         let is_needed = is_still_routed_here || (!hard && has_clients() && !cluster.has_poorer_successor());

@@ -18,7 +18,7 @@ pub use per_thread::PerThread;
 pub(crate) use phase::set_alarm;
 pub(crate) use phase::wake;
 pub use phase::{Phase, PhaseWatch, phase, phase_watchers, set_phase, wake_all, watch_phase};
-pub use phase::{is_in_grace_period, is_superseded, must_close, ring_alarms, supersede};
+pub use phase::{GRACE_PERIOD, is_in_grace_period, is_superseded, must_close, ring_alarms, supersede};
 pub use progress::{Label, Progress};
 pub use rate::Rate;
 pub use rate_limit::RateLimit;

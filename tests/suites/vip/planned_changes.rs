@@ -1,8 +1,8 @@
 //! A reload with a new worker and the removal of a node end no session that one HAProxy would keep.
 
 use crate::vip::fault::Fault;
-use crate::vip::fixture::{Lan, OBSERVATION_TIME};
-use crate::vip::takeover::{has_address, responds, sessions, site_with_sessions};
+use crate::vip::fixture::{Failover, Lan, OBSERVATION_TIME};
+use crate::vip::takeover::{has_address, responds, session, sessions, site_with_sessions};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 use std::fs;
@@ -56,6 +56,24 @@ fn sessions_outlive_a_new_worker_and_delay_its_soft_stop() {
     drop(kept);
     site.reap(first);
     assert!(!has_address(&site, first));
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn replaced_worker_serves_no_further_request_on_an_idle_connection() {
+    let front = "\
+        frontend idle
+            mode http
+            timeout client 10m
+            bind 10.77.0.100:82
+            http-request return status 200\n";
+    let failover = Failover::Lb { long_timeouts: true, arguments: &["-W"], more: "", front };
+    let Some(site) = Lan::start("pk", failover) else { return };
+    let first = site.holder();
+    let mut idle = session(&site, "10.77.0.100:82");
+    start_reload(&site, first);
+    wait_for_reload(&site, first);
+    assert!(!responds(&mut idle), "{}", site.all_logs());
 }
 
 #[test]

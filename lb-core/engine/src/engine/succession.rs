@@ -66,6 +66,23 @@ impl Engine {
         self.soft_stop();
     }
 
+    /// Closes the idle connections to the VIPs, which must be draining, as a soft stop would. With `close-spread-time`,
+    /// leaves that to the soft stop.
+    pub fn close_idle_vip_connections(&self) {
+        let plan = self.plan();
+        if plan.tuning.close_spread.is_some() {
+            return;
+        }
+        for lease in plan.permits.all() {
+            lease.close_idle();
+        }
+        // An idle HTTP/2 connection notices the drain only when it is woken.
+        self.repeat_on_threads(|| {
+            thread::wake_all();
+            true
+        });
+    }
+
     /// Terminates the sessions to `addresses`, and waits until they have closed, so that their clients learn of it
     /// before the addresses are removed.
     pub fn end_sessions_to(&self, addresses: HashSet<IpAddr>) {

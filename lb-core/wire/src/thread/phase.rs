@@ -92,7 +92,7 @@ pub fn must_close(connection: u64) -> bool {
 }
 
 /// Time for which a superseded worker keeps idle connections open, because a request may already be in transit.
-const GRACE_PERIOD: std::time::Duration = std::time::Duration::from_secs(2);
+pub const GRACE_PERIOD: std::time::Duration = std::time::Duration::from_secs(2);
 
 thread_local! {
     static IS_SUPERSEDED: Cell<bool> = const { Cell::new(false) };

@@ -89,6 +89,8 @@ struct Inner {
     late_connections: AtomicUsize,
     /// Whether the VIPs are being drained for a handover, so that their connections should close early.
     is_draining: AtomicBool,
+    /// Whether the drain also closes idle HTTP/1 connections, which otherwise may send one more request.
+    closes_idle: AtomicBool,
     /// Whether new connections are being refused.
     is_refusing: AtomicBool,
     /// Number of listeners on this lease's VIPs that currently fail their self-test (a local test
@@ -119,6 +121,7 @@ impl Default for ListenLease {
             regular_connections: AtomicUsize::new(0),
             late_connections: AtomicUsize::new(0),
             is_draining: AtomicBool::new(false),
+            closes_idle: AtomicBool::new(false),
             is_refusing: AtomicBool::new(false),
             probe_failures: AtomicUsize::new(0),
             unverified_listeners: AtomicUsize::new(0),
@@ -261,6 +264,11 @@ impl ListenLease {
         self.0.is_draining.store(true, Ordering::Release);
     }
 
+    /// Makes the drain close idle HTTP/1 connections, once their tasks are woken.
+    pub fn close_idle(&self) {
+        self.0.closes_idle.store(true, Ordering::Release);
+    }
+
     /// Lets the established TCP connections finish after the current term has ended. That works only if their packets
     /// keep reaching this node, as with a `bind-only` VIP.
     pub fn keep_connections(&self) {
@@ -305,6 +313,7 @@ impl ListenLease {
     pub fn admit(&self) {
         let sockets = self.0.sockets.lock();
         self.0.is_draining.store(false, Ordering::Release);
+        self.0.closes_idle.store(false, Ordering::Release);
         if !self.0.is_refusing.swap(false, Ordering::AcqRel) {
             return;
         }

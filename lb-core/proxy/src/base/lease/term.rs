@@ -73,6 +73,12 @@ impl LeaseTerm {
     pub(crate) fn is_draining(&self) -> bool {
         self.lease.is_draining()
     }
+
+    /// Returns whether the connection must close when it is idle. See [`ListenLease::close_idle`].
+    #[inline]
+    pub(crate) fn closes_idle(&self) -> bool {
+        self.lease.0.closes_idle.load(Ordering::Acquire)
+    }
 }
 
 impl Drop for LeaseTerm {

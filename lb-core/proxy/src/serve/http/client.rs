@@ -518,8 +518,9 @@ fn wait_for_request(client: &mut Client, lease_term: Option<&LeaseTerm>) -> impl
         let Some(session) = &client.session else { return Poll::Ready(Wake::Stopping) };
         let is_closing = session.listener.is_closing();
         let is_draining = is_closing || lb_wire::thread::must_close(session.number);
-        let closes_idle = is_draining && !keeps_idle && !lb_wire::thread::is_in_grace_period();
-        let stops = closes_idle || phase() == Phase::Stopped;
+        let closes_idle = (is_draining && !lb_wire::thread::is_in_grace_period())
+            || lease_term.is_some_and(LeaseTerm::closes_idle);
+        let stops = (closes_idle && !keeps_idle) || phase() == Phase::Stopped;
         // A soft stop closes idle keep-alive connections. A new connection may still send its first request
         // until `hard-stop-after`, because clients do not retry when a new connection is closed.
         if (session.requests > 0 && stops) || (is_closing && current::has_ended(client.plan.generation)) {
