@@ -10,6 +10,7 @@ pub use lb_consensus::raft::View;
 use lb_vip::kernel::InterfaceAddress;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
 
 /// Command sent to the cluster thread.
@@ -110,6 +111,8 @@ pub(crate) struct DriverFlags {
     pub(crate) sessions: SessionCounts,
     /// The messages of the nodes that drain connections. Set once the node has started.
     pub(crate) relay_inbox: OnceLock<RelayInbox>,
+    /// The `pause-grace`. Set once the node has started.
+    pub(crate) pause_grace: OnceLock<Duration>,
 }
 
 /// Counters for `option session-failover`, with which another node can resume a TCP session when its holder fails.

@@ -166,6 +166,7 @@ impl Driver {
         let origin = now();
         let is_pair = config.flags.is_pair.load(Ordering::Relaxed);
         let pause_grace = config.backend.policy().map_or(Duration::ZERO, |policy| policy.pause_grace);
+        config.flags.pause_grace.get_or_init(|| pause_grace);
         Self {
             commands: config.commands(),
             tasks: spawn_services(&node, &mut config),

@@ -146,7 +146,9 @@ impl Peers for Management {
         let has_anycast = self.observer.routes().iter().any(|(ip, _)| !is_vip(*ip));
         let holders =
             || report.addresses.iter().map(|address| &address.holder).chain([&report.holder]).flatten();
-        let has_clients = |name: &str| has_anycast || holders().any(|holder| holder == name);
+        let has_clients = |name: &str| {
+            has_anycast || holders().any(|holder| holder == name) || self.observer.is_draining(name)
+        };
 
         report
             .nodes
@@ -155,6 +157,7 @@ impl Peers for Management {
                 is_local: node.name == me.name,
                 is_witness: is_witness(&node.name),
                 may_serve: is_isolated || node.reachable != Some(false),
+                may_be_paused: self.observer.may_be_paused(&node.name),
                 is_serving: node.reachable != Some(false)
                     && !is_witness(&node.name)
                     && has_clients(&node.name),

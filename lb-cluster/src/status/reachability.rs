@@ -7,6 +7,27 @@ use lb_consensus::raft::Reach;
 use lb_proxy::model::module::{Metric, Reading};
 use lb_vip::Lease;
 
+/// Number of election timeouts from a holder's last message to the start of its successor's `pause-grace`, even if the
+/// first election fails.
+const TAKEOVER_TIMEOUTS: u32 = 3;
+
+impl Observer {
+    /// Returns whether the member `name` has been silent so briefly that its successor would still spare its connections.
+    pub(crate) fn may_be_paused(&self, name: &str) -> bool {
+        let Some(view) = self.view() else { return false };
+        let Some(seat) = view.status.seats.iter().find(|seat| seat.member.name == name) else { return false };
+        let pause_grace = self.flags.pause_grace.get().copied().unwrap_or_default();
+        let longest_pause = self.about.election.1 * TAKEOVER_TIMEOUTS + pause_grace;
+        self.contacts.get(seat.node).last_message.is_some_and(|at| at.elapsed() < longest_pause)
+    }
+
+    /// Returns whether the member `name` has reported that it still serves connections to a VIP that it has released.
+    pub(crate) fn is_draining(&self, name: &str) -> bool {
+        let all_flags = self.groups.iter().map(|group| &group.flags).chain([&self.flags]);
+        all_flags.filter_map(|flags| flags.relay_inbox.get()).any(|inbox| inbox.is_draining(name))
+    }
+}
+
 /// Adds this node's own observations to `report`. Raft tracks contact only between the leader and its followers.
 pub(super) fn add_observations(report: &mut Report, observer: &Observer) {
     let Some(view) = observer.view() else { return };

@@ -166,14 +166,18 @@ impl RelayInbox {
         std::mem::take(&mut self.0.inner.lock().messages)
     }
 
+    /// Returns whether the node `name` drains connections.
+    pub fn is_draining(&self, name: &str) -> bool {
+        self.0.inner.lock().senders.contains(name)
+    }
+
     /// Returns whether the node `name` still drains connections, after waiting briefly for them to end.
     pub async fn keeps_draining(&self, name: &str) -> bool {
-        let is_draining = || self.0.inner.lock().senders.contains(name);
         let began = now();
-        while is_draining() && since(began) < DRAIN_END_TIMEOUT {
+        while self.is_draining(name) && since(began) < DRAIN_END_TIMEOUT {
             sleep(DRAIN_POLL_INTERVAL).await;
         }
-        is_draining()
+        self.is_draining(name)
     }
 
     /// Stops accepting handover messages from node `sender`.

@@ -4,10 +4,10 @@ use super::remote::{self, Query};
 use crate::hold;
 use futures_util::future::join_all;
 use lb_proxy::change::Authority;
-use lb_proxy::change::peers::Peers;
+use lb_proxy::change::peers::{Peers, QueryError};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Time for a node to confirm a change. It suffices to detect that the node is down, and so no longer serves.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,7 +21,16 @@ pub(super) enum Route {
     Memory,
 }
 
-/// The names of the serving nodes that may lack a change.
+/// The consequence if a node is down while the others repeat a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Absence {
+    /// The command has nothing to do on that node, or its effect reaches the node before it serves again.
+    Harmless,
+    /// A node that is only cut off would keep its old state.
+    Reported,
+}
+
+/// The nodes that may lack a change, each with the reason if there is one.
 #[derive(Debug, thiserror::Error)]
 #[error("Done on this node, but not confirmed by {}. It is safe to repeat the command.", .0.join(", "))]
 pub struct Unconfirmed(Vec<String>);
@@ -46,6 +55,47 @@ pub(super) async fn confirm(authority: &dyn Authority, route: Route) -> Result<(
     let late = names.into_iter().zip(results).filter(|(_, result)| result.is_err());
     let late: Vec<String> = late.map(|(name, _)| name).collect();
     if late.is_empty() { Ok(()) } else { Err(Unconfirmed(late)) }
+}
+
+/// Runs a command on the other nodes that have proxies, and waits until each has responded or is down. The command is
+/// not stored, so no node runs it much later.
+pub(super) async fn repeat_on_other_nodes(
+    peers: &Arc<dyn Peers>,
+    query: &Query,
+    absence: Absence,
+) -> Result<(), Unconfirmed> {
+    let others = peers.nodes().into_iter().filter(|node| !node.is_local && !node.is_witness);
+    let names: Vec<String> = others.map(|node| node.name).collect();
+    let results = join_all(names.iter().map(|name| repeat_on(peers, name, query, absence))).await;
+
+    let mut failures = Vec::new();
+    for (name, result) in names.iter().zip(results) {
+        if let Err(reason) = result {
+            failures.push(format!("{name} ({})", reason.trim_end().trim_end_matches('.')));
+        }
+    }
+    if failures.is_empty() { Ok(()) } else { Err(Unconfirmed(failures)) }
+}
+
+async fn repeat_on(
+    peers: &Arc<dyn Peers>,
+    name: &str,
+    query: &Query,
+    absence: Absence,
+) -> Result<(), String> {
+    // A node that responds may take longer, as for a large table.
+    let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
+    while peers.nodes().iter().any(|node| node.name == name && (node.may_serve || node.may_be_paused)) {
+        match remote::query::<Result<String, String>>(peers, name, query).await {
+            Ok(result) => return result.map(drop),
+            Err(QueryError::Failed(_)) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            Err(error) => return Err(error.to_string()),
+        }
+    }
+    match absence {
+        Absence::Harmless => Ok(()),
+        Absence::Reported => Err("it is unreachable".to_owned()),
+    }
 }
 
 fn other_serving_nodes(peers: &Arc<dyn Peers>) -> Vec<String> {

@@ -155,33 +155,6 @@ pub(super) async fn query_all<T: DeserializeOwned + Send + 'static>(
     names.into_iter().zip(answers).collect()
 }
 
-/// Sends a command to the selected other nodes that run proxies. The error names each node that has not confirmed it.
-pub(super) async fn repeat_on_other_nodes(
-    nodes: &Arc<dyn Peers>,
-    is_selected: fn(&Node) -> bool,
-    query: &Query,
-) -> Result<(), String> {
-    let answers = query_all::<Result<String, String>>(
-        nodes,
-        |node| !node.is_local && !node.is_witness && is_selected(node),
-        query,
-    );
-    let mut failures = Vec::new();
-    for (name, answer) in answers.await {
-        let reason = match answer {
-            Ok(Ok(_)) => continue,
-            Ok(Err(text)) => text,
-            Err(error) => error.to_string(),
-        };
-        failures.push(format!("{name} ({})", reason.trim_end().trim_end_matches('.')));
-    }
-
-    if failures.is_empty() {
-        return Ok(());
-    }
-    Err(format!("Done on this node, but not confirmed by {}. Repeat the command later.", failures.join(", ")))
-}
-
 /// Waits until the other nodes have applied all committed changes, or until `limit` has passed. That includes nodes
 /// which seem to be down, because clients may still reach them.
 pub(crate) async fn wait_until_current(peers: &Arc<dyn Peers>, limit: Duration) {

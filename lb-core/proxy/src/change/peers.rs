@@ -14,7 +14,9 @@ pub struct Node {
     pub is_witness: bool,
     /// Whether the node has answered recent heartbeats, or could hold the VIPs behind a partition.
     pub may_serve: bool,
-    /// Whether the node is reachable, and holds a VIP or announces an anycast address.
+    /// Whether the node has been silent so briefly that it could resume with its connections.
+    pub may_be_paused: bool,
+    /// Whether the node is reachable, and holds or drains a VIP, or announces an anycast address.
     pub is_serving: bool,
 }
 

@@ -3,8 +3,11 @@
 
 use crate::cluster::replication::trio::{Trio, socket_command};
 use crate::support::cluster::layout::{free_ports, members};
-use lb_harness::{DnsReply, NameServer, http_request, wait};
-use std::net::IpAddr;
+use lb_harness::{DnsReply, NameServer, http_request, loopback, wait};
+use nix::sys::signal::Signal;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{IpAddr, TcpListener, TcpStream};
+use std::time::Duration;
 
 fn status(trio: &Trio, index: usize, target: &str) -> u16 {
     http_request(trio.front(index), &format!("GET /b/{target}"), &[], "").unwrap().status
@@ -151,4 +154,44 @@ fn a_restarted_node_gives_each_dns_slot_the_same_machine() {
     let follower = members().find(|index| *index != trio.leader()).unwrap();
     restart(&mut trio, follower);
     assert_eq!(wait_for_slots(&trio, 6), before);
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn shutdown_sessions_waits_for_a_paused_node() {
+    /// Exceeds the timeout of one query between nodes.
+    const PAUSE: Duration = Duration::from_millis(1200);
+    let server = TcpListener::bind(loopback::free_port().unwrap()).unwrap();
+    let fronts = free_ports();
+    let trio = Trio::start_with(|index| {
+        format!(
+            "
+            listen sessions
+                mode tcp
+                timeout client 10m
+                timeout server 10m
+                bind {}
+                server s {}\n",
+            fronts[index],
+            server.local_addr().unwrap()
+        )
+    });
+
+    // A busy machine can lengthen the pause, until the node counts as down or the command times out.
+    wait::until("a command that has waited", || {
+        let mut client = TcpStream::connect(fronts[1]).unwrap();
+        client.write_all(b"?").unwrap();
+        let _session = server.accept().unwrap();
+        trio.signal_all(1, Signal::SIGSTOP);
+        let socket = trio.socket(0);
+        let command = std::thread::spawn(move || socket_command(&socket, "shutdown sessions server sessions/s"));
+        std::thread::sleep(PAUSE);
+        let has_waited = !command.is_finished();
+        trio.signal_all(1, Signal::SIGCONT);
+
+        let response = command.join().unwrap().unwrap();
+        client.set_read_timeout(Some(PAUSE)).unwrap();
+        let is_closed = client.read(&mut [0]).err().is_none_or(|error| error.kind() == ErrorKind::ConnectionReset);
+        has_waited && response == "\n" && is_closed
+    });
 }

@@ -5,7 +5,8 @@ use super::server::server_arg;
 use super::show::sess::id;
 use super::{Call, Command, Outcome};
 use crate::admin::Invocation;
-use crate::admin::remote::{self, Query};
+use crate::admin::confirm::{Absence, repeat_on_other_nodes};
+use crate::admin::remote::Query;
 use lb_wire::sessions;
 
 pub(super) const SESSION: Command =
@@ -40,7 +41,7 @@ fn server(call: &Call<'_>) -> Result<Outcome, String> {
     Ok(Outcome::Deferred(Box::pin(async move {
         ended.await;
         if let Some(peers) = peers {
-            remote::repeat_on_other_nodes(&peers, |node| node.may_serve, &query).await?;
+            repeat_on_other_nodes(&peers, &query, Absence::Harmless).await.map_err(|error| error.to_string())?;
         }
         Ok(String::new())
     })))

@@ -2,12 +2,12 @@
 
 use super::{Call, Command, Outcome};
 use crate::admin::execute::Role;
+use crate::admin::confirm::{Absence, repeat_on_other_nodes};
 use crate::admin::remote::{self, Query};
 use crate::admin::{Invocation, confirm_table_writes};
 use haproxy_cfg_parser::model::{KeyType, Level};
 use haproxy_cfg_parser::raw;
 use lb_proxy::base::table::{Cell, Column, Data, Entry, Table, parse_key, write_key};
-use lb_proxy::change::peers::Node;
 use lb_proxy::model::service::{PIECE, Pieces};
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -183,8 +183,7 @@ fn find_by_pointer(table: &Table, word: &str) -> Result<Arc<Entry>, &'static str
 
 /// Runs `clear table`, and has the other nodes of a cluster repeat it if replication is not enough.
 ///
-/// The command is sent once, and is not logged like a broadcast command. A node that replayed it later could delete a
-/// newer entry.
+/// The command is not logged like a broadcast command. A node that replayed it later could delete a newer entry.
 fn clear(call: &Call<'_>) -> CommandResult {
     let table = call.plan.tables.get(call.arg(0)).filter(|table| call.shared && needs_repeat(call, table));
     let Some((table, nodes)) = table.zip(call.context.authority.peers()) else {
@@ -196,14 +195,15 @@ fn clear(call: &Call<'_>) -> CommandResult {
     let query = clear_query(call, &table)?;
     let local = run(call, TableOp::Clear)?;
     // A node that is down receives the deletions in a table that the cluster shares before it serves again.
-    let is_needed: fn(&Node) -> bool = if table.spec.cluster { |node| node.may_serve } else { |_| true };
+    let absence = if table.spec.cluster { Absence::Harmless } else { Absence::Reported };
     Ok(Outcome::Deferred(Box::pin(async move {
         if let Outcome::Chunks(mut scan) = local {
             while scan.next(&mut String::new()) {
                 tokio::task::yield_now().await;
             }
         }
-        remote::repeat_on_other_nodes(&nodes, is_needed, &query).await.map(|()| String::new())
+        repeat_on_other_nodes(&nodes, &query, absence).await.map_err(|error| error.to_string())?;
+        Ok(String::new())
     })))
 }
 
