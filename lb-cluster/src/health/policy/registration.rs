@@ -35,12 +35,13 @@ impl Health {
         &self,
         context: CheckContext<'_>,
     ) -> Option<(MutexGuard<'_, LockedState>, TargetId)> {
-        if !self.exchanges_results() || context.probe.agent {
-            return None;
-        }
         let server = context.server;
         // The cluster thread must not wait for these system calls.
         let location = self.0.locality.lock().locate(context.watch, self.now());
+        context.probe.set_local(location == Location::Local);
+        if !self.exchanges_results() || context.probe.agent {
+            return None;
+        }
         let mut locked = self.lock();
         let is_local = match location {
             Location::Remote(_) if !self.is_enabled() => true,

@@ -292,7 +292,11 @@ impl Applier {
         if !is_new && exists {
             return ApplyResult::Done(Ok(()));
         }
-        ApplyResult::Done(change.settle(plan))
+        let result = change.settle(plan);
+        if is_new {
+            change.mark_health(plan);
+        }
+        ApplyResult::Done(result)
     }
 
     /// Passes the result to the waiting client if this process has proposed `entry`. Otherwise logs any failure.

@@ -373,6 +373,7 @@ impl CheckLoop<'_> {
         };
 
         let reply = agent::parse(&line);
+        let before = server.agent_settings();
         if let Some((_, up)) = reply.health {
             probe.set_health(|health| health.set(if up { health.top() } else { 0 }));
         }
@@ -391,6 +392,7 @@ impl CheckLoop<'_> {
                 Err(text) => warning = warning.or(Some(text)),
             }
         }
+        server.share_agent_changes(before);
 
         let duration = report.duration;
         let new_report = |status, info: String| Report { duration, ..Report::new(status, info) };

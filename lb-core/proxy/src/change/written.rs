@@ -1,16 +1,17 @@
-//! Reads and applies the values that rules, scripts and DNS write, which `model::written` has marked.
+//! Reads and applies the values that rules, scripts, agents and DNS write, which `model::written` has marked.
 
 use super::{Change, PatternEdit, Value, find, find_list};
 use crate::base::pattern::Reference;
+use crate::model::check::Probe;
 use crate::model::plan::Plan;
 use crate::model::sample::RuntimeName;
-use crate::model::server::{Server, ServerState, admin};
-use crate::model::written::{self, DnsSlot, Key, ServerField};
+use crate::model::server::{Server, ServerSetting, ServerState, admin};
+use crate::model::written::{self, Cause, DnsSlot, Key, ServerField};
 use lb_wire::net::ServerAddress;
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::Ordering::Relaxed;
 
-const SERVER_FIELDS: [ServerField; 7] = [
+const SERVER_FIELDS: [ServerField; 8] = [
     ServerField::State,
     ServerField::Weight,
     ServerField::Maxconn,
@@ -18,6 +19,7 @@ const SERVER_FIELDS: [ServerField; 7] = [
     ServerField::Health,
     ServerField::Check,
     ServerField::Agent,
+    ServerField::AgentHealth,
 ];
 
 /// The value of a [`Key`]. Nodes exchange it with postcard, so only append variants.
@@ -31,6 +33,8 @@ pub enum State {
     /// The change that gives a server or frontend its setting.
     Setting(Box<Change>),
     DnsSlot(DnsSlot),
+    /// Like `Setting`, for a value that the server's agent has reported.
+    FromAgent(Box<Change>),
 }
 
 /// The keys that a [`Change`] overwrites.
@@ -50,9 +54,31 @@ impl Change {
                 let key = |field| Key::Server { backend: backend.clone(), server: server.clone(), field };
                 SERVER_FIELDS.map(key).to_vec()
             }
+            // These also decide whether the server keeps a health that no check renews.
+            Self::State { backend, server, .. } | Self::Checks { backend, server, .. } => {
+                self.written_key().into_iter().chain([health_key(backend, server)]).collect()
+            }
             _ => self.written_key().into_iter().collect(),
         };
         Affected::Keys(keys)
+    }
+
+    /// Marks the health that this command has forced on a server with checks, or has frozen by disabling them. A node
+    /// that starts later cannot derive that health from the log.
+    pub fn mark_health(&self, plan: &Plan) {
+        let key = match self {
+            Self::Health { .. } | Self::Agent { .. } if self.is_transient(plan) => self.written_key(),
+            Self::Checks { backend, server, enabled: false, .. } => {
+                let is_shared = find(plan, backend, server).is_ok_and(|found| {
+                    probes(&found).next().is_some() && !probes(&found).any(Probe::is_local)
+                });
+                is_shared.then(|| health_key(backend, server))
+            }
+            _ => None,
+        };
+        if let Some(key) = key {
+            written::mark(Cause::Task, false, || key);
+        }
     }
 
     /// Returns the key of the variable, or of the server's or frontend's setting, that this change sets.
@@ -67,11 +93,20 @@ impl Change {
             Self::Health { .. } => ServerField::Health,
             Self::Checks { agent: false, .. } => ServerField::Check,
             Self::Checks { agent: true, .. } => ServerField::Agent,
+            Self::Agent { .. } => ServerField::AgentHealth,
             _ => return None,
         };
         let (backend, server) = self.server()?;
         Some(Key::Server { backend: backend.to_owned(), server: server.to_owned(), field })
     }
+}
+
+fn health_key(backend: &str, server: &str) -> Key {
+    Key::Server { backend: backend.to_owned(), server: server.to_owned(), field: ServerField::Health }
+}
+
+fn probes(server: &Server) -> impl Iterator<Item = &Probe> {
+    [server.check.as_deref(), server.agent.as_deref()].into_iter().flatten()
 }
 
 fn affected_entries(plan: &Plan, list: &str, edit: &PatternEdit) -> Affected {
@@ -108,7 +143,13 @@ pub fn read(plan: &Plan, key: &Key) -> Option<State> {
             RuntimeName::parse(name)?.key().process_value().map(|value| State::Variable(value.into()))
         }
         Key::Server { backend, server, field } => {
-            Some(State::Setting(Box::new(read_server(&*find(plan, backend, server).ok()?, *field)?)))
+            let found = find(plan, backend, server).ok()?;
+            let change = Box::new(read_server(&found, *field)?);
+            Some(if is_from_agent(&found, *field) {
+                State::FromAgent(change)
+            } else {
+                State::Setting(change)
+            })
         }
         Key::Frontend(name) => {
             let entrance = plan.frontend_named(name)?.gate.get();
@@ -120,6 +161,16 @@ pub fn read(plan: &Plan, key: &Key) -> Option<State> {
         }
     };
     Some(state.unwrap_or(State::Absent))
+}
+
+fn is_from_agent(server: &Server, field: ServerField) -> bool {
+    let setting = match field {
+        ServerField::State => ServerSetting::State,
+        ServerField::Weight => ServerSetting::Weight,
+        ServerField::Maxconn => ServerSetting::Maxconn,
+        _ => return field == ServerField::AgentHealth,
+    };
+    server.agent.is_some() && server.history.is_derived(setting)
 }
 
 fn read_server(found: &Server, field: ServerField) -> Option<Change> {
@@ -140,8 +191,15 @@ fn read_server(found: &Server, field: ServerField) -> Option<Change> {
             let ServerAddress::Inet(address) = found.address() else { return None };
             Change::Address { backend, server, ip: Some(address.ip()), port: Some(address.port()) }
         }
-        // The next result of a check overrides a forced health.
-        ServerField::Health if found.check.is_some() || found.agent.is_some() => return None,
+        // The next result of a check overrides a forced health, and so does the end of maintenance.
+        ServerField::Health
+            if found.in_maintenance() || probes(found).any(|probe| probe.enabled.load(Relaxed)) =>
+        {
+            return None;
+        }
+        ServerField::AgentHealth => {
+            Change::Agent { backend, server, up: found.agent.as_ref()?.last().health.is_up() }
+        }
         ServerField::Health => Change::Health { backend, server, health: found.state() as u8 },
         ServerField::Check | ServerField::Agent => {
             let agent = field == ServerField::Agent;
@@ -156,7 +214,7 @@ pub fn base(plan: &Plan, key: &Key, state: &State) -> u64 {
     match (key, state) {
         (Key::Entry { list, .. }, _) => find_list(plan, list).map_or(0, |list| plan.list_hash(list)),
         (Key::Variable(name), _) => plan.variables.hash_of(&plan.config, name),
-        (_, State::Setting(change)) => change.base(plan),
+        (_, State::Setting(change) | State::FromAgent(change)) => change.base(plan),
         _ => 0,
     }
 }
@@ -222,6 +280,26 @@ fn apply_other(plan: &Plan, key: &Key, state: &State) {
         }
         // The caller has read the setting, so its object exists.
         (_, State::Setting(change)) if change.written_key().as_ref() == Some(key) => _ = change.apply(plan),
+        (_, State::FromAgent(change)) if change.written_key().as_ref() == Some(key) => {
+            apply_report(plan, change)
+        }
         _ => {}
     }
+}
+
+/// Applies what an agent has reported to another node. The value still counts as the agent's, not as an operator's.
+fn apply_report(plan: &Plan, change: &Change) {
+    let Some(Ok(server)) = change.server().map(|(backend, server)| find(plan, backend, server)) else {
+        return;
+    };
+    if !server.has_silent_agent() || change.admit(plan).is_err() {
+        return;
+    }
+    server.track_agent_changes(|| match *change {
+        Change::State { state, .. } => _ = server.administer(state),
+        Change::Weight { weight, .. } => server.set_weight(weight),
+        Change::ServerMaxconn { maxconn, .. } => server.set_maxconn(maxconn),
+        Change::Agent { up, .. } => server.adopt_agent_health(up),
+        _ => {}
+    });
 }

@@ -54,7 +54,7 @@ pub enum Key {
     },
 }
 
-/// A setting of a server that a script can change.
+/// A setting of a server that a script or an agent can change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ServerField {
     State,
@@ -64,6 +64,8 @@ pub enum ServerField {
     Health,
     Check,
     Agent,
+    /// Whether the agent lets the server be up.
+    AgentHealth,
 }
 
 /// The DNS record that a server uses.
@@ -77,7 +79,7 @@ pub enum DnsSlot {
 /// What has caused a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// A client, which only this node serves.
+    /// A client, which only this node serves, or an agent's reply.
     Client,
     /// A task that every node runs. A standby's results come from a proxy without traffic, so only the leader's count.
     Task,

@@ -184,14 +184,57 @@ fn shutdown_sessions_waits_for_a_paused_node() {
         let _session = server.accept().unwrap();
         trio.signal_all(1, Signal::SIGSTOP);
         let socket = trio.socket(0);
-        let command = std::thread::spawn(move || socket_command(&socket, "shutdown sessions server sessions/s"));
+        let command =
+            std::thread::spawn(move || socket_command(&socket, "shutdown sessions server sessions/s"));
         std::thread::sleep(PAUSE);
         let has_waited = !command.is_finished();
         trio.signal_all(1, Signal::SIGCONT);
 
         let response = command.join().unwrap().unwrap();
         client.set_read_timeout(Some(PAUSE)).unwrap();
-        let is_closed = client.read(&mut [0]).err().is_none_or(|error| error.kind() == ErrorKind::ConnectionReset);
+        let is_closed =
+            client.read(&mut [0]).err().is_none_or(|error| error.kind() == ErrorKind::ConnectionReset);
         has_waited && response == "\n" && is_closed
+    });
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_restarted_node_has_the_state_that_no_check_renews() {
+    let agent = TcpListener::bind(loopback::free_port().unwrap()).unwrap();
+    let address = agent.local_addr().unwrap();
+    lb_harness::spawn_detached(move || {
+        for mut stream in agent.incoming().flatten() {
+            // A health check closes the connection without reading.
+            _ = stream.write_all(b"up 40% maxconn:7\n");
+        }
+    });
+    let lines = format!(
+        "
+            server watched {address} weight 100 agent-check agent-port {} agent-inter 200ms
+            server checked {address} check\n",
+        address.port()
+    );
+    let mut trio = Trio::start_with(|_| lines.clone());
+    for index in members() {
+        trio.wait_for_output(index, "get weight b/watched", "40 (initial 100)");
+    }
+    let state = |trio: &Trio, index: usize, server: &str| {
+        let row = row(trio, index, "show stat", &format!("b,{server},"));
+        let fields: Vec<_> = row.split(',').collect();
+        // The columns `slim`, `status` and `weight`.
+        format!("{} {} {}", fields[6], if fields[17].starts_with("DOWN") { "down" } else { "up" }, fields[18])
+    };
+
+    trio.command(0, "set server b/watched agent-port 1");
+    trio.command(0, "disable health b/checked");
+    // A check that was under way may undo the commands, and only a leader records their effect.
+    wait::until("the states on a restarted node", || {
+        trio.command(0, "set server b/watched agent down");
+        trio.command(0, "set server b/checked health down");
+        restart(&mut trio, 1);
+        let has_states =
+            || state(&trio, 1, "watched") == "7 down 40" && state(&trio, 1, "checked") == " down 1";
+        lb_harness::eventually(Duration::from_secs(5), has_states)
     });
 }

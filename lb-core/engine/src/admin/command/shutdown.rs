@@ -41,7 +41,9 @@ fn server(call: &Call<'_>) -> Result<Outcome, String> {
     Ok(Outcome::Deferred(Box::pin(async move {
         ended.await;
         if let Some(peers) = peers {
-            repeat_on_other_nodes(&peers, &query, Absence::Harmless).await.map_err(|error| error.to_string())?;
+            repeat_on_other_nodes(&peers, &query, Absence::Harmless)
+                .await
+                .map_err(|error| error.to_string())?;
         }
         Ok(String::new())
     })))

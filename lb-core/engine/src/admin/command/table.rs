@@ -1,8 +1,8 @@
 //! Commands for stick tables.
 
 use super::{Call, Command, Outcome};
-use crate::admin::execute::Role;
 use crate::admin::confirm::{Absence, repeat_on_other_nodes};
+use crate::admin::execute::Role;
 use crate::admin::remote::{self, Query};
 use crate::admin::{Invocation, confirm_table_writes};
 use haproxy_cfg_parser::model::{KeyType, Level};

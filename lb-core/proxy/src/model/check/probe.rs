@@ -53,6 +53,8 @@ pub struct Probe {
     pub failures: AtomicU64,
     /// Whether check results, including `observe` results, are shared with other nodes.
     is_shared: AtomicBool,
+    /// Whether the check reaches another machine on each node of the cluster, as at 127.0.0.1.
+    is_local: AtomicBool,
     /// Pending requests to the check task, as [`Wake`] bits.
     wake_requests: AtomicU8,
     /// Failure detected in live traffic (`observe`) that the check task has not processed yet.
@@ -144,6 +146,7 @@ impl Probe {
             running: AtomicBool::new(false),
             failures: AtomicU64::new(0),
             is_shared: AtomicBool::new(false),
+            is_local: AtomicBool::new(false),
             wake_requests: AtomicU8::new(0),
             pending_failure: Mutex::default(),
             wakeup: Notify::new(),
@@ -239,6 +242,15 @@ impl Probe {
     /// Sets whether results are shared with other nodes.
     pub fn set_shared(&self, shared: bool) {
         self.is_shared.store(shared, Relaxed);
+    }
+
+    /// Sets whether the check reaches another machine on each node of the cluster.
+    pub fn set_local(&self, is_local: bool) {
+        self.is_local.store(is_local, Relaxed);
+    }
+
+    pub(crate) fn is_local(&self) -> bool {
+        self.is_local.load(Relaxed)
     }
 
     /// Takes the failure detected in live traffic (`observe`), if one is waiting to be processed.

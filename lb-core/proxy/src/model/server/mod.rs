@@ -5,6 +5,7 @@
 //! [`ServerPool`], which HAProxy's manual calls a *farm*.
 
 mod address;
+mod agent;
 pub(crate) mod census;
 mod changes;
 pub mod cookie;
@@ -30,6 +31,7 @@ pub mod tiers;
 mod transition;
 mod uid;
 
+pub use agent::AgentSettings;
 pub(crate) use ejection::RequestKey;
 pub use ejection::{Ejection, RequestOutcomes};
 pub(crate) use history::ServerSetting;
