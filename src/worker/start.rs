@@ -60,6 +60,7 @@ impl Resources {
     /// installed.
     pub(crate) fn run(mut self, host: Host, ready: impl FnOnce()) -> Result<u8, String> {
         let links = self.take_links();
+        self.discard_state_if_joining().map_err(|error| cannot("query the other nodes", &error))?;
         let client_hold = self.lacks_cluster_tables().then(ClientHold::begin);
         let cluster = self.start_node().map_err(|error| cannot("start the cluster thread", &error))?;
         let node = cluster.as_ref();
@@ -144,6 +145,21 @@ impl Resources {
         };
         super::serve(Arc::new(engine), cluster, reloader, monitor, pushes, links, ready)
             .map_err(|error| cannot("serve", &error))
+    }
+
+    /// Discards the state of a running lb that joins a cluster, because its drains, bans and table entries would override
+    /// those of all nodes. Must precede [`Self::start_node`].
+    fn discard_state_if_joining(&mut self) -> std::io::Result<()> {
+        if self.inherited_state.as_ref().is_some_and(Inheritance::has_state)
+            && let Some(node) = &self.node.prepared
+            && node.joins_existing_cluster()?
+        {
+            self.inherited_state = None;
+            self.reloader.messages.notice(
+                "This node joins an existing cluster, whose runtime changes and stick tables replace its own.",
+            );
+        }
+        Ok(())
     }
 
     /// Returns whether this worker starts with empty `cluster` tables, whose entries other nodes may have. Must precede

@@ -167,12 +167,25 @@ impl Prepared {
     /// Returns whether other nodes may have stick table entries for this one, because it returns to a cluster or was
     /// invited to one.
     pub fn expects_tables(&self) -> bool {
-        let Settings { me, listed, identity, .. } = &self.settings;
-        let contents = &self.setup.contents;
-        let cluster_exists = !contents.log.is_empty()
-            || contents.fact(Fact::Snapshot).is_some()
-            || identity.pins().is_some_and(|pins| pins.inviter.is_some());
+        let Settings { me, listed, .. } = &self.settings;
+        let cluster_exists = self.setup.has_log() || self.was_invited();
         cluster_exists && !me.witness && listed.iter().any(|member| member.name != me.name && !member.witness)
+    }
+
+    /// Returns whether this node is new to a cluster that already exists. Blocks for up to a second to query the peers
+    /// of a listed node.
+    ///
+    /// # Errors
+    /// Fails if the peers cannot be queried for lack of resources.
+    pub fn joins_existing_cluster(&self) -> io::Result<bool> {
+        if self.setup.has_log() {
+            return Ok(false);
+        }
+        Ok(self.was_invited() || crate::runtime::build()?.block_on(self.setup.finds_cluster())?)
+    }
+
+    fn was_invited(&self) -> bool {
+        self.settings.identity.pins().is_some_and(|pins| pins.inviter.is_some())
     }
 
     /// Returns the handle to this node's observations of its peers.

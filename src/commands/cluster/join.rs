@@ -44,6 +44,7 @@ Usage: lb cluster join [OPTIONS] TOKEN
 
 Fetches the cluster's configuration and files, and starts or reloads lb as a new node. With '-' as TOKEN,
 reads it from the standard input. Files that it replaces are kept as .NAME.before-join.
+A running lb loses its runtime changes and stick tables, and receives the cluster's.
 A second run with the same token continues an interrupted one, and otherwise changes nothing.
     -f FILE              where to write the configuration (default: $LB_CONFIG, or /etc/haproxy/haproxy.cfg)
     --address IP[:PORT]  this node's address (default: the one that reaches the inviting node, and its port)
@@ -207,6 +208,9 @@ fn join(token: &Token, file: &Path, requested: Requested, should_start: bool) ->
         )
     })?;
     show(&format!("Wrote {}.\n", tree.path.display()));
+    if start::is_running(&tree) {
+        show("The cluster's runtime changes and stick tables replace those of the lb that runs here.\n");
+    }
     if should_start {
         start::start(&tree, &data_dir)?;
     }

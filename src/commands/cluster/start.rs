@@ -132,6 +132,11 @@ pub(super) fn finish_repeated_run(
     start(tree, data_dir)
 }
 
+/// Returns whether an lb runs the configuration.
+pub(super) fn is_running(tree: &Tree) -> bool {
+    !processes(&tree.path).is_empty()
+}
+
 /// Starts or reloads lb, and waits until it is a member.
 pub(super) fn start(tree: &Tree, data_dir: &str) -> Result<(), String> {
     let description = launch(tree, data_dir).map_err(|error| {

@@ -3,13 +3,17 @@
 use crate::support::machine::Machine;
 use lb_harness::loopback;
 use std::fs;
+use std::net::IpAddr;
 
 const START: &str = "lb -W -D -f haproxy.cfg -p lb.pid";
 const RELOAD: &str = "lb --reload $(cat lb.pid)";
 
 fn start() -> Machine {
-    let address = loopback::Network::reserve().unwrap().host(1);
-    let machine = Machine::new("lb1", address, None);
+    start_node("lb1", loopback::Network::reserve().unwrap().host(1))
+}
+
+fn start_node(name: &str, address: IpAddr) -> Machine {
+    let machine = Machine::new(name, address, None);
     machine.configure(
         "global
              stats socket unix@admin.sock level admin
@@ -194,4 +198,22 @@ fn a_running_lb_gives_its_changes_to_its_new_cluster() {
     machine.run("sed -i 's/127.0.0.1:4/127.0.0.1:44/' haproxy.cfg");
     restart(&machine);
     machine.wait_for("lb ctl set weight web/gone 2", 0, "");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_running_lb_that_joins_takes_the_changes_of_the_cluster() {
+    let network = loopback::Network::reserve().unwrap();
+    let first = start_node("lb1", network.host(1));
+    first.run("lb ctl add acl banned.lst /cluster");
+    first.init("--vip 127.0.0.9");
+    let second = start_node("lb2", network.host(2));
+    second.run("lb ctl 'disable server web/a; del acl banned.lst /old; add acl banned.lst /leftover'");
+
+    second.expect(&second.join_command(&first.invite("lb2")), 0, "replace those of the lb that runs here");
+    // A command is committed after any changes that the node has brought along.
+    second.wait_for("lb ctl set weight web/a 5", 0, "");
+    for node in [&first, &second] {
+        assert_eq!(changes(node).trim_end(), "add acl banned.lst /cluster\nset server web/a weight 5");
+    }
 }

@@ -7,17 +7,18 @@
 
 use super::network::{NodeInfo, Request, Response, send_request};
 use super::reachability::{TOO_OLD_PROBLEM, report_version};
-use super::{Error, Node, Raft, SelfReport};
+use super::{Error, Node, NodeSetup, Raft, SelfReport};
 use crate::events::Events;
 use crate::runtime::sleep;
 use crate::state::{Member, NodeId};
-use crate::transport::{Caller, Link};
+use crate::transport::{self, Caller, Link};
 use futures_util::future::join_all;
 use openraft::Vote;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -114,6 +115,32 @@ pub(super) async fn query(
         return Some((info, Some(SelfReport { defects, ..report })));
     }
     Some((info, None))
+}
+
+impl NodeSetup {
+    /// Queries the listed peers once, and returns whether one of them runs a cluster that has formed without this node.
+    /// The result is certain only before this node starts, because no cluster can form with it until it responds.
+    ///
+    /// # Errors
+    /// Fails if the settings cannot be encoded.
+    pub async fn finds_cluster(&self) -> io::Result<bool> {
+        let caller = self.caller()?;
+        let others = self.settings.listed.iter().filter(|member| member.name != caller.me.name);
+        let queries = others.map(|member| is_in_cluster(Link::new(caller.clone(), member.clone())));
+        Ok(join_all(queries).await.contains(&true))
+    }
+}
+
+async fn is_in_cluster(mut link: Link) -> bool {
+    match send_request(&mut link, None, Request::NodeInfo, REQUEST_TIMEOUT).await {
+        Ok(Response::NodeInfo(info)) => !info.empty,
+        // A member closes the connections of a node that has yet to be added, during or after the TLS handshake.
+        Err(transport::Error::Tls(_)) => true,
+        Err(transport::Error::Io(error)) => {
+            matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
+        }
+        _ => false,
+    }
 }
 
 /// Polls the configured nodes until this node has created a cluster or been added to one. The node that ranks

@@ -1,14 +1,14 @@
 //! The settings and resources with which a Raft node starts.
 
-use super::encoding::decode;
+use super::encoding::{decode, encode};
 use super::{Contacts, Error, Services};
 use crate::counts::Counts;
 use crate::events::Events;
 use crate::simulation::{is_rule_disabled, rule};
 use crate::state::{Member, NodeId};
 use crate::store::{Contents, Fact};
-use crate::transport::Identity;
 use crate::transport::datagram::Port;
+use crate::transport::{Caller, Identity, Terms};
 use openraft::{Config, SnapshotPolicy};
 use std::io;
 use std::sync::Arc;
@@ -114,6 +114,22 @@ impl NodeSetup {
             contacts: Contacts::default(),
             is_automatic: false,
         })
+    }
+
+    /// Returns whether this node has ever received an entry of the Raft log.
+    pub fn has_log(&self) -> bool {
+        !self.contents.log.is_empty() || self.contents.fact(Fact::Snapshot).is_some()
+    }
+
+    /// Returns this node's side of the handshake, in which peers compare their settings.
+    pub(super) fn caller(&self) -> io::Result<Caller> {
+        let settings = &self.settings;
+        let fingerprint = encode(&Terms {
+            raft_identity: &self.raft_identity,
+            election: settings.election,
+            succession: settings.succession,
+        })?;
+        Ok(Caller::new(settings.identity.clone(), settings.me.clone(), fingerprint))
     }
 
     /// Returns how long a leader lease from before this node's restart can last. This is the maximum election

@@ -21,7 +21,7 @@ use crate::runtime::{Tasks, now, sleep};
 use crate::simulation::{is_rule_disabled, rule};
 use crate::state::NodeId;
 use crate::store::{Directory, Fact, Write, Writer};
-use crate::transport::{Caller, Counters, Roster, ServiceRegistry, Terms, serve};
+use crate::transport::{Counters, Roster, ServiceRegistry, serve};
 use futures_util::future::{BoxFuture, join};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
@@ -88,20 +88,13 @@ impl Node {
         listen: Listen,
     ) -> Result<Self, Error> {
         let longest_lease = setup.longest_lease()?;
-        let NodeSetup { settings, config, raft_identity, node, contents, port, contacts, is_automatic } =
-            setup;
+        let caller = setup.caller()?;
+        let NodeSetup { settings, config, node, contents, port, contacts, is_automatic, .. } = setup;
         let (_, election_timeout) = settings.election;
         let log = Log::new(&contents, writer.clone())?;
         let machine = Machine::with_replica(Arc::clone(&replica), writer.clone());
         wait_for_earlier_leases(longest_lease, &writer, election_timeout).await?;
 
-        // Peers compare these settings in the handshake.
-        let fingerprint = encode(&Terms {
-            raft_identity: &raft_identity,
-            election: settings.election,
-            succession: settings.succession,
-        })?;
-        let caller = Caller::new(settings.identity.clone(), settings.me.clone(), fingerprint);
         let heartbeat_schedule = HeartbeatSchedule::new(settings.heartbeat, election_timeout);
         let roster = Roster::new(settings.listed.clone()).with_pins(settings.identity.pins());
         let (endpoint, datagrams) = port.attach(settings.me.address, roster.clone())?;
