@@ -3,7 +3,9 @@
 use crate::support::machine::Machine;
 use lb_harness::loopback;
 use std::fs;
+use std::io::Write;
 use std::net::IpAddr;
+use std::os::unix::net::UnixStream;
 
 const START: &str = "lb -W -D -f haproxy.cfg -p lb.pid";
 const RELOAD: &str = "lb --reload $(cat lb.pid)";
@@ -206,6 +208,9 @@ fn a_running_lb_that_joins_takes_the_changes_of_the_cluster() {
     let network = loopback::Network::reserve().unwrap();
     let first = start_node("lb1", network.host(1));
     first.run("lb ctl add acl banned.lst /cluster");
+    let mut client = UnixStream::connect(first.path("front.sock")).unwrap();
+    client.write_all(b"GET /?visitor HTTP/1.0\r\n\r\n").unwrap();
+    first.wait_for("lb ctl show map virt@seen", 0, "visitor");
     first.init("--vip 127.0.0.9");
     let second = start_node("lb2", network.host(2));
     second.run("lb ctl 'disable server web/a; del acl banned.lst /old; add acl banned.lst /leftover'");
@@ -213,7 +218,12 @@ fn a_running_lb_that_joins_takes_the_changes_of_the_cluster() {
     second.expect(&second.join_command(&first.invite("lb2")), 0, "replace those of the lb that runs here");
     // A command is committed after any changes that the node has brought along.
     second.wait_for("lb ctl set weight web/a 5", 0, "");
+    second.wait_for("lb ctl show map virt@seen", 0, "visitor");
     for node in [&first, &second] {
-        assert_eq!(changes(node).trim_end(), "add acl banned.lst /cluster\nset server web/a weight 5");
+        let expected = ["add acl banned.lst /cluster", "add map virt@seen visitor yes", "set server web/a weight 5"];
+        assert_eq!(Vec::from_iter(changes(node).trim_end().lines()), expected);
+        // The command is on the disk, but not what the rule has written.
+        node.run("grep -rq /cluster data");
+        node.expect("grep -rq visitor data", 1, "");
     }
 }

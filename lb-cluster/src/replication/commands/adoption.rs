@@ -1,10 +1,12 @@
-//! Gives the cluster the runtime changes of a running lb that becomes one of its nodes.
+//! Gives the cluster the runtime changes of a running lb that becomes one of its nodes, and what rules have
+//! written on a node of version 0.7.
 
 use super::CommandReplicator;
 use lb_engine::admin::management;
 use lb_proxy::change::{Authority, COMMIT_TIMEOUT, Change, Override, PatternEdit};
 use lb_proxy::compile::Plan;
 use lb_proxy::model::plan::keeps_changes;
+use lb_proxy::model::written::{self, Cause};
 use lb_push::Standalone;
 use std::time::Instant;
 
@@ -31,6 +33,24 @@ impl CommandReplicator {
         }
         for (change, base) in merge_additions(changes) {
             self.defer_with_base(change, base);
+        }
+    }
+
+    /// Shares what rules and scripts have written in the previous worker, which kept no records. It stays out of the Raft
+    /// log, because clients choose its keys. The active plan must be locked.
+    pub(super) fn adopt_writes(&self, plan: &Plan) {
+        // A witness replicates no writes.
+        if self.replication.writes().is_none() {
+            return;
+        }
+        let entries = self.shared.applied_entries();
+        let commands: Vec<&Change> = entries.iter().map(|(_, entry)| &entry.change).collect();
+        let mut keys = plan.written_keys(&commands);
+        self.shared.edit_differences(|differences| keys.retain(|(key, _)| !differences.may_be_local(key)));
+
+        written::enable();
+        for (key, is_created) in keys {
+            written::mark(Cause::Client, is_created, || key);
         }
     }
 

@@ -7,6 +7,7 @@
 use haproxy_cfg_parser::raw;
 use lb_proxy::change::{Applied, Change, PatternEdit, Value};
 use lb_proxy::compile::{Plan, sections};
+use lb_proxy::model::written::Key;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
@@ -89,6 +90,14 @@ impl Differences {
             self.forget_deleted(change);
             self.is_changed |= self.local.len() != count;
         }
+    }
+
+    /// Returns whether an `@local` command has changed `key`, or any entry of its list.
+    pub(super) fn may_be_local(&self, key: &Key) -> bool {
+        self.local.values().any(|local| match (&local.change, key) {
+            (Change::Patterns { list: edited, .. }, Key::Entry { list, .. }) => edited == list,
+            (change, _) => change.written_key().as_ref() == Some(key),
+        })
     }
 
     fn forget_deleted(&mut self, change: &Change) {

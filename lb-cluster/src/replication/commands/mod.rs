@@ -133,7 +133,8 @@ struct ExportedState {
     tls_command_states: CommandStates,
     broadcasts: broadcasts::Inherited,
     deferred: VecDeque<DeferredChange>,
-    writes: writes::Inherited,
+    /// `None` from a worker without a cluster, or of version 0.7.
+    writes: Option<writes::Inherited>,
 }
 
 impl SharedState {
@@ -556,13 +557,17 @@ impl Authority for CommandReplicator {
 
         self.shared.edit_differences(|differences| differences.local = inherited.local_changes);
         self.shared.deferred.send_replace(inherited.deferred);
-        if let Some(writes) = self.replication.writes() {
-            writes.import(inherited.writes);
+        let has_unrecorded_writes = inherited.writes.is_none() && !exported.is_empty();
+        if let Some((writes, records)) = self.replication.writes().zip(inherited.writes) {
+            writes.import(records);
         }
         active_plan.with(|plan| self.restore_runtime_state(plan, load_reason.unwrap_or(LoadReason::Start)));
         // Only a cluster node exports its ID.
         if inherited.node.is_none() && !exported.is_empty() {
             active_plan.with(|plan| self.adopt_changes(plan, &exported));
+        }
+        if has_unrecorded_writes {
+            active_plan.with(|plan| self.adopt_writes(plan));
         }
         self.replication.attach_engine(active_plan);
 
@@ -603,7 +608,7 @@ impl Authority for CommandReplicator {
                 .unwrap_or_default(),
             broadcasts: self.broadcasts().export(),
             deferred: self.shared.deferred.borrow().clone(),
-            writes: writes.map(|(writes, plan)| writes.export(&plan)).unwrap_or_default(),
+            writes: writes.map(|(writes, plan)| writes.export(&plan)),
         };
         serde_json::to_vec(&state).unwrap_or_default()
     }

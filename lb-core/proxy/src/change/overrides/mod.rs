@@ -6,6 +6,7 @@
 mod lists;
 mod names;
 mod servers;
+mod writes;
 
 use super::{Change, Value};
 use crate::base::lease::FrontendState;
@@ -18,6 +19,7 @@ use haproxy_cfg_parser::setting;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use writes::WritableLists;
 
 /// A difference between the running state and the configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,8 +39,14 @@ type TimersByTarget = BTreeMap<Target, Timer>;
 impl Plan {
     /// Returns all runtime changes. They may contain secrets. The active plan must be locked.
     pub fn overrides(&self) -> Vec<Override> {
-        let timers = self.timers_in_force().map(|timer| (timer.target.clone(), timer)).collect();
-        let mut overrides = self.all_overrides(&timers);
+        let timers: TimersByTarget = self.timers_in_force().map(|timer| (timer.target.clone(), timer)).collect();
+        // Lists and variables come first, so that a replay bans clients before it enables servers.
+        let mut overrides = Vec::new();
+        for list in self.references.iter().filter(|list| list.is_edited()) {
+            overrides.extend(lists::overrides(list, &timers));
+        }
+        overrides.extend(self.variable_overrides());
+        overrides.extend(self.setting_overrides(&timers));
         for table in self.tables.all().iter().filter(|table| table.used() > 0) {
             let name = &table.spec.name;
             overrides.push(Override::Unreplayable(format!("the entries that 'show table {name}' prints")));
@@ -46,8 +54,9 @@ impl Plan {
         overrides
     }
 
-    /// Completes the state that this plan has inherited from a worker without a cluster, and returns its runtime changes.
-    /// Each comes with its [`Change::base`], or 0. A temporary change is a permanent one, followed by its timer.
+    /// Completes the state that this plan has inherited from a worker without a cluster, and returns its runtime changes
+    /// other than [`Self::written_keys`]. Each comes with its [`Change::base`], or 0. A temporary change is a permanent
+    /// one, followed by its timer.
     pub fn adopt_overrides(&self) -> Vec<(Override, u64)> {
         // The base of a deletion can be computed only while the server exists.
         let mut deletions = HashMap::new();
@@ -60,7 +69,13 @@ impl Plan {
         }
         compile::repeat_deletions_and_additions(self);
 
-        let mut overrides = self.all_overrides(&TimersByTarget::new());
+        let no_timers = TimersByTarget::new();
+        let writable = WritableLists::new(&self.config);
+        let mut overrides = Vec::new();
+        for list in self.references.iter().filter(|list| list.is_edited() && !writable.contains(list)) {
+            overrides.extend(lists::overrides(list, &no_timers));
+        }
+        overrides.extend(self.setting_overrides(&no_timers));
         overrides
             .extend(self.timers_in_force().map(|timer| Override::Permanent(Change::Timer(Box::new(timer)))));
         let with_base = |item: Override| {
@@ -78,17 +93,6 @@ impl Plan {
 
     fn timers_in_force(&self) -> impl Iterator<Item = Timer> {
         self.timers.select(|_| true).into_iter().filter(|timer| timer.is_in_force(self))
-    }
-
-    fn all_overrides(&self, timers: &TimersByTarget) -> Vec<Override> {
-        // Lists and variables come first, so that a replay bans clients before it enables servers.
-        let mut overrides = Vec::new();
-        for list in self.references.iter().filter(|list| list.is_edited()) {
-            overrides.extend(lists::overrides(list, timers));
-        }
-        overrides.extend(self.variable_overrides());
-        overrides.extend(self.setting_overrides(timers));
-        overrides
     }
 
     fn variable_overrides(&self) -> Vec<Override> {

@@ -22,6 +22,15 @@
         allow_downgrade: true
         install_recommends: false
 
+    # The new worker takes over what only this node has in memory, and shares it with the other nodes.
+    - name: Reload {{ lb_node }}
+      ansible.builtin.systemd_service:
+        name: lb
+        state: reloaded
+
+    - name: Wait until the new worker has rejoined
+      ansible.builtin.import_tasks: healthy.yml
+
     # A node hands over its VIPs and drains its connections before it stops.
     - name: Restart {{ lb_node }}
       ansible.builtin.systemd_service:

@@ -1,0 +1,80 @@
+//! Finds what rules and scripts have written in a worker that kept no record of it: one without a cluster, or one of
+//! version 0.7.
+//!
+//! Such a worker does not record who has changed a value. All variables therefore count as written, and so do the edits
+//! of each list that the configuration can write.
+
+use super::Override;
+use crate::base::pattern::Reference;
+use crate::change::Change;
+use crate::model::plan::Plan;
+use crate::model::written::Key;
+use haproxy_cfg_parser::model::{ActionArg, Config, Proxy};
+use haproxy_cfg_parser::raw;
+use std::collections::HashSet;
+
+/// The lists that rules or scripts can write.
+pub(super) struct WritableLists {
+    files: HashSet<String>,
+    /// A script can write any list.
+    has_scripts: bool,
+}
+
+impl WritableLists {
+    pub(super) fn new(config: &Config) -> Self {
+        let mut files = HashSet::new();
+        for rule in config.proxies.iter().flat_map(Proxy::rules) {
+            if matches!(rule.action.name, "add-acl" | "del-acl" | "set-map" | "del-map")
+                && let Some(ActionArg::Str(file)) = rule.action.args.first()
+            {
+                files.insert(raw::text(file).into_owned());
+            }
+        }
+        let script = config.uses.first(|word| matches!(word.name, "lua-load" | "lua-load-per-thread"));
+        Self { files, has_scripts: script.is_some() }
+    }
+
+    pub(super) fn contains(&self, list: &Reference) -> bool {
+        self.has_scripts || list.file.as_ref().is_some_and(|file| self.files.contains(file))
+    }
+}
+
+impl Plan {
+    /// Returns the written keys whose values come from neither the configuration nor the stored `commands`. Each comes
+    /// with whether a write has created it. The active plan must be locked.
+    pub fn written_keys(&self, commands: &[&Change]) -> Vec<(Key, bool)> {
+        let writable = WritableLists::new(&self.config);
+        let mut keys = Vec::new();
+        for list in self.references.iter().filter(|list| list.is_edited() && writable.contains(list)) {
+            keys.extend(written_entries(list, commands));
+        }
+        for item in self.variable_overrides() {
+            if let Override::Permanent(change) = item
+                && !commands.contains(&&change)
+            {
+                keys.extend(change.written_key().map(|key| (key, false)));
+            }
+        }
+        keys
+    }
+}
+
+fn written_entries(list: &Reference, commands: &[&Change]) -> Vec<(Key, bool)> {
+    let name = list.stored_name();
+    let mut commanded = list.configured().clone();
+    for (edited, edit) in commands.iter().filter_map(|change| change.as_patterns()) {
+        if edited == name {
+            // An edit that fails here has had no effect on the running list either.
+            let _ = edit.apply_idempotent(&mut commanded, "list");
+        }
+    }
+
+    let mut keys = Vec::new();
+    for (key, values) in list.runtime_edits() {
+        let earlier = commanded.values_of(&key);
+        if earlier != values {
+            keys.push((Key::Entry { list: name.clone(), key }, earlier.is_empty()));
+        }
+    }
+    keys
+}
