@@ -40,3 +40,25 @@ fn minority_releases_the_vip_and_cluster_survives_a_full_restart() {
     // bootstrapping a new one.
     wait::until("a higher term", || highest_term(&site.node(holder).stderr()) > before);
 }
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_command_on_a_lone_node_outlasts_its_reload_and_its_crash() {
+    let mut site = Nodes::new();
+    site.append_config("backend web\n server a 127.0.0.1:1\n");
+    site.start_all();
+    site.wait_until("the first command", || site.command(0, "set weight web/a 5") == "\n");
+    site.stop_node(1, Signal::SIGKILL);
+    site.stop_node(2, Signal::SIGKILL);
+    site.wait_for_output(0, "cluster serve-alone on force", "serves the VIPs alone");
+    site.wait_until("the second command", || site.command(0, "set weight web/a 7") == "\n");
+
+    site.reload(0);
+    site.wait_for_output(0, "@local get weight web/a", "7 (initial 1)");
+    site.stop_node(0, Signal::SIGKILL);
+    site.start_node(0);
+    site.wait_for_status(0, "\nquorum: no\n");
+    site.wait_for_output(0, "@local get weight web/a", "7 (initial 1)");
+    site.start_node(1);
+    site.wait_for_output(1, "get weight web/a", "7 (initial 1)");
+}

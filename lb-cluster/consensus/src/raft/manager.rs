@@ -67,6 +67,11 @@ impl Node {
         self.writer.flush(vec![Write::Set(Fact::Lists, record)]).await
     }
 
+    /// Durably stores the changes that wait for a quorum.
+    pub async fn store_deferred_changes(&self, changes: Vec<u8>) -> std::io::Result<()> {
+        self.writer.flush(vec![Write::Set(Fact::Deferred, changes)]).await
+    }
+
     /// Durably stores whether this node's data directory was found to be a copy.
     pub async fn store_duplicate_flag(&self, is_duplicate: bool) -> std::io::Result<()> {
         self.writer.flush(vec![Write::Set(Fact::Duplicate, vec![is_duplicate.into()])]).await

@@ -17,6 +17,8 @@ pub struct Replica {
     pub was_duplicate: bool,
     /// [`Fact::Lists`] as it was at start-up.
     pub stored_lists: Vec<u8>,
+    /// [`Fact::Deferred`] as it was at start-up.
+    pub stored_deferred: Vec<u8>,
 }
 
 impl Default for Replica {
@@ -26,6 +28,7 @@ impl Default for Replica {
             applied_index: watch::Sender::new(0),
             was_duplicate: false,
             stored_lists: Vec::new(),
+            stored_deferred: Vec::new(),
         }
     }
 }
@@ -40,7 +43,8 @@ impl Replica {
         let applied_index = watch::Sender::new(applied.index());
         let was_duplicate = contents.fact(Fact::Duplicate) == Some(&[1]);
         let stored_lists = contents.fact(Fact::Lists).unwrap_or_default().to_vec();
-        Ok(Self { applied: Mutex::new(applied), applied_index, was_duplicate, stored_lists })
+        let stored_deferred = contents.fact(Fact::Deferred).unwrap_or_default().to_vec();
+        Ok(Self { applied: Mutex::new(applied), applied_index, was_duplicate, stored_lists, stored_deferred })
     }
 
     pub(super) fn applied(&self) -> MutexGuard<'_, Applied> {

@@ -124,6 +124,8 @@ pub enum Fact {
     Duplicate = 8,
     /// For each ACL and map file, the point in the log from which runtime edits apply to its loaded content.
     Lists = 9,
+    /// The runtime API changes that the node has applied without a quorum, and has yet to commit.
+    Deferred = 10,
 }
 
 /// Single write operation on the store.

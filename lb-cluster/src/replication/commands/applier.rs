@@ -131,6 +131,7 @@ impl Applier {
                 // Compaction has dropped entries that this node never applied, which may include `del server`.
                 self.remove_deleted_servers(plan);
             }
+            let includes_history = self.shared.includes_history(&entries);
             // A proxy that has just started has no dynamically added servers yet, so skip old `del server`
             // changes.
             let has_just_started = applied_index == 0;
@@ -141,6 +142,9 @@ impl Applier {
                 plan,
                 entries.map(|(log_index, entry)| (log_index, entry, recency(log_index))).collect(),
             );
+            if includes_history {
+                self.shared.restore_deferred(plan);
+            }
             if let Some((writes, overwritten)) = self.writes.as_ref().zip(overwritten) {
                 writes.finish_commands(plan, overwritten, last_index);
             }

@@ -1,16 +1,18 @@
 //! Changes that are in force on this node, and still have to be committed.
 //!
 //! A node that serves without a quorum, such as the survivor of a pair, must be able to ban a client or drain a server.
-//! It applies such a change at once, and commits it when the quorum returns.
+//! It applies such a change at once, stores it in its data directory, and commits it when the quorum returns.
 
-use super::{CommandReplicator, SharedState};
-use crate::runtime::{now, sleep};
-use crate::state::{Batch, Decision, Outcome, describe};
+use super::{CommandReplicator, SessionRequest, SharedState};
+use crate::runtime::{now, run_blocking, sleep};
+use crate::state::{Batch, Decision, Entry, Outcome, describe};
 use lb_consensus::raft::{Node, fits_in_entry};
 use lb_proxy::change::{COMMIT_TIMEOUT, Change, CommitError, Requester};
 use lb_proxy::compile::Plan;
 use lb_wire::process::Severity;
 use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// Maximum number of changes that wait for a quorum.
@@ -20,6 +22,7 @@ const MAX_DEFERRED_CHANGES: usize = 100_000;
 const MAX_BATCH_LENGTH: usize = 1024;
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
+/// A change in the queue. The data directory has the queue in postcard's encoding.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct DeferredChange {
     change: Change,
@@ -59,9 +62,31 @@ impl CommandReplicator {
         }
     }
 
+    /// Waits until the queue is on the disk, but not beyond `deadline`. Its changes are in force either way.
+    pub(super) async fn wait_until_deferred_stored(&self, deadline: Instant) {
+        let stored = self.request(|answer| SessionRequest::StoreDeferred { answer });
+        if !matches!(tokio::time::timeout_at(deadline.into(), stored).await, Ok(Ok(true))) {
+            let text = "cannot store a change that was made without a quorum, so a restart may undo it.";
+            self.shared.events.record(Severity::Warning, text.to_owned());
+        }
+    }
+}
+
+impl SharedState {
+    /// Returns the queue that the node's previous run has stored.
+    pub(super) fn stored_deferred(&self) -> VecDeque<DeferredChange> {
+        postcard::from_bytes(&self.replica.stored_deferred).unwrap_or_default()
+    }
+
+    /// Returns whether some of `entries` predate this process. Applying those can undo a deferred change.
+    pub(super) fn includes_history(&self, entries: &[(u64, Entry)]) -> bool {
+        let live_after = self.live_after_index.load(Ordering::Acquire);
+        entries.iter().any(|(index, entry)| *index <= live_after && entry.id.life != self.incarnation)
+    }
+
     /// Applies the deferred changes that a newly loaded configuration has neither inherited nor overridden.
     pub(super) fn restore_deferred(&self, plan: &Plan) {
-        let queue = self.shared.deferred.borrow().clone();
+        let queue = self.deferred.borrow().clone();
         for DeferredChange { change, base } in queue {
             // The journal's replay has restored the timers that this change had cancelled.
             change.cancel_timers(plan);
@@ -71,6 +96,15 @@ impl CommandReplicator {
             }
         }
     }
+}
+
+/// Writes the current queue to the data directory, and returns whether that has succeeded.
+pub(super) async fn store_deferred(node: &Node, shared: &SharedState) -> bool {
+    let _writing = shared.deferred_store_lock.lock().await;
+    let queue = shared.deferred.subscribe();
+    let encode = move || postcard::to_allocvec(&*queue.borrow()).ok();
+    let Some(encoded) = run_blocking(encode).await else { return false };
+    node.store_deferred_changes(encoded).await.is_ok()
 }
 
 /// Commits the deferred changes in order, whenever there is a quorum. Never returns.
@@ -116,5 +150,10 @@ pub(super) async fn commit_deferred(node: &Node, shared: &SharedState) {
             shared.events.record(Severity::Warning, text);
         }
         shared.deferred.send_modify(|queue| drop(queue.drain(..changes.len())));
+        let is_finished = shared.deferred.borrow().is_empty();
+        if is_finished && !store_deferred(node, shared).await {
+            let text = "cannot record that the changes made without a quorum are committed, so a restart repeats them.";
+            shared.events.record(Severity::Warning, text.to_owned());
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! which runtime edits of each ACL or map file (a *list*) are replayed after a restart.
 
 use super::config_drift::{DRIFT_CHECK_INTERVAL, DriftDetector};
-use super::deferred::commit_deferred;
+use super::deferred::{commit_deferred, store_deferred};
 use super::list_history::ListHistory;
 use super::{RequestQueue, SharedState};
 use crate::replication::records::broadcasts::Broadcasts;
@@ -39,6 +39,8 @@ pub(super) enum SessionRequest {
     },
     /// Obtains the leader's read index.
     ReadIndex { deadline: Instant, answer: oneshot::Sender<Result<u64, String>> },
+    /// Writes the changes that wait for a quorum to the disk. `answer` receives whether that has succeeded.
+    StoreDeferred { answer: oneshot::Sender<bool> },
     /// Runs a runtime API command on all other nodes. `answer` receives each node that did not confirm it, and why.
     Broadcast {
         broadcasts: Broadcasts,
@@ -65,7 +67,7 @@ pub(crate) async fn serve(node: Arc<Node>, queue: RequestQueue) {
             () = &mut history_storage => {}
             () = &mut deferred_commits => {}
             request = requests.recv(), if in_flight.len() < MAX_CONCURRENT_REQUESTS => match request {
-                Some(request) => in_flight.push(handle_request(&node, request)),
+                Some(request) => in_flight.push(handle_request(&node, &shared, request)),
                 None => return,
             },
             Some(()) = in_flight.next() => {}
@@ -150,7 +152,7 @@ async fn store_if_changed(node: &Node, shared: &SharedState, stored: &Mutex<List
     Ok(())
 }
 
-async fn handle_request(node: &Node, request: SessionRequest) {
+async fn handle_request(node: &Node, shared: &SharedState, request: SessionRequest) {
     // Send errors are ignored: the requesting session may have ended.
     match request {
         SessionRequest::Commit { decision, deadline, answer } => {
@@ -158,6 +160,9 @@ async fn handle_request(node: &Node, request: SessionRequest) {
         }
         SessionRequest::ReadIndex { deadline, answer } => {
             let _ = answer.send(node.read_index(deadline).await);
+        }
+        SessionRequest::StoreDeferred { answer } => {
+            let _ = answer.send(store_deferred(node, shared).await);
         }
         SessionRequest::Broadcast { broadcasts, words, deadline, answer } => {
             let _ = answer.send(broadcasts.send(node, &words, deadline).await);

@@ -112,6 +112,8 @@ pub(crate) struct SharedState {
     inherited_entries: Mutex<Option<Vec<(u64, Entry)>>>,
     /// The changes that this node has applied without a quorum, oldest first.
     deferred: watch::Sender<VecDeque<DeferredChange>>,
+    /// Held while `deferred` is written to the disk, so that an older queue cannot replace a newer one.
+    deferred_store_lock: tokio::sync::Mutex<()>,
 }
 
 /// The state that a worker passes to the one that replaces it at a reload, as JSON.
@@ -236,6 +238,7 @@ impl CommandReplicator {
             differences: Mutex::default(),
             inherited_entries: Mutex::default(),
             deferred: watch::Sender::default(),
+            deferred_store_lock: tokio::sync::Mutex::default(),
         });
         let queue =
             RequestQueue { shared: Arc::clone(&shared), requests: receiver, files: Default::default() };
@@ -395,7 +398,7 @@ impl CommandReplicator {
         }
         self.load_lists(plan, load_reason, load.as_ref());
         Applier::prepare(&self.shared, plan);
-        self.restore_deferred(plan);
+        self.shared.restore_deferred(plan);
         if let Some(writes) = self.replication.writes() {
             writes.follow_load(plan, *self.shared.applied_index.borrow());
         }
@@ -434,7 +437,9 @@ impl Authority for CommandReplicator {
     ) -> Result<(), CommitError> {
         self.shared.check_feature_level([&change]).map_err(CommitError::Refused)?;
         if self.serves_alone() {
-            return active_plan.with(|plan| self.apply_and_defer(plan, change));
+            active_plan.with(|plan| self.apply_and_defer(plan, change))?;
+            self.wait_until_deferred_stored(deadline).await;
+            return Ok(());
         }
         let begun = Instant::now();
         let result = self.replicate(&active_plan.plan(), change, by, deadline).await;
@@ -556,7 +561,8 @@ impl Authority for CommandReplicator {
         }
 
         self.shared.edit_differences(|differences| differences.local = inherited.local_changes);
-        self.shared.deferred.send_replace(inherited.deferred);
+        let deferred = if exported.is_empty() { self.shared.stored_deferred() } else { inherited.deferred };
+        self.shared.deferred.send_replace(deferred);
         let has_unrecorded_writes = inherited.writes.is_none() && !exported.is_empty();
         if let Some((writes, records)) = self.replication.writes().zip(inherited.writes) {
             writes.import(records);
