@@ -108,7 +108,7 @@ impl Cluster {
 
         // Configure the driver of the main cluster.
         let may_serve_after_handover = may_serve_after_handover(&about.addresses);
-        let is_bind_only = about.addresses.iter().all(|(_, guard)| *guard == "bind-only");
+        let is_bind_only = is_bind_only(&about.addresses);
         let mut driver_config = DriverConfig::new(settings, first_backend, notify, view_tx)
             .with_bind_only(is_bind_only)
             .with_requests(requests)
@@ -299,6 +299,14 @@ impl Cluster {
         self.flags.iter().any(|flags| flags.keeps_connections.load(Ordering::Relaxed))
     }
 
+    /// Returns whether this node holds `bind-only` VIPs that no program reroutes. The packets of their established
+    /// connections keep arriving after [`Self::retire`].
+    pub fn holds_bind_only_vips(&self) -> bool {
+        is_bind_only(&self.observer.about.addresses)
+            && !self.serves_after_handover()
+            && self.observer.report().addresses.iter().any(|address| address.holds)
+    }
+
     /// Returns whether the kernel is still sending data on VIP connections that would stay open after
     /// [`Self::retire`]. This includes sockets that the proxy has already closed.
     pub fn is_sending(&self) -> bool {
@@ -379,6 +387,10 @@ fn describe_node(settings: &Settings, addresses: Vec<(IpAddr, &'static str)>) ->
         heartbeat: settings.heartbeat,
         identity: settings.identity.clone(),
     }
+}
+
+fn is_bind_only(addresses: &[(IpAddr, &'static str)]) -> bool {
+    addresses.iter().all(|(_, guard)| *guard == "bind-only")
 }
 
 /// Returns whether a node may keep serving clients for a while after it has handed over `addresses`.

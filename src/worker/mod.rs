@@ -354,7 +354,17 @@ impl Worker<'_> {
         let Some(cluster) = self.cluster.as_ref() else { return false };
         let plan = self.engine.plan();
         let has_kept_connections = plan.permits.all().any(ListenLease::has_kept_connections);
-        has_kept_connections || cluster.can_drain() && (plan.permits.running() > 0 || cluster.is_sending())
+        let can_drain = cluster.can_drain() || cluster.holds_bind_only_vips();
+        has_kept_connections || can_drain && (plan.permits.running() > 0 || cluster.is_sending())
+    }
+
+    /// Hands the VIPs over for a stop, and lets their established connections finish.
+    fn retire_node(&self) {
+        let Some(cluster) = self.cluster.as_ref() else { return };
+        if cluster.holds_bind_only_vips() {
+            self.engine.plan().permits.all().for_each(ListenLease::keep_connections);
+        }
+        cluster.retire();
     }
 
     fn reload_for_request(&mut self, request: ReloadRequest) {
@@ -393,9 +403,7 @@ impl Worker<'_> {
             Signal::SIGTERM if is_running && self.has_vip_connections() => {
                 self.stopping.begin(engine, Some(VIP_DRAIN_TIMEOUT));
                 self.exit_signal = Some(signal);
-                if let Some(cluster) = self.cluster.as_ref() {
-                    cluster.retire();
-                }
+                self.retire_node();
                 report::stopped(&engine.plan(), messages);
             }
             Signal::SIGINT | Signal::SIGTERM => {
@@ -408,9 +416,7 @@ impl Worker<'_> {
             Signal::SIGUSR1 if is_running => {
                 self.stopping.begin(engine, None);
                 tracing::info!("draining");
-                if let Some(cluster) = self.cluster.as_ref() {
-                    cluster.retire();
-                }
+                self.retire_node();
                 report::stopped(&engine.plan(), messages);
             }
             Signal::SIGUSR2 if self.monitor.is_none() => {

@@ -37,6 +37,14 @@ fn send(site: &Nodes, path: &str) -> TcpStream {
     stream
 }
 
+/// Responds on the server's side of a request, and checks that the client receives the response.
+fn assert_finishes(mut client: TcpStream, mut server: TcpStream) {
+    server.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nslow").unwrap();
+    let mut response = String::new();
+    client.read_to_string(&mut response).unwrap();
+    assert!(response.ends_with("slow"), "{response}");
+}
+
 #[test]
 fn drain_finishes_running_requests_and_serves_new_ones() {
     let (mut site, server) = start();
@@ -69,13 +77,15 @@ fn drain_finishes_running_requests_and_serves_new_ones() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
-fn drain_times_out_on_a_stuck_request() {
-    let (site, server) = start();
+fn a_stop_moves_the_vip_and_lets_a_slow_request_finish() {
+    let (mut site, server) = start();
     let first = site.holder();
-    let _running = send(&site, "/slow");
-    let _request = receive(&server);
-    site.signal(first, Signal::SIGUSR1);
+    let running = send(&site, "/slow");
+    let request = receive(&server);
+    site.signal(first, Signal::SIGTERM);
     site.holder_among(|index| index != first);
+    assert_finishes(running, request);
+    site.reap(first);
 }
 
 #[test]
@@ -83,17 +93,13 @@ fn drain_times_out_on_a_stuck_request() {
 fn maintenance_and_a_later_stop_let_a_running_request_finish() {
     let (mut site, server) = start();
     let first = site.holder();
-    let mut running = send(&site, "/slow");
-    let mut request = receive(&server);
+    let running = send(&site, "/slow");
+    let request = receive(&server);
 
     site.wait_until("maintenance", || site.command(first, "cluster maintenance on") == "\n");
     site.holder_among(|index| index != first);
     site.signal(first, Signal::SIGTERM);
     site.wait_for_log(first, "stopped (cumulated conns");
-    request.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nslow").unwrap();
-    let mut response = String::new();
-    running.read_to_string(&mut response).unwrap();
-    assert!(response.ends_with("slow"), "{response}");
-    drop(running);
+    assert_finishes(running, request);
     site.reap(first);
 }

@@ -98,7 +98,7 @@ impl Driver {
             self.reset_if_stopping();
         }
 
-        // A stopping node has already given its connections time to finish.
+        // The worker decides whether the connections of a stopping node continue.
         let is_stopping = self.retiring_since.is_some() || self.stopping_since.is_some();
         if is_planned_release && !drains && !is_stopping && self.config.is_bind_only {
             self.config.backend.keep_connections();
