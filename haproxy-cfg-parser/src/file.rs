@@ -6,7 +6,7 @@ use encoding_rs::{Encoding, UTF_8};
 use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Limit on the size of a regular file, in bytes.
 const MAX_FILE_SIZE: u64 = 1 << 30;
@@ -20,6 +20,14 @@ const MAX_STREAM_SIZE: u64 = 64 << 20;
 /// Fails if the file cannot be read or exceeds its limit.
 pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     read_up_to(File::open(path)?, MAX_FILE_SIZE)
+}
+
+/// Returns the path from which to read `path`. That is its [`crate::raw::former_path`] if only that exists.
+pub fn locate(path: &Path) -> PathBuf {
+    match crate::raw::former_path(path) {
+        Some(former) if !path.exists() && former.exists() => former,
+        _ => path.to_owned(),
+    }
 }
 
 /// Like [`read`], for an open file. `limit` is in bytes, and can only lower the usual limit.

@@ -11,7 +11,7 @@ pub mod list;
 use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStringExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The private-use code point that stands for the invalid byte 0x80. Higher bytes follow in order, up to
 /// U+10FFFF for 0xFF.
@@ -71,6 +71,13 @@ pub fn os_text(value: impl AsRef<OsStr>) -> String {
 /// Returns the path that an encoded string names.
 pub fn path(text: &str) -> PathBuf {
     OsString::from_vec(bytes(text).into_owned()).into()
+}
+
+/// Returns the other name under which releases up to 0.7 stored `path`, if it is not UTF-8. They passed the encoded
+/// string to the file system.
+pub fn former_path(path: &Path) -> Option<PathBuf> {
+    let former = PathBuf::from(os_text(path));
+    (former != path).then_some(former)
 }
 
 /// Strips the UTF-8 byte-order mark that some editors write at the start of a file.

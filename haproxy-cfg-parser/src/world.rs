@@ -209,7 +209,7 @@ impl World for SystemWorld {
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        crate::file::read(path)
+        crate::file::read(crate::file::locate(path))
     }
 
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {

@@ -144,6 +144,7 @@ fn aliases(path: &Path) -> Vec<PathBuf> {
     if let Ok(canonical) = path.canonicalize() {
         aliases.push(canonical);
     }
+    aliases.extend(raw::former_path(path).map(|former| absolute(&former)));
     aliases
 }
 

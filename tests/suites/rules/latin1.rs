@@ -371,3 +371,37 @@ fn arguments_of_commands() {
     assert_contains(&report, "{ req.fhdr(x) café }");
     assert_contains(&lb(&site, "-c -dC -f réglé.cfg"), "{ req.fhdr(x) café }");
 }
+
+#[test]
+fn files_open_under_the_names_that_version_0_7_gave_them() {
+    let mut site = Site::new();
+    // That version wrote the byte 0xE9 as this character.
+    site.write("cl\u{10FFE9}.pem", crate::support::pki::self_signed("site.test", 7));
+    site.write("r\u{10FFE9}cent", "earlier line\n");
+    std::fs::create_dir(site.path("donn\u{10FFE9}es")).unwrap();
+    site.write("secret", "0123456789abcdef0123456789abcdef");
+    start(
+        &mut site,
+        "global
+             localpeer lb1
+         frontend plain
+             bind <0>
+         frontend secure
+             bind <1> ssl crt clé.pem
+         ring recent
+             size 16384
+             backing-file récent
+         cluster edge
+             node lb1 <2>
+             node lb2 127.0.0.1:1
+             node lb3 127.0.0.1:2
+             virtual-ip 192.0.2.1 bind-only
+             secret-file secret
+             data-dir données",
+    );
+
+    assert_contains(&decode(&site.cli_bytes(&encode("@local show ssl cert clé.pem"))), "Serial: 07");
+    let backup = path_in(&site, "récent.bak");
+    lb_harness::wait::until("the ring's backup", || std::fs::read(&backup).is_ok_and(|text| text == b"earlier line\n"));
+    assert!(site.path("donn\u{10FFE9}es/lock").exists() && !path_in(&site, "données").exists());
+}

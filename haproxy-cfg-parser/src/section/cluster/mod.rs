@@ -8,7 +8,7 @@ mod script;
 use crate::context::{Args, Cx};
 use crate::model::{Class, Cluster, Guard, Node, Notify, Trust};
 use crate::section::keywords::cluster as table;
-use crate::suggest;
+use crate::{raw, suggest};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -190,7 +190,8 @@ fn single_argument<'a>(cx: &mut Cx<'_>, args: &Args<'a>, expected: &str) -> Opti
 /// Parses `data-dir DIR`.
 pub(crate) fn data_dir(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if let Some(directory) = single_argument(cx, args, "a directory") {
-        draft.cluster.data_dir = directory.to_owned();
+        let former = raw::former_path(&raw::path(directory)).filter(|former| cx.world.is_dir(former));
+        draft.cluster.data_dir = former.map_or_else(|| directory.to_owned(), raw::os_text);
     }
 }
 

@@ -29,7 +29,6 @@ use lb_vip::track::policy::PolicySettings;
 use lb_vip::track::{Account, Script};
 use lb_wire::process::hostname;
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -414,7 +413,7 @@ fn node_settings(cluster: &Cluster, me: &Node, identity: Identity, takeover_dela
         listen: cluster.bind.unwrap_or(me.address),
         listed: listed.iter().map(member).collect(),
         identity,
-        data_dir: store_directory(&cluster.data_dir),
+        data_dir: raw::path(&cluster.data_dir),
         heartbeat: cluster.heartbeat,
         election: cluster.election,
         succession: takeover_delay,
@@ -422,13 +421,6 @@ fn node_settings(cluster: &Cluster, me: &Node, identity: Identity, takeover_dela
         events,
         counts,
     }
-}
-
-/// Returns the directory of the Raft log and the history of pushes. For a name that is not UTF-8, releases up to 0.7
-/// created it under the name's encoding in [`raw`].
-fn store_directory(data_dir: &str) -> PathBuf {
-    let encoded = PathBuf::from(data_dir);
-    if encoded.exists() { encoded } else { raw::path(data_dir) }
 }
 
 /// Returns the `notify` command without its addresses, which depend on the VIP group.
@@ -475,15 +467,6 @@ mod tests {
         let mut found = Vec::new();
         let read = Membership::read(&config, &world, &mut found);
         (read.is_some(), found.iter().map(|finding| finding.message.clone() + "\n").collect())
-    }
-
-    #[test]
-    fn store_that_has_an_encoded_name_is_found() {
-        let home = tempfile::tempdir().unwrap();
-        let data_dir = format!("{}/{}", home.path().display(), raw::text(b"caf\xe9"));
-        assert_eq!(store_directory(&data_dir), raw::path(&data_dir));
-        std::fs::create_dir(&data_dir).unwrap();
-        assert_eq!(store_directory(&data_dir), Path::new(&data_dir));
     }
 
     #[test]

@@ -15,6 +15,7 @@ pub use socket::socket_resource;
 
 use crate::base::task::run_blocking;
 use files::execute;
+use haproxy_cfg_parser::file::locate;
 use haproxy_cfg_parser::raw;
 use hook::Hook;
 use lb_wire::channel::{Channel, Message};
@@ -109,7 +110,7 @@ pub fn is_monitor() -> bool {
 pub async fn read(path: &str) -> io::Result<Vec<u8>> {
     let path = path.to_owned();
     let read = move || {
-        let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(raw::path(&path));
+        let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(locate(&raw::path(&path)));
         let result = file.and_then(files::read);
         if result.is_err()
             && let Some(monitor) = MONITOR.get()
@@ -282,6 +283,7 @@ fn serve(
             }
             Err(error) => Err(error),
         },
+        Operation::Read => execute(operation, &locate(&raw::path(&path)), &content),
         Operation::Get => socket::get(&path),
         Operation::Run => drive_hook(hook, &path, &content),
         _ => execute(operation, &raw::path(&path), &content),
