@@ -155,7 +155,7 @@ impl Trial {
     }
 
     /// Returns which traffic failures cause a rollback. The default is none with `min-up 0`, which scripts use to
-    /// install a file whose servers are known to be down.
+    /// install a file whose servers are known to be down. Otherwise only a trial from 0.7 has no level.
     pub(super) fn rollback_on(&self) -> RollbackOn {
         if self.rolls_back_lockout {
             return RollbackOn::Lockout;

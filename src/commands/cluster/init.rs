@@ -345,9 +345,12 @@ impl Section {
         section
     }
 
-    /// Returns whether an earlier run had these options. Version 0.7 recorded a `stats socket` before the section.
+    /// Returns whether an earlier run had these options. Version 0.7 recorded a `stats socket` before the section, and a
+    /// `rollback-on` in it.
     fn is_recorded(&self) -> bool {
-        start::recorded_input(&self.data_dir).is_some_and(|recorded| recorded.ends_with(&self.text()))
+        let normalise = |text: String| text.replace("    rollback-on lockout\n", "");
+        let recorded = start::recorded_input(&self.data_dir).map(normalise);
+        recorded.is_some_and(|recorded| recorded.ends_with(&normalise(self.text())))
     }
 
     /// Returns whether `installed` is this section. It may have any interface or prefix length that the options omit.
@@ -379,7 +382,6 @@ impl Section {
         let mut lines = vec![
             "membership invited".into(),
             "shared-config restricted".into(),
-            "rollback-on lockout".into(),
             format!("data-dir {}", quote(&self.data_dir)),
         ];
         for (ip, text) in &self.vips {

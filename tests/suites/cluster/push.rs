@@ -542,9 +542,7 @@ fn refused_handshakes_on_one_port_roll_back_all_nodes() {
     let fleet = Fleet::start(&[]);
     let leader = fleet.leader();
     let follower = if leader == 0 { 1 } else { 0 };
-    let two = fleet
-        .config("two", " bind \"$MORE\"")
-        .replace("shared-config on", "shared-config on\n rollback-on lockout");
+    let two = fleet.config("two", " bind \"$MORE\"");
     fleet.push_ok(leader, &two, "--watch 1");
     fs::write(fleet.path("site.pem"), crate::support::pki::self_signed("site.test", 1)).unwrap();
 
@@ -564,7 +562,7 @@ fn refused_handshakes_on_one_port_roll_back_all_nodes() {
 #[ignore = "runs with ./tests/run --all"]
 fn restarted_node_detects_a_lockout_with_the_baseline_of_the_others() {
     let mut fleet = Fleet::start(&[]);
-    let two = fleet.config("two", "").replace("shared-config on", "shared-config on\n rollback-on lockout");
+    let two = fleet.config("two", "");
     fleet.push_ok(0, &two, "--watch 1");
 
     let _visitors = crate::support::visitors::Visitors::start(fleet.own[1]);

@@ -220,7 +220,8 @@ fn a_running_lb_that_joins_takes_the_changes_of_the_cluster() {
     second.wait_for("lb ctl set weight web/a 5", 0, "");
     second.wait_for("lb ctl show map virt@seen", 0, "visitor");
     for node in [&first, &second] {
-        let expected = ["add acl banned.lst /cluster", "add map virt@seen visitor yes", "set server web/a weight 5"];
+        let expected =
+            ["add acl banned.lst /cluster", "add map virt@seen visitor yes", "set server web/a weight 5"];
         assert_eq!(Vec::from_iter(changes(node).trim_end().lines()), expected);
         // The command is on the disk, but not what the rule has written.
         node.run("grep -rq /cluster data");

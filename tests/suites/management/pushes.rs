@@ -168,7 +168,7 @@ fn failures_roll_back_and_denials_only_on_request() {
     assert_eq!(get(site.at[0], "/", &[]).status, 200);
     push(&site, &text.replace("#RULE", "http-request deny"), "--rollback-on denials", 1, "were denied");
     let closed = text.replace("default_backend app", "default_backend closed\nbackend closed");
-    push(&site, &closed, "--watch 3", 0, "had no server (the last in backend closed)");
+    push(&site, &closed, "--watch 3 --rollback-on failures", 0, "had no server (the last in backend closed)");
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn a_removed_listener_with_clients_is_reported() {
     let moved = text.replace(&site.at[0].to_string(), &site.at[2].to_string());
     let note = format!("in frontend web, the listener at {} had clients and was removed.", site.at[0]);
     push(&site, &moved.replace("nbthread 1", "nbthread 2"), "--rollback-on denials", 1, &note);
-    push(&site, &moved, "--watch 3", 0, &note);
+    push(&site, &moved, "--watch 3 --rollback-on failures", 0, &note);
     push(&site, &text, "--watch 1 --rollback-on denials", 0, "Version 3 runs.");
 }
 
@@ -207,7 +207,7 @@ fn a_host_name_with_the_same_port_does_not_hide_a_removed_listener() {
     let _visitors = Visitors::start(site.at[0]);
     let moved = text.replace(&site.at[0].to_string(), &format!("localhost:{}", site.at[0].port()));
     let note = format!("the listener at {} had clients and was removed.", site.at[0]);
-    push(&site, &moved, "--watch 3", 0, &note);
+    push(&site, &moved, "--watch 3 --rollback-on failures", 0, &note);
 }
 
 #[test]

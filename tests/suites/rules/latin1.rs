@@ -402,6 +402,8 @@ fn files_open_under_the_names_that_version_0_7_gave_them() {
 
     assert_contains(&decode(&site.cli_bytes(&encode("@local show ssl cert clé.pem"))), "Serial: 07");
     let backup = path_in(&site, "récent.bak");
-    lb_harness::wait::until("the ring's backup", || std::fs::read(&backup).is_ok_and(|text| text == b"earlier line\n"));
+    lb_harness::wait::until("the ring's backup", || {
+        std::fs::read(&backup).is_ok_and(|text| text == b"earlier line\n")
+    });
     assert!(site.path("donn\u{10FFE9}es/lock").exists() && !path_in(&site, "données").exists());
 }

@@ -38,7 +38,7 @@ pub(crate) const KEYWORDS: &[Keyword<Draft>] = &[
     row("pause-grace", Full, cluster::pause_grace, "Time for which a new VIP holder waits for a silent predecessor before it resets that node's connections (default 2s).", "pause-grace 0").privileged(false),
     row("preempt-delay", Full, cluster::preempt_delay, "Time for which a preferred node must be healthy before it takes the VIPs back (default 10s).", "preempt-delay 5m").privileged(false),
     row("prefer", Full, cluster::prefer, "Nodes that take the VIPs back when healthy, highest priority first.", "prefer lb2 lb1").privileged(false),
-    row("rollback-on", Full, cluster::rollback_on, "What rolls back a push that follows this configuration: failures (the default), lockout, denials or none.", "rollback-on lockout").privileged(false),
+    row("rollback-on", Full, cluster::rollback_on, "What rolls back a push that follows this configuration: failures, lockout (the default), denials or none.", "rollback-on lockout").privileged(false),
     row("script-user", Full, cluster::script_user, "User, and optionally group, of the notify and track scripts; defaults to the user that started lb.", "script-user nobody"),
     row("secret-file", Full, cluster::secret, "File with a secret shared by all nodes, as an alternative to certificates.", "secret-file /etc/lb/cluster.key"),
     row("shared-config", Full, cluster::shared_config, "Whether `lb cluster push` may replace this node's configuration file: restricted (the default), off, or on, which amounts to root access on this node.", "shared-config on"),

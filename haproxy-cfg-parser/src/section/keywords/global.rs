@@ -132,7 +132,7 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("quiet", Full, process::quiet, "Suppresses startup messages.", "quiet"),
     row(setting::RELOAD_STATE.name, Full, choice::reload_state, "Whether runtime changes survive a reload (runtime), or the files decide (file).", "reload-state file"),
     row("resetenv", Full, environment::resetenv, "Removes all environment variables except the listed ones.", "resetenv PATH").privileged(true),
-    row(setting::ROLLBACK_ON.name, Full, choice::rollback_on, "What rolls back a push that follows this configuration: failures (the default), lockout, denials or none.", "rollback-on lockout"),
+    row(setting::ROLLBACK_ON.name, Full, choice::rollback_on, "What rolls back a push that follows this configuration: failures, lockout (the default), denials or none.", "rollback-on lockout"),
     row("server-state-base", Full, report::server_state_base, "Base directory for server state files.", "server-state-base /tmp").privileged(true),
     row("server-state-file", Full, report::server_state_file, "File from which server state is loaded.", "server-state-file f").privileged(true),
     row(setting::SET_DUMPABLE.name, Full, runtime::dumpable, "Enables core dumps.", "set-dumpable").privileged(true).needs_new_worker(),

@@ -126,14 +126,14 @@ pub(crate) fn is_baseline_complete(samples: usize, elapsed: Duration, trial_seco
 }
 
 impl Files {
-    /// Gives `change` the running version's `rollback-on`, unless it has a level of its own or `min-up 0`. The pushed
-    /// file's setting does not count, so that a mistake cannot disable its own rollback.
+    /// Gives `change` the running version's `rollback-on` or the default, unless it has a level of its own or `min-up 0`.
+    /// The pushed file's setting does not count, so that a mistake cannot disable its own rollback.
     pub(crate) fn apply_default_level(&self, change: &mut Deployment) {
         if change.rollback_on.is_some() || change.min_up == 0 {
             return;
         }
         let configured = self.running_plan().and_then(|plan| plan.config.rollback_on());
-        change.rollback_on = configured.map(|level| match level {
+        change.rollback_on = Some(match configured.unwrap_or(RollbackLevel::Lockout) {
             RollbackLevel::None => RollbackOn::None,
             RollbackLevel::Failures => RollbackOn::Failures,
             RollbackLevel::Lockout => RollbackOn::Lockout,

@@ -232,7 +232,7 @@ pub struct Deployment {
     /// Who requests the change, for the history.
     pub by: String,
     /// The traffic changes that fail the trial. If unset, this is the running version's `rollback-on`, or else
-    /// [`RollbackOn::Failures`]. If unset with a `min_up` of 0, it is [`RollbackOn::None`].
+    /// [`RollbackOn::Lockout`]. If unset with a `min_up` of 0, it is [`RollbackOn::None`].
     pub rollback_on: Option<RollbackOn>,
     /// The version of which this change is a copy, for the history. [`ConfigStore::rollback`] sets it.
     pub restores: Option<u64>,

@@ -34,14 +34,14 @@ pub(super) const USAGE: &str = "\
 Usage: lb cluster push [OPTIONS] FILE
 
 Validates FILE on all nodes, replaces their configuration files with it and reloads them. All nodes roll back
-if one fails to load it, if servers go down, or if clearly more requests fail. It also works without a cluster.
+if one fails to load it, if servers go down, or if clients fail or are locked out. It also works without a cluster.
     --dry-run              only validate FILE on this node, and show 'lb diff' against the running configuration
     --base VERSION         reject FILE if another push has followed VERSION, from which FILE was derived
     --watch SECONDS        the length of the trial (default: 60)
     --min-up PERCENT       the share of a changed backend's servers that must stay up (default: 50)
     --rollback-on WHAT     'failures'; 'lockout', which adds a port or route that serves almost no client any more;
                            'denials', which adds refused requests and handshakes; or 'none' (default: the running
-                           configuration's 'rollback-on', or else 'failures'; 'none' with --min-up 0)
+                           configuration's 'rollback-on', or else 'lockout'; 'none' with --min-up 0)
     --force                discard what was stored or edited on the nodes, including bans and renewals
     --files, --no-files    whether to send the maps, lists, error pages and certificates below the
                            configuration's directory (default: only with 'shared-config restricted')

@@ -5,7 +5,7 @@ use crate::support::client::get;
 use crate::support::pki::self_signed;
 use crate::support::visitors::Visitors;
 
-const LOCKOUT: &str = "--rollback-on lockout --watch 20";
+const TRIAL: &str = "--watch 20";
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
@@ -21,7 +21,7 @@ fn a_lockout_is_rolled_back_whatever_its_cause() {
         (bind.as_str(), format!("{bind} ssl crt site.pem"), "were locked out"),
         (bind.as_str(), format!("bind {}", site.at[2]), "had clients and was removed"),
     ] {
-        push(&site, &text.replace(old, &new), LOCKOUT, 1, reason);
+        push(&site, &text.replace(old, &new), TRIAL, 1, reason);
         assert_eq!(get(site.at[0], "/", &[]).status, 200);
     }
 }
@@ -42,7 +42,7 @@ fn a_tolerated_lockout_ends_with_the_command_that_undoes_it() {
     let (site, text) = start();
     let _visitors = Visitors::start(site.at[0]);
     site.write("new/haproxy.cfg", text.replace("#RULE", "http-request deny"));
-    let (code, output) = run_with_output(&site, "push --watch 6 haproxy.cfg");
+    let (code, output) = run_with_output(&site, "push --watch 6 --rollback-on failures haproxy.cfg");
     assert_eq!(code, 0, "{output}");
     assert!(
         output.contains("\nWarning: in frontend web, ") && output.contains(" lb cluster rollback\n"),
@@ -58,11 +58,10 @@ fn a_tolerated_lockout_ends_with_the_command_that_undoes_it() {
 fn a_push_is_judged_by_the_running_versions_level() {
     let (site, text) = start();
     let _visitors = Visitors::start(site.at[0]);
-    let strict = text.replace("#GLOBAL", "rollback-on lockout");
-    push(&site, &strict.replace("#RULE", "http-request deny"), "--watch 6", 0, "\nWarning: ");
-    push(&site, &strict, "--watch 1", 0, "Version 2 runs.");
+    let lax = text.replace("#GLOBAL", "rollback-on failures");
+    push(&site, &lax.replace("#RULE", "http-request deny"), "", 1, "were locked out");
+    push(&site, &lax, "--watch 1", 0, " runs.");
 
-    let lax = text.replace("#GLOBAL", "rollback-on none").replace("#RULE", "http-request deny");
-    push(&site, &lax, "", 1, "were locked out");
-    push(&site, &lax, "--watch 6 --rollback-on failures", 0, "\nWarning: ");
+    let strict = text.replace("#GLOBAL", "rollback-on lockout").replace("#RULE", "http-request deny");
+    push(&site, &strict, "--watch 6", 0, "\nWarning: ");
 }

@@ -110,7 +110,8 @@ pub fn is_monitor() -> bool {
 pub async fn read(path: &str) -> io::Result<Vec<u8>> {
     let path = path.to_owned();
     let read = move || {
-        let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(locate(&raw::path(&path)));
+        let file =
+            OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(locate(&raw::path(&path)));
         let result = file.and_then(files::read);
         if result.is_err()
             && let Some(monitor) = MONITOR.get()

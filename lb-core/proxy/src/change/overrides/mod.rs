@@ -39,7 +39,8 @@ type TimersByTarget = BTreeMap<Target, Timer>;
 impl Plan {
     /// Returns all runtime changes. They may contain secrets. The active plan must be locked.
     pub fn overrides(&self) -> Vec<Override> {
-        let timers: TimersByTarget = self.timers_in_force().map(|timer| (timer.target.clone(), timer)).collect();
+        let timers: TimersByTarget =
+            self.timers_in_force().map(|timer| (timer.target.clone(), timer)).collect();
         // Lists and variables come first, so that a replay bans clients before it enables servers.
         let mut overrides = Vec::new();
         for list in self.references.iter().filter(|list| list.is_edited()) {
