@@ -205,7 +205,10 @@ fn launch(tree: &Tree, data_dir: &str) -> io::Result<String> {
             .args(top_level_pids.iter().map(i32::to_string))
             .current_dir(format!("/proc/{pid}/cwd"))
             .stdin(Stdio::null()))?;
-        return Ok(format!("Started lb in the background, in place of PID {pid}."));
+        return Ok(format!(
+            "Started lb in the background, in place of PID {pid}. Without a monitor, that process could not pass on its \
+             runtime changes and stick tables."
+        ));
     }
 
     let pidfile = tree.directory().join(raw::path(data_dir)).join("lb.pid");
