@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2154
 # The data directories of three listed nodes: members, runtime commands in a snapshot and in the log after it, a node in
-# maintenance, the Raft groups of spread VIPs, and a pushed configuration.
+# maintenance, the Raft groups of spread VIPs, a pushed configuration, timers, and a command that waits for a quorum.
 net=127.48.$format
 
 applies() { true; }
@@ -78,6 +78,10 @@ add map paths.map /early added
 del map paths.map /deleted
 add acl denied.acl /early-ban
 END
+    [ "$format" -lt 9 ] || run_commands <<END
+--for 36500d add acl denied.acl /early-temporary
+--for 36500d set server app/early state drain
+END
     # Raft takes a snapshot after 1,000 entries, and then drops the oldest. lb3 misses them, and receives the snapshot.
     stop_all
     start_node 1
@@ -98,7 +102,22 @@ END
     [ "$format" -lt 2 ] ||
         admin 1 "cluster config push min-up 0 watch 1 <<EOF"$'\n'"$(configuration pushed)"$'\nEOF'
     [ "$format" -lt 3 ] || admin 1 "cluster maintenance on lb3"
+    [ "$format" -lt 9 ] || store_timers
     await_log 1 2 3
+    [ "$format" -lt 9 ] || store_deferred_ban
+}
+
+# Appends a running timer and an expired one to the log.
+store_timers() {
+    admin 1 "--for 36500d set weight app/late 9; --for 1s set weight app/weighted 8"
+    eventually prints "^7 " admin 1 "get weight app/weighted"
+}
+
+store_deferred_ban() {
+    stop_all
+    start_node 1
+    eventually prints "serves the VIPs alone" admin 1 "cluster serve-alone on force"
+    admin 1 "add acl denied.acl /deferred-ban"
 }
 
 start() {
@@ -122,9 +141,12 @@ facts() {
         servers $node
         statistics $node slim | grep -v /BACKEND
         entries $node map paths.map
-        entries $node acl denied.acl
+        # The position of a deferred entry differs between the nodes.
+        entries $node acl denied.acl | grep -v /deferred-ban
+        [ "$format" -lt 9 ] || entries $node acl denied.acl | grep /deferred-ban
         admin $node "get var proc.colour" | grep .
         [ "$format" -lt 2 ] || admin $node "show cluster config json" | grep -oE '"(version|running)": ?[0-9]+' | tr -d ' '
         [ "$format" -lt 3 ] || admin $node "show cluster" | grep -oE '^maintenance: lb.'
+        [ "$format" -lt 9 ] || admin $node "show changes" | sed -n 's/^--for [0-9]*s /temporary: /p'
     done
 }

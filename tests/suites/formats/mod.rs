@@ -10,6 +10,8 @@
 //! | 2 | 4525bb8 (0.2) | 6 | 279bfe6d (before 0.6) |
 //! | 3 | b1ff2f0f (0.3) | 7 | 157c3a90 (before 0.6) |
 //! | 4 | efb92b9e (0.4) | 8 | 3a8c16d37 (0.7) |
+//!
+//! Format 9 is from after 0.7. It has changed only the data of the scenario `listed`, and has no other recording.
 
 use lb_harness::wait;
 use std::fs;

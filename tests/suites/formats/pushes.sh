@@ -3,7 +3,7 @@
 # and `invited` on a cluster. They set $proxies to the nodes that carry traffic, and define `reload`.
 readonly QUICK=(--watch 1 --rollback-on none)
 
-applies() { [ "$format" -ge 4 ]; }
+applies() { [ "$format" -ge 4 ] && [ "$format" -ne 9 ]; }
 
 # write_site [GLOBAL_LINE]: creates the first node's files.
 # Each client is named by a path. Those below /private are served only as guests, and all others unless they are banned.
