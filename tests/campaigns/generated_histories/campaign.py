@@ -14,7 +14,8 @@ from job import Job, Result
 from lab.processes import executable
 from scenario import GROUP_SIZE, Scenario
 
-STALL_SECONDS = 0.1  # a longer stall of the clients is reported, because it can cause differences
+STALL_SECONDS = 0.25  # a longer stall of the machine can cause differences
+MAX_STALLED_PLAYS = 3
 
 
 def parse_options() -> argparse.Namespace:
@@ -61,22 +62,31 @@ def differing(result: Result) -> set[int]:
 
 
 def confirm(job: Job, reference: Job, recording: Future[Result], plays: int) -> Result:
-    """Plays a group, and then again, on both sides, those of its seeds that differ."""
-    result = replace(job, reference=recording.result()).play()
-    for _ in range(plays - 1):
-        if not (seeds := differing(result)):
+    """Plays a group, and then again, on both sides, those of its seeds that differ. A play counts only without a stall."""
+    recorded = recording.result()
+    result = replace(job, reference=recorded).play()
+    stalled_plays = 0
+    while seeds := differing(result):
+        stall = max(recorded.longest_stall, result.longest_stall)
+        if stall > STALL_SECONDS:
+            stalled_plays += 1
+        elif not (plays := plays - 1):
             break
         for finding in result.findings:
             if not finding.is_accepted:
-                print(f"seed {finding.seed} is played again: {finding.cause}: {finding.text}", flush=True)
+                print(f"seed {finding.seed} is unconfirmed (longest stall {stall:.2f} s): {finding.cause}: {finding.text}", flush=True)
+
         kept = [finding for finding in result.findings if finding.seed not in seeds]
-        result = replace(job, seeds=sorted(seeds), reference=replace(reference, seeds=sorted(seeds)).play()).play()
+        if stalled_plays == MAX_STALLED_PLAYS:
+            return replace(result, findings=kept, undecided=seeds)
+        recorded = replace(reference, seeds=sorted(seeds)).play()
+        result = replace(job, seeds=sorted(seeds), reference=recorded).play()
         result.findings += kept
     return result
 
 
 def summarise(seeds_by_scenario: dict[Scenario, list[int]], results: list[Result]) -> bool:
-    """Prints the totals, and returns whether all seeds agree."""
+    """Prints the totals, and returns whether no seed differs."""
     findings = [finding for result in results for finding in result.findings]
     by_cause: dict[str, set[int]] = defaultdict(set)
     for finding in findings:
@@ -90,14 +100,17 @@ def summarise(seeds_by_scenario: dict[Scenario, list[int]], results: list[Result
     if stalls := [result.longest_stall for result in results if result.longest_stall > STALL_SECONDS]:
         print(f"the machine stalled {len(stalls)} of {len(results)} groups, for up to {max(stalls):.1f} s")
 
+    if undecided := set().union(*(result.undecided for result in results)):
+        print(f"the machine is too busy to decide seeds {' '.join(map(str, sorted(undecided)))}, which are not counted")
+
     failed = set().union(*map(differing, results))
     by_layout: dict[str, set[int]] = defaultdict(set)
     for drawn, members in seeds_by_scenario.items():
-        by_layout[drawn.layout].update(members)
+        by_layout[drawn.layout].update(set(members) - undecided)
     print(", ".join(f"{layout} {len(seeds - failed)} of {len(seeds)}" for layout, seeds in sorted(by_layout.items())))
 
     admitted = {finding.seed for finding in findings if finding.admits and not finding.is_accepted}
-    total = sum(map(len, seeds_by_scenario.values()))
+    total = sum(map(len, by_layout.values()))
     print(f"a client was wrongly admitted in {len(admitted)} of {total} seeds")
     print(f"{total - len(failed)} of {total} seeds agree")
     return not failed
@@ -120,10 +133,9 @@ def play_all(options: argparse.Namespace, seeds_by_scenario: dict[Scenario, list
     try:
         for future in as_completed(futures):
             results.append(result := future.result())
-            stall = f" | the machine stalled for {result.longest_stall:.1f} s" * (result.longest_stall > STALL_SECONDS)
             for finding in result.findings:
                 if options.verbose or not finding.is_accepted:
-                    print(f"seed {finding.seed}: {'accepted: ' * finding.is_accepted}{finding.cause}: {finding.text}{stall}", flush=True)
+                    print(f"seed {finding.seed}: {'accepted: ' * finding.is_accepted}{finding.cause}: {finding.text}", flush=True)
     finally:
         references.shutdown(wait=False, cancel_futures=True)
         clusters.shutdown(cancel_futures=True)

@@ -79,7 +79,7 @@ class Nodes:
     def spawn(self, node: str, *words: str) -> subprocess.Popen[bytes]:
         environment = {"PATH": os.environ["PATH"], "NODE": node}
         line = namespaces.command_on(node, *words)
-        return processes.spawn(line, WORK / node / "log", cwd=WORK / node, env=environment, start_new_session=True)
+        return processes.spawn(line, WORK / node / "log", cwd=WORK / node, env=environment)
 
     def log_tail(self, node: str) -> str:
         return (WORK / node / "log").read_text(errors="replace")[-600:]

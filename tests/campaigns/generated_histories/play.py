@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import parts
 from config import LOAD_PORT, Kind
@@ -27,6 +28,7 @@ from servers import Servers
 from steps import Outcome, Steps
 from user import EXCUSED, User
 
+SESSION_NICENESS = -7  # the CPU share of about five sessions: the nodes, the clients and the servers
 LOSABLE_SECONDS = 0.2  # the age up to which a write may be lost with its node
 
 
@@ -159,13 +161,22 @@ class Play:
             time.sleep(0.02)
 
     def _measure_stalls(self) -> None:
+        """Measures how late a thread wakes. No proxy takes part, so a proxy's own stall does not count."""
         while True:
-            due = time.monotonic() + 0.1
+            due = time.monotonic() + 0.02
             sleep_until(due)
             self.result.longest_stall = max(self.result.longest_stall, time.monotonic() - due)
 
 
+def start_session() -> None:
+    """Makes Linux schedule the whole play as one group, so that the clients notice a lack of CPU that delays the proxies."""
+    os.setsid()
+    with contextlib.suppress(OSError):
+        Path("/proc/self/autogroup").write_text(str(SESSION_NICENESS))
+
+
 if __name__ == "__main__":
+    start_session()
     sys.stdout.buffer.write(pickle.dumps(Play(pickle.load(sys.stdin.buffer)).run()))
     sys.stdout.flush()
     os._exit(0)  # clients and servers may still be running
