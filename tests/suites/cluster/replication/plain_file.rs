@@ -92,6 +92,7 @@ fn tls_to_a_server_and_shut_frontends_and_added_backends_are_shared() {
             if line.contains("ssl") { "server ssl setting updated." } else { "" }
         );
     }
+    assert!(trio.command(1, "disable frontend other").contains("previously shut down"));
     trio.command(0, "add backend extra from pattern");
     let assert_changed = |trio: &Trio, index: usize| {
         trio.wait_for_output(index, "show backend", "\nextra\n");

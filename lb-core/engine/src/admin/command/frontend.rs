@@ -64,10 +64,11 @@ fn set_state(
         None => return Err("No such frontend.".into()),
     };
 
+    // In a cluster, tools often send the same command to every node. A shutdown outlasts reloads there, so only
+    // `enable frontend` ends it.
+    let is_allowed = call.shared && found.is_some() && (state == current || state == FrontendState::Open);
     match refusal(current) {
-        // In a cluster, tools often send the same command to every node. A shutdown outlasts reloads there, so only
-        // `enable frontend` ends it.
-        Some(reason) if !call.shared || found.is_none() => Err(reason.into()),
+        Some(reason) if !is_allowed => Err(reason.into()),
         _ => Ok(Outcome::Change(Change::Frontend { frontend: name.clone(), entrance: state })),
     }
 }
