@@ -181,6 +181,11 @@ fn tls_that_a_command_has_switched_on_outlasts_a_reload() {
     let site = Site::running(&config(""));
     assert_eq!(get(site.at[0], "/", &[]).status, 200);
 
+    site.cli("set server b/s ssl off");
+    let state = site.cli("show servers state b");
+    // The column `srv_use_ssl`.
+    assert_eq!(state.lines().nth(2).and_then(|row| row.split(' ').nth(20)), Some("0"), "{state}");
+
     // The origin speaks no TLS, so it responds only to a request that is sent in clear text.
     site.cli("set server b/s ssl on");
     site.reload(&config("weight 2"));

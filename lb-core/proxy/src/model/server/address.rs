@@ -67,8 +67,10 @@ impl Server {
         // QUIC always uses TLS, even if a state file from before the server became a QUIC server says otherwise.
         let encrypted = encrypted || self.http_versions().quic.is_some();
         let transport = self.transport();
-        if transport.tls.is_some() && transport.encryption().is_some() != encrypted {
-            transport.override_tls(encrypted);
+        let was_encrypted = transport.encryption().is_some();
+        // As in HAProxy, the state file then shows `ssl off` instead of `no-ssl`.
+        transport.override_tls(encrypted);
+        if transport.encryption().is_some() != was_encrypted {
             self.current_address.address_changes.fetch_add(1, Ordering::Release);
         }
     }
