@@ -432,9 +432,7 @@ impl Driver {
                 Some(_) => "the quorum is lost, but an operator has run 'cluster serve-alone on'",
                 None => "the other node does not respond, but the tie-breaker does",
             };
-            let text = format!(
-                "{cause}: serving {addresses} alone. Cluster-wide changes are refused until it is back."
-            );
+            let text = format!("{cause}: serving {addresses} alone.");
             events.record(Severity::Warning, text);
         } else if was_alone && !is_alone {
             events.record(Severity::Notice, format!("no longer serving {addresses} alone."));
