@@ -26,6 +26,9 @@ def send(nodes: Nodes, where: str, lines: list[str]) -> str:
             replies = [send_to(nodes, node, lines) for node in (targets[:1] if nodes.kind is Kind.CLUSTER else targets)]
         if not any(reply is None or TEMPORARY_REFUSAL.search(reply) for reply in replies):
             return EXCUSED if attempt else replies[0] or "done"
+        # A node that is down for the rest of the phase cannot confirm anything.
+        if attempt > 2 and any("(it is unreachable)" in (reply or "") for reply in replies):
+            break
         time.sleep(0.2)
     return f"refused: {replies}"
 

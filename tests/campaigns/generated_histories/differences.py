@@ -89,9 +89,40 @@ def maxconn_while_draining(difference: Difference) -> bool:
     return is_doubled and len(processes) > 1 and not difference.has_failures
 
 
+def write_during_drain(difference: Difference) -> bool:
+    """A client's idle connection leads to the former holder, just after the client has made a write on the new one."""
+    if difference.part.feature != "ban" or "keep-alive" not in str(difference.step) or not difference.has_new_process:
+        return False
+    write, request = difference.earlier[-1], difference.current[0]
+    was_seen_before = any(sighting.process == request.process for sighting in difference.earlier)
+    return was_seen_before and not difference.has_failures and request.began < write.ended + difference.part.scenario.lag
+
+
+def session_of_old_worker(difference: Difference) -> bool:
+    """As in HAProxy, `shutdown sessions` does not reach a worker that a reload has replaced."""
+    step = difference.step
+    return step.verb == "count_survivors" and difference.part.scenario.events[step.phase // 3].kind == "new-worker"
+
+
+def repeated_deletion(difference: Difference) -> bool:
+    """Repeating a stored command is no error, because its first outcome may have been unknown."""
+    step = difference.step
+    same = [other for other in difference.part.steps if other.verb == "command" and other.arguments[1:] == step.arguments[1:]]
+    return (difference.expected, difference.got) == ("Key not found.", "done") and same[0] is not step
+
+
+def peer_misses_clear(difference: Difference) -> bool:
+    """The peers protocol has no deletions, so `clear table` names a node that is down."""
+    return difference.part.peers == "edge" and "clear table" in str(difference.step) and "(it is unreachable)" in str(difference.got)
+
+
 ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "several-nodes-at-once": several_nodes_at_once,
     "empty-cache": empty_cache,
     "session-without-ticket": session_without_ticket,
     "maxconn-while-draining": maxconn_while_draining,
+    "write-during-drain": write_during_drain,
+    "session-of-old-worker": session_of_old_worker,
+    "repeated-deletion": repeated_deletion,
+    "peer-misses-clear": peer_misses_clear,
 }

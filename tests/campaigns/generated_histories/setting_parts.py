@@ -89,7 +89,8 @@ def cookie(part: Part) -> Subject:
 
 def frontend(part: Part) -> Subject:
     cycles = [
-        [f"{verb} frontend {part.name}" for verb in ("disable", "enable", "shutdown")],
+        # `enable frontend` ends a shutdown only in a cluster, where no reload does.
+        [f"{verb} frontend {part.name}" for verb in ("disable", "enable", "shutdown", *["disable"] * len(PHASES))],
         [f"set maxconn frontend {part.name} {count}" for count in (10, 20)],
     ]
     return Subject([OK], cycles, [("try_frontend",), ("session_limits",)])

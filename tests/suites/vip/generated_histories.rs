@@ -9,7 +9,7 @@ use std::process::Command;
 const RUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/campaigns/generated_histories/run");
 const OPENSSL: Tool = Tool { program: "openssl", package: "openssl" };
 const UNSHARE: Tool = Tool { program: "unshare", package: "util-linux" };
-/// A busy machine can cause a difference in one play, but hardly in each.
+/// Chance, such as the loss of several packets in a row, can cause a difference in one play, but hardly in each.
 const CONFIRMING_PLAYS: &str = "3";
 
 #[test]
