@@ -125,6 +125,13 @@ impl Applier {
         }
 
         active_plan.with(|plan| {
+            if let Some(writes) = &self.writes {
+                let deferred = entries.iter().filter(|(_, entry)| self.shared.was_deferred(entry));
+                writes.supersede_deferred_commands(
+                    plan,
+                    deferred.map(|(index, entry)| (*index, &entry.change)),
+                );
+            }
             let changes = entries.iter().map(|(log_index, entry)| (*log_index, &entry.change));
             let overwritten = self.writes.as_ref().map(|writes| writes.begin_commands(plan, changes));
             if !is_contiguous {

@@ -39,6 +39,9 @@ impl CommandReplicator {
         }
         change.check(plan).map_err(CommitError::Refused)?;
         change.settle(plan).map_err(CommitError::Refused)?;
+        if let Some(writes) = self.replication.writes() {
+            writes.follow_deferred_command(plan, &change);
+        }
         self.defer(plan, change);
         Ok(())
     }
@@ -84,6 +87,13 @@ impl SharedState {
         entries.iter().any(|(index, entry)| *index <= live_after && entry.id.life != self.incarnation)
     }
 
+    /// Returns whether `entry` has a change that this process had deferred, or one that precedes such a change.
+    pub(super) fn was_deferred(&self, entry: &Entry) -> bool {
+        entry.id.node == self.node
+            && entry.id.life == self.incarnation
+            && entry.id.number <= self.last_deferred_request.load(Ordering::Acquire)
+    }
+
     /// Applies the deferred changes that a newly loaded configuration has neither inherited nor overridden.
     pub(super) fn restore_deferred(&self, plan: &Plan) {
         let queue = self.deferred.borrow().clone();
@@ -123,6 +133,7 @@ pub(super) async fn commit_deferred(node: &Node, shared: &SharedState) {
         // The node's own audit log has the real requester of each change.
         let by = Requester { socket: "a socket".to_owned(), peer: "without a quorum".to_owned() };
         let pending = shared.waiting.register();
+        shared.last_deferred_request.store(pending.number(), Ordering::Release);
         let decision = Decision::Batch(Box::new(Batch {
             first: shared.proposal(&pending, first.change.clone(), first.base, &by),
             rest: rest.iter().map(|deferred| (deferred.change.clone(), deferred.base)).collect(),

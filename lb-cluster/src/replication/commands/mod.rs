@@ -112,6 +112,8 @@ pub(crate) struct SharedState {
     inherited_entries: Mutex<Option<Vec<(u64, Entry)>>>,
     /// The changes that this node has applied without a quorum, oldest first.
     deferred: watch::Sender<VecDeque<DeferredChange>>,
+    /// The number of the last request that has proposed some of `deferred`. Other commands wait until that is empty.
+    last_deferred_request: AtomicU64,
     /// Held while `deferred` is written to the disk, so that an older queue cannot replace a newer one.
     deferred_store_lock: tokio::sync::Mutex<()>,
 }
@@ -238,6 +240,7 @@ impl CommandReplicator {
             differences: Mutex::default(),
             inherited_entries: Mutex::default(),
             deferred: watch::Sender::default(),
+            last_deferred_request: AtomicU64::new(0),
             deferred_store_lock: tokio::sync::Mutex::default(),
         });
         let queue =

@@ -268,6 +268,45 @@ impl Writes {
         Overwritten(changes.map(|(log_index, change)| (log_index, change.affected(plan))).collect())
     }
 
+    /// Updates the records that `change` has just overwritten on a node without a quorum.
+    pub(crate) fn follow_deferred_command(&self, plan: &Plan, change: &Change) {
+        // The change has no log entry yet, and the index is not used.
+        let overwritten = self.begin_commands(plan, std::iter::once((0, change)));
+        let records = self.state.lock();
+        let mut keys = overwritten.latest_by_key(&records.map);
+        keys.retain(|key, _| matches!(records.map.get(key), Some((_, Status::InForce))));
+        drop(records);
+
+        if !keys.is_empty() {
+            self.record_writes(plan, keys.into_keys().map(|key| (key, false)));
+            marks::wake();
+        }
+    }
+
+    /// Orders this process's records after the log entries `changes`, which repeat commands that it has applied without
+    /// a quorum. Such a record has a command's result, or a later write. Call this before [`Self::begin_commands`].
+    pub(crate) fn supersede_deferred_commands<'a>(
+        &self,
+        plan: &Plan,
+        changes: impl Iterator<Item = (u64, &'a Change)>,
+    ) {
+        let overwritten = self.begin_commands(plan, changes);
+        let mut records = self.state.lock();
+        for (key, log_index) in overwritten.latest_by_key(&records.map) {
+            let Some((record, Status::InForce)) = records.map.get(&key) else { continue };
+            if record.version.origin != self.origin
+                || values::read(plan, &key).as_ref() != Some(&record.state)
+            {
+                continue;
+            }
+            // The other nodes derive a record with the old stamp when they apply the entry.
+            let stamp = record.version.stamp.saturating_add(1);
+            let record =
+                Record { version: Version { stamp, log_index, origin: self.origin }, ..record.clone() };
+            self.put_own(&mut records, key, record);
+        }
+    }
+
     /// Reconciles the records with the commands that the proxy has just applied, up to the log entry `last_index`.
     pub(crate) fn finish_commands(&self, plan: &Plan, overwritten: Overwritten, last_index: u64) {
         let mut records = self.state.lock();

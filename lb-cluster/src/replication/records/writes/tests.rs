@@ -47,6 +47,19 @@ impl Node {
         self.writes.finish_commands(&self.plan, overwritten, log_index);
     }
 
+    /// Applies a command as a node without a quorum does.
+    fn defer_command(&self, edit: &PatternEdit) {
+        let change = Change::Patterns { list: "#0".into(), edit: edit.clone() };
+        change.settle(&self.plan).unwrap();
+        self.writes.follow_deferred_command(&self.plan, &change);
+    }
+
+    fn apply_deferred_command(&self, log_index: u64, edit: &PatternEdit) {
+        let change = Change::Patterns { list: "#0".into(), edit: edit.clone() };
+        self.writes.supersede_deferred_commands(&self.plan, std::iter::once((log_index, &change)));
+        self.apply_command(log_index, edit);
+    }
+
     fn has(&self, key: &str) -> bool {
         values::read(&self.plan, &entry(key)) == Some(State::Entry(None))
     }
@@ -132,6 +145,33 @@ fn write_overrides_an_earlier_command_that_is_applied_late() {
     standby.apply_command(1, &grant);
     standby.sync_to(&holder);
     assert!(!holder.has("/a") && !standby.has("/a"));
+}
+
+#[test]
+fn commands_without_a_quorum_keep_their_order_with_writes() {
+    let survivor = Node::start("/file");
+    let peer = Node::start("/file");
+    let commands = [
+        PatternEdit::Delete { key: "/file".into() },
+        PatternEdit::Delete { key: "/a".into() },
+        PatternEdit::Add { version: None, entries: vec![("/a".into(), None)] },
+        PatternEdit::Delete { key: "/a".into() },
+    ];
+    survivor.write("/a", State::Entry(None));
+    for edit in &commands {
+        survivor.defer_command(edit);
+    }
+    survivor.write("/file", State::Entry(None));
+
+    survivor.sync_to(&peer);
+    for (log_index, edit) in (1..).zip(&commands) {
+        peer.apply_command(log_index, edit);
+        peer.send_batch_to(&survivor);
+        survivor.apply_deferred_command(log_index, edit);
+        survivor.send_batch_to(&peer);
+        assert!(survivor.has("/file") && !survivor.has("/a"), "{edit:?}");
+    }
+    assert!(peer.has("/file") && !peer.has("/a"));
 }
 
 #[test]
