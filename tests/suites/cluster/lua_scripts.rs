@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
-fn scripts_guard_the_vip_on_every_holder_and_change_only_their_own_node() {
+fn scripts_guard_the_vip_on_every_holder_and_change_all_nodes() {
     let mut site = Nodes::new();
     let script = r#"
         core.register_fetches("allowed", function(txn) return txn.f:path() ~= "/private" end)
@@ -29,8 +29,7 @@ fn scripts_guard_the_vip_on_every_holder_and_change_only_their_own_node() {
 
     site.command(0, "halve");
     for index in site.running() {
-        let weight = site.command(index, "get weight pool/s");
-        assert!(weight.starts_with(if index == 0 { "5 " } else { "10 " }), "{weight}");
+        site.wait_for_output(index, "get weight pool/s", "5 (initial 10)");
     }
 
     let status = || http_request(guarded, "GET /private", &[], "").unwrap().status;

@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 pub(crate) struct ProcessConsole(pub(crate) Weak<Context>);
 
 impl Console for ProcessConsole {
-    fn apply(&self, generation: u64, change: &dyn std::any::Any) -> Applied {
+    fn apply(&self, generation: u64, change: &dyn std::any::Any, cause: Cause) -> Applied {
         let change: &Change = change.downcast_ref().ok_or("not a change")?;
         let context = self.0.upgrade().ok_or("The process is stopping.")?;
         context.active_plan.with(|plan| {
@@ -22,7 +22,7 @@ impl Console for ProcessConsole {
             }
             change.apply(plan)?;
             if let Change::Tls(edit) = change
-                && Cause::Task.is_shared()
+                && cause.is_shared()
             {
                 context.authority.spread(plan.store.copies(edit));
             }

@@ -20,6 +20,7 @@ use lb_proxy::model::exchange::Exchange;
 use lb_proxy::model::plan;
 use lb_proxy::model::rule::{Kind, Verdict};
 use lb_proxy::model::service::AppletIo;
+use lb_proxy::model::written::Cause;
 use lb_wire::thread::Label;
 use mlua::thread::AsyncThread;
 use mlua::{Error, Function, MultiValue, Thread, Value, Variadic};
@@ -44,13 +45,20 @@ pub(crate) struct Call {
     /// The processing stage, which determines the available fetches.
     pub(crate) place: Place,
     pub(crate) can_wait: bool,
+    /// Whether only this node of a cluster makes the call, or every node.
+    pub(crate) cause: Cause,
     /// Limit on the total time that the script runs, without its waits.
     pub(crate) timeout: Option<Duration>,
 }
 
 impl Call {
-    pub(crate) const LOADING: Self =
-        Self { proxy: None, place: Place::Configuration, can_wait: false, timeout: Some(LOAD_TIMEOUT) };
+    pub(crate) const LOADING: Self = Self {
+        proxy: None,
+        place: Place::Configuration,
+        can_wait: false,
+        cause: Cause::Task,
+        timeout: Some(LOAD_TIMEOUT),
+    };
 
     /// Describes a call from the proxy that `context` compiles.
     pub(crate) fn new(
@@ -64,12 +72,12 @@ impl Call {
         // Use the backend's stage, so that a frontend's script may call backend fetches. They have no value until a
         // backend is selected.
         let place = if place == Place::HttpRequestFrontend { Place::HttpRequestBackend } else { place };
-        Self { proxy: context.proxy.and_then(index), place, can_wait, timeout }
+        Self { proxy: context.proxy.and_then(index), place, can_wait, cause: Cause::Client, timeout }
     }
 
     /// Describes a call that belongs to no request.
-    pub(crate) fn background(timeout: Option<Duration>) -> Self {
-        Self { proxy: None, place: Place::Log, can_wait: true, timeout }
+    pub(crate) fn background(cause: Cause, timeout: Option<Duration>) -> Self {
+        Self { proxy: None, place: Place::Log, can_wait: true, cause, timeout }
     }
 
     /// Returns the HTTP ruleset for the direction that the call belongs to.

@@ -13,6 +13,7 @@ use lb_proxy::model::module::scripted::{FoundService, RunningCommand};
 use lb_proxy::model::plan::{Context, Plan};
 use lb_proxy::model::rule::Kind;
 use lb_proxy::model::service::{Answer, Applet, AppletIo, Service};
+use lb_proxy::model::written::Cause;
 use lb_wire::thread::Label;
 use mlua::Table;
 use parking_lot::Mutex;
@@ -150,7 +151,7 @@ pub(crate) fn command(plan: &Plan, words: &[String]) -> Option<RunningCommand> {
         &scripts.vms[number],
         command.get("run").ok()?,
         args,
-        Call::background(scripts.shared.settings.service_timeout),
+        Call::background(Cause::Client, scripts.shared.settings.service_timeout),
         Label::new("a Lua command of the runtime API"),
     );
 

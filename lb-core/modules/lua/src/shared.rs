@@ -20,6 +20,7 @@ use lb_proxy::model::log::{LEVEL_ERR, LEVEL_WARNING, Logger};
 use lb_proxy::model::module::scripted::Console;
 use lb_proxy::model::plan::{Directory, MessageLimits};
 use lb_proxy::model::sample::VarKey;
+use lb_proxy::model::written::Cause;
 use lb_tls::{Connector, Store};
 use lb_wire::process;
 use mlua::Function;
@@ -86,12 +87,20 @@ pub(crate) struct Control {
     pub(crate) is_loaded: bool,
     pub(crate) changes: Vec<Change>,
     pub(crate) messages: Vec<(u8, String)>,
-    /// Tasks that have not started yet, each with the index of its interpreter.
-    pub(crate) tasks: Vec<(usize, Function)>,
+    pub(crate) tasks: Vec<QueuedTask>,
     /// Number of the first `tasks` that the scripts have registered while loading.
     pub(crate) startup_tasks: usize,
     /// Keeps the last failure of such a task in the status.
     pub(crate) ended_task: Option<Raised>,
+}
+
+/// A task that has not started yet.
+pub(crate) struct QueuedTask {
+    /// The index of the task's interpreter.
+    pub(crate) interpreter: usize,
+    pub(crate) function: Function,
+    /// The cause of the call that has registered the task.
+    pub(crate) cause: Cause,
 }
 
 impl Shared {
@@ -116,16 +125,20 @@ impl Shared {
     }
 
     /// Applies a change. Until the configuration is active, the change is queued, because a reload may still fail.
-    pub(crate) fn apply(&self, change: Change) -> Applied {
+    pub(crate) fn apply(&self, change: Change, cause: Cause) -> Applied {
         let mut control = self.control.lock();
         match control.console.clone() {
             Some(console) => {
                 let generation = control.generation;
                 drop(control);
-                let result = console.apply(generation, &change);
+                let result = console.apply(generation, &change, cause);
                 // A refresh may have moved the scripts to its plan while the change waited.
                 let latest = self.control.lock().generation;
-                if result.is_err() && latest != generation { console.apply(latest, &change) } else { result }
+                if result.is_err() && latest != generation {
+                    console.apply(latest, &change, cause)
+                } else {
+                    result
+                }
             }
             None if control.changes.len() >= MAX_DEFERRED => Err("too many changes while loading".to_owned()),
             None => {

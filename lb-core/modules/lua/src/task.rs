@@ -4,7 +4,7 @@
 //! that outlives a reload can still wait for them.
 
 use crate::run::{Call, Inputs, Run};
-use crate::shared::Shared;
+use crate::shared::{QueuedTask, Shared};
 use crate::status::{self, Results};
 use crate::vm::{Scripts, Vm};
 use lb_proxy::base::task::{boxed_local, spawn_local};
@@ -12,8 +12,8 @@ use lb_proxy::change::Applied;
 use lb_proxy::model::log::LEVEL_ERR;
 use lb_proxy::model::module::{Host, Task, TaskSpec};
 use lb_proxy::model::plan::Plan;
+use lb_proxy::model::written::Cause;
 use lb_wire::thread::Label;
-use mlua::Function;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ impl Task for Activator {
             }
         }
         for change in &changes {
-            log_failure(shared, console.apply(plan.generation, change));
+            log_failure(shared, console.apply(plan.generation, change, Cause::Task));
         }
         spawn_local(run_tasks(Arc::clone(shared), scripts.vms.clone()));
     }
@@ -106,9 +106,9 @@ async fn run_tasks(shared: Arc<Shared>, vms: Vec<Arc<Vm>>) {
     while !shared.is_dropped.load(Relaxed) {
         let queued = std::mem::take(&mut shared.control.lock().tasks);
         let startup_tasks = std::mem::take(&mut shared.control.lock().startup_tasks);
-        for (index, (number, function)) in queued.into_iter().enumerate() {
-            if let Some(vm) = vms.get(number) {
-                let task = run_task(Arc::clone(vm), function, index < startup_tasks, Rc::clone(&results));
+        for (index, task) in queued.into_iter().enumerate() {
+            if let Some(vm) = vms.get(task.interpreter) {
+                let task = run_task(Arc::clone(vm), task, index < startup_tasks, Rc::clone(&results));
                 running.spawn_local(boxed_local(task));
             }
         }
@@ -121,13 +121,13 @@ async fn run_tasks(shared: Arc<Shared>, vms: Vec<Arc<Vm>>) {
     }
 }
 
-async fn run_task(vm: Arc<Vm>, function: Function, is_startup_task: bool, results: Rc<Results>) {
+async fn run_task(vm: Arc<Vm>, task: QueuedTask, is_startup_task: bool, results: Rc<Results>) {
     let shared = &vm.environment.shared;
     let result = match Run::new(
         &vm,
-        function,
+        task.function,
         Vec::new(),
-        Call::background(shared.settings.task_timeout),
+        Call::background(task.cause, shared.settings.task_timeout),
         Label::new("a Lua task"),
     ) {
         Ok(mut run) => poll_fn(|cx| run.poll(Some(cx.waker()), Inputs::default())).await.map(drop),

@@ -79,7 +79,7 @@ pub enum DnsSlot {
 /// What has caused a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// A client, which only this node serves, or an agent's reply.
+    /// A client or an operator, whom only this node serves, or an agent's reply.
     Client,
     /// A task that every node runs. A standby's results come from a proxy without traffic, so only the leader's count.
     Task,

@@ -27,6 +27,10 @@ fn what_rules_and_scripts_write_is_in_force_on_all_nodes() {
     let action = "core.register_action('ban', {'http-req'}, function(txn)
         core.add_acl('virt@banned', txn.sf:query())
         core.backends.b.servers.s2:set_weight('9')
+    end)
+    core.register_cli({'ban'}, 'ban', function(_, _, client)
+        core.add_acl('virt@banned', client)
+        core.register_task(function() core.add_acl('virt@banned', client .. '-later') end)
     end)";
     std::fs::write(&script, action).unwrap();
     let scripted = free_ports();
@@ -64,6 +68,16 @@ fn what_rules_and_scripts_write_is_in_force_on_all_nodes() {
     for index in members() {
         assert_banned(&trio, index, &clients);
         assert_eq!(status(&trio, index, "page?other"), 200);
+    }
+
+    // Unlike a task that every node runs, a command and its tasks count on a follower too.
+    for index in members() {
+        trio.command(index, &format!("ban {index}"));
+        assert_banned(
+            &trio,
+            (index + 1) % members().count(),
+            &[&index.to_string(), &format!("{index}-later")],
+        );
     }
 
     // An operator's command overrides a rule's write, and no full sync brings that write back.

@@ -2,6 +2,7 @@
 
 use super::{Args, Deferred, Environment, Immediate, Outcome, Waiting, polling};
 use crate::run::Frame;
+use crate::shared::QueuedTask;
 use crate::value::Datum;
 use mlua::{AnyUserData, Table, Value};
 use parking_lot::Mutex;
@@ -78,7 +79,7 @@ pub(super) const DEFERRED: &[Deferred] = &[
     ("next_event", |environment, _| polling(move |_, cx| environment.events.poll_next(cx).map(Ok))),
 ];
 
-fn spawn(environment: &Environment, _: &mut Frame<'_>, args: &Args) -> Outcome {
+fn spawn(environment: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcome {
     let shared = &environment.shared;
     let function = args.value(0).as_function().ok_or("bad argument (function expected)")?.clone();
     // Start no task once the configuration is out of use. Tasks that spawn each other would keep it alive forever.
@@ -92,7 +93,8 @@ fn spawn(environment: &Environment, _: &mut Frame<'_>, args: &Args) -> Outcome {
         return Err(format!("more than {MAX_TASKS} tasks"));
     }
 
-    shared.control.lock().tasks.push((environment.number, function));
+    let task = QueuedTask { interpreter: environment.number, function, cause: frame.call.cause };
+    shared.control.lock().tasks.push(task);
     shared.wake_tasks.notify_one();
     Ok(Datum::Nil)
 }

@@ -25,7 +25,6 @@ use crate::value::Datum;
 use args::Args;
 use lb_proxy::model::exchange::Exchange;
 use lb_proxy::model::sample::RuntimeName;
-use lb_proxy::model::written::Cause;
 use mlua::{IntoLua, LightUserData, Lua, MultiValue, Table, Value};
 use parking_lot::Mutex;
 use std::future::poll_fn;
@@ -165,9 +164,4 @@ impl Frame<'_> {
             Access::None => Err("the transaction has ended".to_owned()),
         }
     }
-}
-
-/// Returns whether the running call is for a client, or part of a task that every node of a cluster runs.
-fn cause_of(frame: &mut Frame<'_>) -> Cause {
-    if frame.inputs.exchange().is_some() { Cause::Client } else { Cause::Task }
 }

@@ -1,7 +1,7 @@
 //! The Rust functions behind the Lua API for regular expressions, maps and pattern lists.
 
 use super::memory::{Charge, regex_size};
-use super::{Args, Environment, Immediate, Outcome, cause_of};
+use super::{Args, Environment, Immediate, Outcome};
 use crate::run::Frame;
 use crate::value::{Datum, to_sample};
 use arc_swap::ArcSwap;
@@ -155,7 +155,7 @@ fn edit(environment: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcom
     let kind = if list.is_map() { "map" } else { "acl" };
     // Without a `version`, an operation edits the live list. Otherwise it edits a version that `prepare` has created
     // and `commit` will activate. `put` replaces or adds an entry, and `add_new` skips existing keys.
-    let cause = cause_of(frame);
+    let cause = frame.call.cause;
     let is_whole = matches!(operation.as_str(), "clear" | "commit");
     let keys = (!is_whole).then_some(&entries[..]);
     let before = cause.is_shared().then(|| live_entries(&list.versions(), keys));

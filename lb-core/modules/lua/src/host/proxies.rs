@@ -1,7 +1,7 @@
 //! The Rust functions behind the Lua API for proxies, servers and certificates. Scripts refer to these objects by name,
 //! so no Lua value keeps one alive.
 
-use super::{Args, Environment, Immediate, Outcome, cause_of};
+use super::{Args, Environment, Immediate, Outcome};
 use crate::events::revision;
 use crate::run::Frame;
 use crate::value::Datum;
@@ -107,11 +107,12 @@ fn confirm_challenge(environment: &Environment, _: &mut Frame<'_>, args: &Args) 
 }
 
 /// Replaces a certificate in one transaction. Takes its name and a list of file extensions and contents.
-fn set_certificate(environment: &Environment, _: &mut Frame<'_>, args: &Args) -> Outcome {
+fn set_certificate(environment: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcome {
     // Reloading the certificate's file would undo this change, so the scripts must then restart.
     environment.shared.dependencies.require_restart();
     let name = args.word(0)?;
-    let apply = |edit: Edit| environment.shared.apply(Change::Tls(edit));
+    let cause = frame.call.cause;
+    let apply = |edit: Edit| environment.shared.apply(Change::Tls(edit), cause);
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let set = |(extension, content): &(Vec<u8>, Vec<u8>)| {
         apply(Edit::Set(Kind::Certificate, name.clone() + &text(extension), Secret(text(content)), false))
@@ -131,9 +132,9 @@ fn set_certificate(environment: &Environment, _: &mut Frame<'_>, args: &Args) ->
 /// Applies a change on this node, and has a cluster copy its result to the others.
 fn apply_everywhere(environment: &Environment, frame: &mut Frame<'_>, change: Change) -> Applied {
     let key = change.written_key();
-    environment.shared.apply(change)?;
+    environment.shared.apply(change, frame.call.cause)?;
     if let Some(key) = key {
-        written::mark(cause_of(frame), false, || key);
+        written::mark(frame.call.cause, false, || key);
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ use crate::model::proxy::{Backend, Frontend, Listener};
 use crate::model::rule::Kind;
 use crate::model::server::Server;
 use crate::model::service::{AppletIo, Service};
+use crate::model::written::Cause;
 use std::sync::Arc;
 use std::task::{self, Poll};
 
@@ -78,11 +79,12 @@ pub type Fields = Vec<(&'static str, Result<i64, String>)>;
 
 /// Access to the running process from any thread.
 pub trait Console: Send + Sync {
-    /// Applies a `Change` on this node only. That type belongs to a higher layer, so it is erased here.
+    /// Applies a `Change` on this node. That type belongs to a higher layer, so it is erased here. `cause` determines
+    /// whether a changed TLS file is copied to the other nodes.
     ///
     /// # Errors
     /// Returns the message that the runtime API would print. Also fails unless `generation` is that of the active plan.
-    fn apply(&self, generation: u64, change: &dyn std::any::Any) -> Result<(), String>;
+    fn apply(&self, generation: u64, change: &dyn std::any::Any, cause: Cause) -> Result<(), String>;
 
     /// Returns the fields of `show info`.
     fn info(&self) -> Fields;
