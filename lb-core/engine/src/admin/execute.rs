@@ -118,14 +118,13 @@ pub(super) async fn execute_until(
     let plan = active_plan.plan();
     let is_shared = !actor.is_local && authority.is_shared();
     validate(&plan, actor.role, &changes)?;
-    if is_shared
-        && changes.iter().any(Change::is_shared)
+    let route = if is_shared { route_of(&changes) } else { None };
+    if route.is_some()
         && let Some(reason) = catch_up_error
     {
         return Err(CommitError::NotCommitted(reason.to_owned()).into());
     }
 
-    let route = if is_shared { route_of(&changes) } else { None };
     let record = Record::new(actor, &changes);
     let mut batch = Batch {
         active_plan,

@@ -145,6 +145,9 @@ fn without_quorum_writes_fail_and_reads_are_marked_stale() {
     trio.wait_for_status(last, "quorum: no");
     let refused = || trio.command(last, "set weight b/s1 9").starts_with("Not committed: no quorum");
     wait::until("a refusal for lack of a quorum", refused);
+    // TLS files bypass the log, but the holder could not receive them either.
+    assert!(trio.command(last, "new ssl crl-file extra.crl").starts_with("Not committed"));
+    assert!(!trio.command(last, "show ssl crl-file").contains("extra.crl"));
     let read = trio.command(last, "get weight b/s1");
     assert!(read.starts_with("1 (initial 1)\n# this output may be stale: "), "{read}");
     assert!(!trio.command(last, "show stat").contains("may be stale"));
