@@ -22,6 +22,11 @@ use tokio::sync::watch;
 
 /// Minimum interval between two batches of table updates. The first update after a pause is sent at once.
 const BATCH_INTERVAL: Duration = Duration::from_millis(10);
+/// Size in bytes from which a batch shows that the node is busy. That is over a hundred small entries.
+const BUSY_BATCH_SIZE: usize = 2 << 10;
+/// Interval after such a batch, so that a change waits for 10 ms on average. Each batch wakes two threads several times,
+/// which costs more CPU time than encoding its entries.
+const BUSY_BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// Interval between keepalives to a peer. Also used for polling the membership and for retrying an
 /// unreachable peer.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -69,8 +74,9 @@ pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watc
 
         let until_renewal = tables.start_renewals();
         let mut local_updates = tables.counted();
-        if queue_batch(inner, &tables, &senders).await {
-            sleep(BATCH_INTERVAL).await;
+        let size = queue_batch(inner, &tables, &senders).await;
+        if size > 0 {
+            pause_after_batch(inner, size).await;
             continue;
         }
 
@@ -89,8 +95,21 @@ pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watc
     }
 }
 
-/// Queues the local changes for all peers. Returns whether there were any.
-async fn queue_batch(inner: &Inner, tables: &Arc<Tables>, senders: &PeerTasks<Arc<Outbox>>) -> bool {
+/// Lets changes accumulate after a batch of `size` bytes.
+async fn pause_after_batch(inner: &Inner, size: usize) {
+    if size < BUSY_BATCH_SIZE {
+        return sleep(BATCH_INTERVAL).await;
+    }
+    tokio::select! {
+        biased;
+        // A command or a handover is waiting for the answer to a probe.
+        () = inner.wakeup.notified() => {}
+        () = sleep(BUSY_BATCH_INTERVAL) => {}
+    }
+}
+
+/// Queues the local changes for all peers. Returns their size in bytes.
+async fn queue_batch(inner: &Inner, tables: &Arc<Tables>, senders: &PeerTasks<Arc<Outbox>>) -> usize {
     let access = inner.access.acquire().await;
     discount_connections(inner, &access, tables).await;
 
@@ -106,7 +125,7 @@ async fn queue_batch(inner: &Inner, tables: &Arc<Tables>, senders: &PeerTasks<Ar
             outbox.request_full_sync();
         }
     }
-    !messages.is_empty()
+    messages.iter().map(|message| message.len()).sum()
 }
 
 /// Removes from the tables the connections of the peers that have gone.
