@@ -21,11 +21,9 @@ fn start_reload(site: &Lan, host: usize) {
 }
 
 fn wait_for_reload(site: &Lan, host: usize) {
-    assert!(
-        eventually(RELOAD_TIMEOUT, || site.stderr(host).contains("Loading success.")),
-        "{}",
-        site.all_logs()
-    );
+    // The start has logged the message too.
+    let is_reloaded = || site.stderr(host).matches("Loading success.").count() > 1;
+    assert!(eventually(RELOAD_TIMEOUT, is_reloaded), "{}", site.all_logs());
 }
 
 /// Uses the sessions for long enough that a lease or a relay which nobody renews would expire.
