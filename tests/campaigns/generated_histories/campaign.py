@@ -16,6 +16,7 @@ from scenario import GROUP_SIZE, Scenario
 
 STALL_SECONDS = 0.25  # a longer stall of the machine can cause differences
 MAX_STALLED_PLAYS = 3
+UNDECIDED_STATUS = 3
 
 
 def parse_options() -> argparse.Namespace:
@@ -152,4 +153,8 @@ def main() -> int:
         for drawn, seeds in seeds_by_scenario.items():
             show(drawn, seeds)
         return 0
-    return 0 if summarise(seeds_by_scenario, play_all(options, seeds_by_scenario)) else 1
+
+    results = play_all(options, seeds_by_scenario)
+    if not summarise(seeds_by_scenario, results):
+        return 1
+    return UNDECIDED_STATUS if any(result.undecided for result in results) else 0
