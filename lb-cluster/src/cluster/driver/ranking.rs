@@ -323,6 +323,7 @@ impl Driver {
             || (since(contact.at) > ABSENT_PEER_TIMEOUT && !replication.is_receiving_sync());
         if has_commands && has_peers_state {
             self.config.flags.catching_up.store(false, Ordering::Relaxed);
+            written::set_caught_up();
         }
     }
 

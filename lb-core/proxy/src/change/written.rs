@@ -22,6 +22,14 @@ const SERVER_FIELDS: [ServerField; 8] = [
     ServerField::AgentHealth,
 ];
 
+const AGENT_FIELDS: [ServerField; 5] = [
+    ServerField::State,
+    ServerField::Weight,
+    ServerField::Maxconn,
+    ServerField::Health,
+    ServerField::AgentHealth,
+];
+
 /// The value of a [`Key`]. Nodes exchange it with postcard, so only append variants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum State {
@@ -53,6 +61,12 @@ impl Change {
             Self::AddServer { backend, server, .. } | Self::DeleteServer { backend, server } => {
                 let key = |field| Key::Server { backend: backend.clone(), server: server.clone(), field };
                 SERVER_FIELDS.map(key).to_vec()
+            }
+            // A starting node may have had a reply that these would have prevented, and must then apply the records again.
+            Self::Aim { backend, server, agent: true, .. }
+            | Self::Checks { backend, server, agent: true, .. } => {
+                let key = |field| Key::Server { backend: backend.clone(), server: server.clone(), field };
+                AGENT_FIELDS.map(key).into_iter().chain(self.written_key()).collect()
             }
             // These also decide whether the server keeps a health that no check renews.
             Self::State { backend, server, .. } | Self::Checks { backend, server, .. } => {
@@ -292,7 +306,7 @@ fn apply_report(plan: &Plan, change: &Change) {
     let Some(Ok(server)) = change.server().map(|(backend, server)| find(plan, backend, server)) else {
         return;
     };
-    if !server.has_silent_agent() || change.admit(plan).is_err() {
+    if !server.accepts_shared_report() || change.admit(plan).is_err() {
         return;
     }
     server.track_agent_changes(|| match *change {

@@ -23,6 +23,7 @@ pub(crate) const MAX_MARKS: usize = 1_000_000;
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 static IS_LEADER: AtomicBool = AtomicBool::new(false);
+static HAS_CAUGHT_UP: AtomicBool = AtomicBool::new(false);
 static PENDING: LazyLock<Mutex<Pending>> = LazyLock::new(Mutex::default);
 /// Whether a mark has been stored since [`take`] began.
 static HAS_MARKS: AtomicBool = AtomicBool::new(false);
@@ -123,6 +124,15 @@ impl Marks {
 /// Starts marking writes.
 pub fn enable() {
     IS_ENABLED.store(true, Relaxed);
+}
+
+/// Records that this node has the commands and records that the cluster had when the node started.
+pub fn set_caught_up() {
+    HAS_CAUGHT_UP.store(true, Relaxed);
+}
+
+pub(crate) fn has_caught_up() -> bool {
+    HAS_CAUGHT_UP.load(Relaxed)
 }
 
 /// Sets whether this node is the one whose tasks write for the whole cluster.

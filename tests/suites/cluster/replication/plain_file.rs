@@ -216,14 +216,19 @@ fn shutdown_sessions_waits_for_a_paused_node() {
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn a_restarted_node_has_the_state_that_no_check_renews() {
-    let agent = TcpListener::bind(loopback::free_port().unwrap()).unwrap();
-    let address = agent.local_addr().unwrap();
-    lb_harness::spawn_detached(move || {
-        for mut stream in agent.incoming().flatten() {
-            // A health check closes the connection without reading.
-            _ = stream.write_all(b"up 40% maxconn:7\n");
-        }
-    });
+    let start_agent = |reply: &'static [u8]| {
+        let agent = TcpListener::bind(loopback::free_port().unwrap()).unwrap();
+        let address = agent.local_addr().unwrap();
+        lb_harness::spawn_detached(move || {
+            for mut stream in agent.incoming().flatten() {
+                // A health check closes the connection without reading.
+                _ = stream.write_all(reply);
+            }
+        });
+        address
+    };
+    let address = start_agent(b"up 90% maxconn:7\n");
+    let other = start_agent(b"up 40% maxconn:7\n");
     let lines = format!(
         "
             server watched {address} weight 100 agent-check agent-port {} agent-inter 200ms
@@ -231,9 +236,8 @@ fn a_restarted_node_has_the_state_that_no_check_renews() {
         address.port()
     );
     let mut trio = Trio::start_with(|_| lines.clone());
-    for index in members() {
-        trio.wait_for_output(index, "get weight b/watched", "40 (initial 100)");
-    }
+    // A node that starts checks the configured agent, until it has applied these commands.
+    trio.command(0, &format!("set server b/watched agent-addr {}", other.ip()));
     let state = |trio: &Trio, index: usize, server: &str| {
         let row = row(trio, index, "show stat", &format!("b,{server},"));
         let fields: Vec<_> = row.split(',').collect();
@@ -241,10 +245,14 @@ fn a_restarted_node_has_the_state_that_no_check_renews() {
         format!("{} {} {}", fields[6], if fields[17].starts_with("DOWN") { "down" } else { "up" }, fields[18])
     };
 
-    trio.command(0, "set server b/watched agent-port 1");
     trio.command(0, "disable health b/checked");
-    // A check that was under way may undo the commands, and only a leader records their effect.
+    // A check that was under way may undo the commands, and only nodes that have caught up record anything.
     wait::until("the states on a restarted node", || {
+        trio.command(0, &format!("set server b/watched agent-port {}", other.port()));
+        for index in members() {
+            trio.wait_for_output(index, "get weight b/watched", "40 (initial 100)");
+        }
+        trio.command(0, "set server b/watched agent-port 1");
         trio.command(0, "set server b/watched agent down");
         trio.command(0, "set server b/checked health down");
         restart(&mut trio, 1);

@@ -55,6 +55,8 @@ pub struct Probe {
     is_shared: AtomicBool,
     /// Whether the check reaches another machine on each node of the cluster, as at 127.0.0.1.
     is_local: AtomicBool,
+    /// Whether a reply of this agent has been marked for the other nodes.
+    has_shared_reply: AtomicBool,
     /// Pending requests to the check task, as [`Wake`] bits.
     wake_requests: AtomicU8,
     /// Failure detected in live traffic (`observe`) that the check task has not processed yet.
@@ -147,6 +149,7 @@ impl Probe {
             failures: AtomicU64::new(0),
             is_shared: AtomicBool::new(false),
             is_local: AtomicBool::new(false),
+            has_shared_reply: AtomicBool::new(false),
             wake_requests: AtomicU8::new(0),
             pending_failure: Mutex::default(),
             wakeup: Notify::new(),
@@ -251,6 +254,11 @@ impl Probe {
 
     pub(crate) fn is_local(&self) -> bool {
         self.is_local.load(Relaxed)
+    }
+
+    /// Records that a reply of this agent is marked for the other nodes, and returns whether it is the first.
+    pub(crate) fn record_shared_reply(&self) -> bool {
+        !self.has_shared_reply.swap(true, Relaxed)
     }
 
     /// Takes the failure detected in live traffic (`observe`), if one is waiting to be processed.
