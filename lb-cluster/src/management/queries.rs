@@ -158,9 +158,8 @@ impl Peers for Management {
                 is_witness: is_witness(&node.name),
                 may_serve: is_isolated || node.reachable != Some(false),
                 may_be_paused: self.observer.may_be_paused(&node.name),
-                is_serving: node.reachable != Some(false)
-                    && !is_witness(&node.name)
-                    && has_clients(&node.name),
+                is_serving: !is_witness(&node.name)
+                    && (is_isolated || (node.reachable != Some(false) && has_clients(&node.name))),
                 name: node.name.clone(),
             })
             .collect()

@@ -16,7 +16,8 @@ pub struct Node {
     pub may_serve: bool,
     /// Whether the node has been silent so briefly that it could resume with its connections.
     pub may_be_paused: bool,
-    /// Whether the node is reachable, and holds or drains a VIP, or announces an anycast address.
+    /// Whether the node is reachable, and holds or drains a VIP, or announces an anycast address. A node that is cut off
+    /// must assume this of all others.
     pub is_serving: bool,
 }
 

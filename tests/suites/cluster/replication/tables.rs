@@ -229,7 +229,7 @@ fn clear_table_deletes_on_all_nodes_unless_the_entry_is_in_use() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
-fn clear_table_without_a_key_names_the_nodes_that_miss_it_and_may_be_serving() {
+fn table_commands_name_the_nodes_that_miss_them_and_may_be_serving() {
     let mut trio = Trio::start_with(|_| COUNT_LIMIT_RULES.to_owned());
     let last = layout::last();
     for line in ["clear table b", "operator; clear table b data.gpc0 gt 0"] {
@@ -245,6 +245,8 @@ fn clear_table_without_a_key_names_the_nodes_that_miss_it_and_may_be_serving() {
     wait::for_value("\n", || clear(&trio));
     trio.kill(1);
     wait::until("an error that names the node", || clear(&trio).contains(&format!("{} (", Trio::name(1))));
+    let write = || socket_command(&trio.socket(0), "set table b key /b/late data.gpc0 30").unwrap();
+    wait::until("an unconfirmed write", || write().contains("not confirmed by"));
 }
 
 #[test]
