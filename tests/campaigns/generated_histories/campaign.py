@@ -66,6 +66,7 @@ def confirm(job: Job, reference: Job, recording: Future[Result], plays: int) -> 
     """Plays a group, and then again, on both sides, those of its seeds that differ. A play counts only without a stall."""
     recorded = recording.result()
     result = replace(job, reference=recorded).play()
+    replayed = differing(result)
     stalled_plays = 0
     while seeds := differing(result):
         stall = max(recorded.longest_stall, result.longest_stall)
@@ -79,11 +80,11 @@ def confirm(job: Job, reference: Job, recording: Future[Result], plays: int) -> 
 
         kept = [finding for finding in result.findings if finding.seed not in seeds]
         if stalled_plays == MAX_STALLED_PLAYS:
-            return replace(result, findings=kept, undecided=seeds)
+            return replace(result, findings=kept, replayed=replayed, undecided=seeds)
         recorded = replace(reference, seeds=sorted(seeds)).play()
         result = replace(job, seeds=sorted(seeds), reference=recorded).play()
         result.findings += kept
-    return result
+    return replace(result, replayed=replayed)
 
 
 def summarise(seeds_by_scenario: dict[Scenario, list[int]], results: list[Result]) -> bool:
@@ -105,6 +106,8 @@ def summarise(seeds_by_scenario: dict[Scenario, list[int]], results: list[Result
         print(f"the machine is too busy to decide seeds {' '.join(map(str, sorted(undecided)))}, which are not counted")
 
     failed = set().union(*map(differing, results))
+    if recovered := set().union(*(result.replayed for result in results)) - failed - undecided:
+        print(f"seeds {' '.join(map(str, sorted(recovered)))} agree only in a later play; a race may have caused the difference")
     by_layout: dict[str, set[int]] = defaultdict(set)
     for drawn, members in seeds_by_scenario.items():
         by_layout[drawn.layout].update(set(members) - undecided)

@@ -30,6 +30,7 @@ class Result:
     findings: list[Finding] = field(default_factory=list)
     excused_after: list[float] = field(default_factory=list)
     longest_stall: float = 0  # the longest time for which the clients got no CPU
+    replayed: set[int] = field(default_factory=set)  # the seeds that have differed in an earlier play
     undecided: set[int] = field(default_factory=set)  # the seeds that have differed only while the machine stalled
 
 
