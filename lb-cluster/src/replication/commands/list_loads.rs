@@ -116,6 +116,9 @@ impl CommandReplicator {
         let journal = self.shared.applied_entries();
         let peers = ListHistory::decode_all(&load.peer_histories);
         let mut changed = load.apply(plan);
+        if let Some(writes) = self.replication.writes() {
+            writes.follow_version(plan, !load.peer_histories.is_empty());
+        }
         let mut histories = self.shared.list_history.lock();
         histories.end_load();
         for file in lists {

@@ -185,7 +185,8 @@ impl Writes {
 
         let records = self.state.lock();
         let mut message = Vec::new();
-        for (key, record, _) in records.map.iter_from(start).filter(|(.., status)| *status != Status::Ended) {
+        let is_sent = |status: Status| matches!(status, Status::InForce | Status::Pending);
+        for (key, record, _) in records.map.iter_from(start).filter(|(.., status)| is_sent(*status)) {
             let base = values::base(plan, key, &record.state);
             append(&mut message, &SentRecord { key: key.clone(), record: record.clone(), base });
             if message.len() >= MESSAGE_SIZE {
@@ -224,11 +225,13 @@ impl Writes {
         sender: u64,
         SentRecord { key, record, base }: SentRecord,
     ) -> Option<(Key, State)> {
-        if let Some((known, _)) = records.map.get(&key) {
+        if let Some((known, status)) = records.map.get(&key) {
             // This node derives such a record when it applies the command, which must still find the earlier value.
             let is_result_of_next_command = record.version.log_index > records.log_index
                 && record.version == Version { log_index: record.version.log_index, ..known.version };
-            if known.version >= record.version || is_result_of_next_command {
+            // This sender may have the same files as this node, unlike the previous one.
+            let is_retry = status == Status::Withheld && known.version == record.version;
+            if (known.version >= record.version && !is_retry) || is_result_of_next_command {
                 return None;
             }
         } else if record.is_created
@@ -247,7 +250,7 @@ impl Writes {
         };
         let status = match values::read(plan, &key) {
             None => Status::Pending,
-            Some(_) if is_overridden() => Status::Ended,
+            Some(_) if is_overridden() => Status::Withheld,
             Some(_) => Status::InForce,
         };
         let write = (status == Status::InForce).then(|| (key.clone(), record.state.clone()));
@@ -314,8 +317,14 @@ impl Writes {
 
         let mut newer = Vec::new();
         for (key, log_index) in overwritten.latest_by_key(&records.map) {
-            let Some((record, Status::InForce | Status::Pending)) = records.map.get(&key) else { continue };
+            let Some((record, status)) = records.map.get(&key) else { continue };
             let version = record.version;
+            if matches!(status, Status::Ended | Status::Withheld) {
+                if version.log_index < log_index {
+                    records.map.set_status(&key, Status::Ended);
+                }
+                continue;
+            }
             match values::read(plan, &key) {
                 Some(_) if version.log_index >= log_index => {
                     newer.push((key.clone(), record.state.clone()));
@@ -337,6 +346,25 @@ impl Writes {
         }
     }
 
+    /// Makes the next [`Self::follow_load`] apply the writes that outlast a pushed version again, because a replay of
+    /// commands may reset their lists. `plan` must have inherited its lists. `was_missed` means that this node has
+    /// lagged behind the others, whose files therefore differed.
+    pub(crate) fn follow_version(&self, plan: &Plan, was_missed: bool) {
+        let mut records = self.state.lock();
+        let mut due = Vec::new();
+        for (key, record, status) in records.map.iter_from(Bound::Unbounded) {
+            let is_inherited = status == Status::InForce
+                && matches!(key, Key::Entry { .. })
+                && values::read(plan, key).as_ref() == Some(&record.state);
+            if is_inherited || (was_missed && status == Status::Withheld) {
+                due.push(key.clone());
+            }
+        }
+        for key in &due {
+            records.map.set_status(key, Status::Pending);
+        }
+    }
+
     /// Follows a start or a reload, after which the proxy has applied the Raft log up to `log_index`. The records that
     /// the new plan has not inherited end, as those writes would on a single machine.
     pub(crate) fn follow_load(&self, plan: &Plan, log_index: u64) {
@@ -353,7 +381,9 @@ impl Writes {
             let is_due = status == Status::Pending || matches!(key, Key::DnsSlot { .. });
             if is_due && current.is_some() {
                 due.push((key.clone(), record.state.clone()));
-            } else if status == Status::InForce && current.as_ref() != Some(&record.state) {
+            } else if status == Status::Withheld
+                || (status == Status::InForce && current.as_ref() != Some(&record.state))
+            {
                 ended.push(key.clone());
             }
         }

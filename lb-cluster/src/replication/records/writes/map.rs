@@ -42,6 +42,9 @@ pub(super) enum Status {
     Pending,
     /// This node's files have overridden the record. It is kept so that no peer brings it back.
     Ended,
+    /// The record arrived while this node's files differed from the sender's. It ends at the next load, unless that
+    /// installs a version which this node had missed.
+    Withheld,
 }
 
 #[derive(Debug)]

@@ -189,6 +189,37 @@ fn edited_file_overrides_only_older_writes() {
 }
 
 #[test]
+fn writes_take_effect_with_the_version_that_a_node_has_missed() {
+    for was_missed in [true, false] {
+        let holder = Node::start("/pushed");
+        holder.write("/a", State::Entry(None));
+        holder.write("/lifted", State::Entry(None));
+        let returned = Node::start("/file");
+        returned.plan.tables.raise_clock(holder.plan.tables.clock_time() + 1_000_000);
+        returned.writes.follow_load(&returned.plan, 0);
+        holder.sync_to(&returned);
+        returned.apply_command(1, &PatternEdit::Delete { key: "/lifted".into() });
+
+        let loaded = Node { plan: Node::start("/pushed").plan, writes: returned.writes };
+        loaded.writes.follow_version(&loaded.plan, was_missed);
+        loaded.writes.follow_load(&loaded.plan, 1);
+        assert_eq!(loaded.has("/a"), was_missed);
+        assert!(!loaded.has("/lifted"));
+    }
+}
+
+#[test]
+fn writes_outlast_a_version_that_replays_the_commands() {
+    let node = Node::start("/file");
+    node.write("/a", State::Entry(None));
+    node.writes.follow_version(&node.plan, false);
+
+    let reset = Node { plan: Node::start("/file").plan, writes: node.writes };
+    reset.writes.follow_load(&reset.plan, 0);
+    assert!(reset.has("/a"));
+}
+
+#[test]
 fn writes_that_a_reload_has_discarded_do_not_return() {
     let holder = Node::start("/file");
     let standby = Node::start("/file");
