@@ -44,6 +44,17 @@ pub fn unlock_buffer_sizes(socket: &impl AsFd) -> io::Result<()> {
     set_option(socket, libc::SOL_SOCKET, SO_BUF_LOCK, &0_i32.to_ne_bytes())
 }
 
+/// Returns the whole pages within `bytes` to the kernel. They read as zeros afterwards.
+pub(crate) fn release_pages(bytes: &mut [u8]) {
+    // SAFETY: the function has no preconditions.
+    let Ok(page_size @ 1..) = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }) else { return };
+    let address = bytes.as_ptr().addr();
+    let Some(pages) = bytes.get_mut(address.next_multiple_of(page_size) - address..) else { return };
+    let length = pages.len() / page_size * page_size;
+    // SAFETY: the range is exclusively borrowed, and any content is valid for bytes. A failure changes nothing.
+    unsafe { libc::madvise(pages.as_mut_ptr().cast(), length, libc::MADV_DONTNEED) };
+}
+
 fn set_option(socket: &impl AsFd, level: libc::c_int, name: libc::c_int, value: &[u8]) -> io::Result<()> {
     // SAFETY: the pointer and the size are those of `value`, which outlives the call; the descriptor is borrowed.
     let status = unsafe {

@@ -9,19 +9,21 @@ pub struct Buffer {
     bytes: Box<[u8]>,
     start: usize,
     end: usize,
+    /// The highest `end` so far. The pages beyond it may occupy no memory yet.
+    used: usize,
 }
 
 impl Buffer {
     /// Creates an empty buffer of `size` bytes (at least one).
     pub fn new(size: usize) -> Self {
         shortage::record_growth(size);
-        Self { bytes: vec![0; size.max(1)].into_boxed_slice(), start: 0, end: 0 }
+        Self { bytes: vec![0; size.max(1)].into_boxed_slice(), start: 0, end: 0, used: 0 }
     }
 
     /// Creates a buffer with zero capacity, without allocating.
     #[inline]
     pub fn none() -> Self {
-        Self { bytes: Box::default(), start: 0, end: 0 }
+        Self { bytes: Box::default(), start: 0, end: 0, used: 0 }
     }
 
     /// Returns the unconsumed bytes.
@@ -71,7 +73,18 @@ impl Buffer {
     /// Commits `n` bytes that were written into [`Self::space`].
     #[inline]
     pub fn advance(&mut self, n: usize) {
-        self.end = (self.end + n).min(self.bytes.len());
+        self.end += n;
+        if self.end > self.used {
+            self.record_first_use();
+        }
+    }
+
+    /// Counts the bytes beyond `used` as growth, because thousands of buffers can fill long after their allocation.
+    #[cold]
+    fn record_first_use(&mut self) {
+        self.end = self.end.min(self.bytes.len());
+        shortage::record_growth(self.end - self.used);
+        self.used = self.end;
     }
 
     /// Consumes the first `n` bytes.
@@ -126,6 +139,13 @@ impl Buffer {
     pub fn clear(&mut self) {
         self.start = 0;
         self.end = 0;
+    }
+
+    /// Drops the buffer, and returns its memory to the kernel at once. The allocator would keep it until the
+    /// neighbouring blocks are free too.
+    #[cold]
+    pub fn release(mut self) {
+        crate::sys::release_pages(&mut self.bytes);
     }
 }
 

@@ -284,8 +284,8 @@ pub fn set_growth_observer(observer: Box<dyn Fn(usize) + Send + Sync>) {
     GROWTH_OBSERVER.get_or_init(|| observer);
 }
 
-/// Records that the calling thread allocates about `size` more bytes for traffic. This may update the level of
-/// [`memory`].
+/// Records that the calling thread allocates or first writes about `size` bytes for traffic. This may update the
+/// level of [`memory`].
 #[cold]
 pub fn record_growth(size: usize) {
     if let Some(observer) = GROWTH_OBSERVER.get() {

@@ -7,7 +7,7 @@
 
 use crate::model::exchange::Parts;
 use lb_wire::net::Buffer;
-use lb_wire::process::shortage;
+use lb_wire::process::shortage::{self, Memory};
 use std::cell::{Cell, RefCell};
 
 /// Buffers and messages of one running exchange, pooled per thread between exchanges.
@@ -144,8 +144,13 @@ pub(super) fn give_bare(mut work: Box<Work>) {
     BARE_WORK.with_borrow_mut(|free| free.give(work, MAX_POOLED_SEPARATELY));
 }
 
-/// Clears a buffer pair and returns it to the pool.
+/// Clears a buffer pair and returns it to the pool. Frees it instead while sessions are ended for their memory.
 fn release_buffers(mut client: Buffer, mut server: Buffer) {
+    if shortage::memory() == Memory::Critical {
+        client.release();
+        server.release();
+        return;
+    }
     client.clear();
     server.clear();
     BUFFER_PAIRS.with_borrow_mut(|spare| spare.give((client, server), MAX_POOLED_SEPARATELY));
