@@ -339,7 +339,8 @@ fn copy_attributes(from: &File, to: &File, content: &[u8]) -> io::Result<()> {
     if !metadata.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
-    fchown(to, Some(metadata.uid()), Some(metadata.gid()))?;
+    fchown(to, Some(metadata.uid()), Some(metadata.gid()))
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot keep its owner and group: {error}")))?;
     let mode = if has_private_key(content) { 0o600 } else { metadata.mode() & 0o7777 };
     to.set_permissions(Permissions::from_mode(mode))
 }
