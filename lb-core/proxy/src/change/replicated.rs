@@ -155,13 +155,16 @@ pub fn settle_patterns<'a>(
 /// Sets the current and latest version numbers of a map or ACL (see `prepare map`), so that they
 /// match those on the other cluster nodes.
 pub fn renumber_patterns(plan: &Plan, list: &str, current: u32, next: u32) {
-    if let Ok(reference) = find_list(plan, list) {
-        // The closure cannot fail.
-        let _ = reference.change(|versions| {
-            versions.renumber(current, next);
-            Ok(())
-        });
+    let Ok(reference) = find_list(plan, list) else { return };
+    // Any change makes the list count as edited.
+    if next == 0 && reference.versions().next() == 0 {
+        return;
     }
+    // The closure cannot fail.
+    let _ = reference.change(|versions| {
+        versions.renumber(current, next);
+        Ok(())
+    });
 }
 
 impl PatternEdit {

@@ -51,6 +51,17 @@ fn reload_replays_nothing_on_live_servers_and_local_changes_are_reported() {
     wait_for("alike: yes");
 }
 
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn discarded_edits_are_not_reported_as_kept() {
+    let trio = Trio::start_with(|_| "global\n master-worker\n".to_owned());
+    assert_eq!(trio.command(0, &format!("set map {} a 1", trio.map())), "\n");
+    std::fs::write(trio.map(), "a 2\n").unwrap();
+    trio.reload(0);
+    trio.wait_for_log(0, "Discarded runtime changes");
+    assert!(!trio.stderr(0).contains("still override"), "{}", trio.stderr(0));
+}
+
 /// Versions up to 0.3 ignore `-u`, so they store the list names that a file without it has.
 #[test]
 #[ignore = "runs with ./tests/run --all"]
