@@ -112,7 +112,10 @@ fn ten_thousand_servers_are_added_reloaded_and_removed() {
     let servers: String = (0..10_000).map(|number| format!("s{number} 127.0.0.1:1\r")).collect();
     site.write("servers", format!("\u{feff}{servers}"));
     site.start(config);
-    wait::until("all servers", || site.servers("b").len() == 10_000);
+    // Adding them takes seconds of CPU time, so each thousand gets a timeout of its own.
+    for count in (1000..=10_000).step_by(1000) {
+        wait::until("more servers", || site.servers("b").len() >= count);
+    }
     site.reload(config);
     assert_eq!(site.servers("b").len(), 10_000);
     assert!(!site.messages().contains("is stuck"), "{}", site.messages());
