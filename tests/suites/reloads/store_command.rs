@@ -1,6 +1,7 @@
 //! `lb cluster store` beside trials, scripts and stale checkouts.
 
 use crate::support::machine::Machine;
+use crate::support::pki::Ca;
 use lb_harness::host::Need;
 use lb_harness::loopback::Network;
 use lb_harness::skip;
@@ -57,6 +58,17 @@ fn start_with(config: &str, script: &str) -> Machine {
     // Unlike a push, a store waits until the new process accepts changes.
     node.expect("lb cluster store roles.map", 0, "Version 1 ");
     node
+}
+
+/// Starts a node that serves `site.pem`, a certificate for shop.test. Also returns the CA.
+fn start_with_certificate() -> (Machine, Ca) {
+    let node = Machine::new("lb1", Network::reserve().unwrap().host(1), None);
+    let ca = Ca::new(&node.path(""), "ca.pem");
+    fs::rename(ca.issue("shop.test", 2), node.path("site.pem")).unwrap();
+    node.configure(&CONFIG.replace("lua-load script.lua", "").replace("site.sock", "site.sock ssl crt site.pem"));
+    node.run("touch banned.lst read.lst");
+    node.start();
+    (node, ca)
 }
 
 fn spawn(node: &Machine, line: &str) -> Child {
@@ -196,4 +208,18 @@ fn a_second_rollback_names_the_command_that_it_ends() {
     node.run(PUSH);
     node.run(rollback);
     node.expect(rollback, 0, "runtime edits of banned.lst end; the list was saved as");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_certificate_that_loses_a_name_needs_force() {
+    let (node, ca) = start_with_certificate();
+    ca.issue("shop.test", 3);
+    ca.issue("blog.test", 4);
+    node.run("lb cluster store site.pem shop.test.pem");
+
+    node.expect("lb cluster store site.pem blog.test.pem", 1, "clients of shop.test would reject");
+    node.expect("lb ctl show ssl cert site.pem", 0, "DNS:shop.test");
+    node.run("lb cluster store --force site.pem blog.test.pem");
+    node.expect("lb ctl show ssl cert site.pem", 0, "DNS:blog.test");
 }

@@ -5,7 +5,7 @@ use crate::Files;
 use crate::deploy::tls_edits::pem_in_force;
 use crate::merge::crl::Flaw;
 use crate::merge::version::VersionFiles;
-use crate::merge::{TlsFiles, crl};
+use crate::merge::{TlsFiles, TlsRole, crl};
 use lb_proxy::change::deploy::{self, DeployError};
 
 impl Files {
@@ -31,8 +31,9 @@ impl Files {
                 }
             }
 
-            let objection =
-                object_to_certificate(name, new, &base).or_else(|| object_to_crls(name, new, &in_force));
+            let objection = object_to_certificate(name, new, &base)
+                .or_else(|| object_to_names(name, new, &in_force, tls_files))
+                .or_else(|| object_to_crls(name, new, &in_force));
             if let Some(objection) = objection {
                 return Err(DeployError::Rejected(format!(
                     "Nothing was changed, because {objection} Use 'force' to store it anyway."
@@ -47,6 +48,14 @@ fn object_to_certificate(name: &str, new: &[u8], old: &[u8]) -> Option<String> {
     let now = lb_wire::clock::unix_seconds();
     let defect = lb_tls::audit::regression(new, old, now)?;
     Some(format!("clients would reject the certificate. {}", defect.describe(name)))
+}
+
+fn object_to_names(name: &str, new: &[u8], in_force: &[u8], tls_files: &TlsFiles) -> Option<String> {
+    if tls_files.role(name) != Some(TlsRole::Certificate) {
+        return None;
+    }
+    let host = lb_tls::audit::lost_name(new, in_force)?;
+    Some(format!("clients of {host} would reject the certificate. The new {name} lacks that name."))
 }
 
 fn object_to_crls(name: &str, new: &[u8], in_force: &[u8]) -> Option<String> {

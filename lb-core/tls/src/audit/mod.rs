@@ -5,6 +5,7 @@
 #[cfg(test)]
 mod tests;
 
+use crate::host_name::is_covered;
 use crate::pair::unix_time;
 use crate::pem::certificates;
 use openssl::nid::Nid;
@@ -102,6 +103,16 @@ pub fn regression(new: &[u8], old: &[u8], now: i64) -> Option<Defect> {
         return None;
     }
     check_chain(&new, &old, now).filter(|defect| defect.is_fatal)
+}
+
+/// Returns a host name that the certificate in the PEM file `old` covers, and the one in `new` does not. A self-signed
+/// certificate has no names to lose: it is a placeholder, or its clients accept no other certificate anyway.
+pub fn lost_name(new: &[u8], old: &[u8]) -> Option<String> {
+    let new = certificates(new).ok()?.into_iter().next()?;
+    let old = certificates(old).ok()?.into_iter().next().filter(|leaf| !is_root(leaf))?;
+    let names = old.subject_alt_names()?;
+    let lost = names.iter().filter_map(|name| name.dnsname()).find(|host| !is_covered(host, &new))?;
+    Some(lost.replace(char::is_control, " "))
 }
 
 /// Returns the worst defect of `chain`, which starts with the leaf. `former` is an earlier chain of the same file.

@@ -29,7 +29,7 @@ fn issue(subject: &str, issuer: &str, days: Range<i64>) -> X509 {
     builder.set_pubkey(&key).unwrap();
     builder.set_not_before(&Asn1Time::from_unix(NOW + days.start * DAY).unwrap()).unwrap();
     builder.set_not_after(&Asn1Time::from_unix(NOW + days.end * DAY).unwrap()).unwrap();
-    if subject == "site" {
+    if subject == "site" || subject.ends_with(".test") {
         let names =
             SubjectAlternativeName::new().dns(subject).build(&builder.x509v3_context(None, None)).unwrap();
         builder.append_extension(names).unwrap();
@@ -108,6 +108,22 @@ fn a_renewal_may_omit_a_root_but_no_intermediate() {
     assert!(regression(&pem(&[leaf(VALID), middle(VALID)]), &old, NOW).is_none());
     assert!(regression(&pem(&[issue("site", "root", VALID)]), &old, NOW).is_none());
     assert!(regression(&pem(&[leaf(EXPIRED)]), &pem(&[leaf(EXPIRED)]), NOW).is_none());
+}
+
+#[test]
+fn a_renewal_covers_the_names_of_its_predecessor() {
+    let pem = |subject: &str, issuer: &str| issue(subject, issuer, VALID).to_pem().unwrap();
+    for (old, new, expected) in [
+        ("www.shop.test", "WWW.shop.test", None),
+        ("www.shop.test", "*.shop.test", None),
+        ("*.shop.test", "*.shop.test", None),
+        ("www.shop.test", "blog.test", Some("www.shop.test")),
+        ("shop.test", "*.shop.test", Some("shop.test")),
+        ("*.shop.test", "www.shop.test", Some("*.shop.test")),
+    ] {
+        assert_eq!(lost_name(&pem(new, "root"), &pem(old, "root")).as_deref(), expected, "{old}, {new}");
+    }
+    assert_eq!(lost_name(&pem("shop.test", "root"), &pem("placeholder.test", "placeholder.test")), None);
 }
 
 #[test]
