@@ -44,20 +44,32 @@ impl Crl {
         })
     }
 
-    /// Returns whether both are issues of the same list, so that one replaces the other.
-    fn has_same_scope(&self, other: &Self) -> bool {
+    fn has_same_issuer(&self, other: &Self) -> bool {
         let has_other_key = self.key.is_some() && other.key.is_some() && self.key != other.key;
         let names = self.parsed.issuer_name().try_cmp(other.parsed.issuer_name());
-        names.is_ok_and(std::cmp::Ordering::is_eq)
-            && !has_other_key
+        names.is_ok_and(std::cmp::Ordering::is_eq) && !has_other_key
+    }
+
+    /// Returns whether both are issues of the same list, so that one replaces the other.
+    fn has_same_scope(&self, other: &Self) -> bool {
+        self.has_same_issuer(other)
             && self.distribution_point == other.distribution_point
             && self.is_delta == other.is_delta
     }
 
+    /// Returns whether both can list the same certificate. A CRL without a distribution point covers all of its issuer's.
+    fn overlaps(&self, other: &Self) -> bool {
+        let is_either_complete = self.distribution_point.is_none() || other.distribution_point.is_none();
+        self.has_same_issuer(other)
+            && (is_either_complete || self.distribution_point == other.distribution_point)
+            && self.is_delta == other.is_delta
+    }
+
     fn supersedes(&self, other: &Self) -> bool {
-        if !self.has_same_scope(other) {
-            return false;
-        }
+        self.has_same_scope(other) && self.is_later_than(other)
+    }
+
+    fn is_later_than(&self, other: &Self) -> bool {
         // Times have a resolution of one second, in which a script can issue several CRLs.
         if self.parsed.last_update() == other.parsed.last_update() {
             return self.revocations() > other.revocations();
@@ -165,14 +177,26 @@ pub(crate) fn find_flaw(file: &[u8], in_force: &[u8], now: i64) -> Option<(Flaw,
 
     // A CRL from the future came from a wrong clock, and must not block its own repair.
     for other in current.iter().filter(|other| !is_early(other)) {
-        if crls.iter().any(|crl| other.supersedes(crl)) {
+        let successors = successors(other, &crls, &current);
+        if successors.iter().any(|crl| other.is_later_than(crl)) {
             return Some((Flaw::Superseded, other.issuer()));
         }
-        if !has_expired(other) && !crls.iter().any(|crl| crl.has_same_scope(other)) {
+        if successors.is_empty() && !has_expired(other) {
             return Some((Flaw::Missing, other.issuer()));
         }
     }
     None
+}
+
+/// Returns the CRLs in `new` that take the place of `old`, which is one of `current`. If none has its scope, the CA may
+/// have begun or ceased to name a distribution point.
+fn successors<'a>(old: &Crl, new: &'a [Crl], current: &[Crl]) -> Vec<&'a Crl> {
+    let same_scope: Vec<&Crl> = new.iter().filter(|crl| crl.has_same_scope(old)).collect();
+    if !same_scope.is_empty() {
+        return same_scope;
+    }
+    let has_new_scope = |crl: &Crl| !current.iter().any(|other| other.has_same_scope(crl));
+    new.iter().filter(|crl| crl.overlaps(old) && has_new_scope(crl)).collect()
 }
 
 /// Returns whether `file` can replace `other` once it has the newer CRLs of both: it has a CRL for each issuer in
@@ -225,6 +249,11 @@ mod tests {
 
     /// Returns the CRL that the CA `name` has issued at the time `issued`, with the key whose identifier is `key`.
     fn crl(name: &str, key: u8, issued: i64) -> Vec<u8> {
+        crl_at(name, key, issued, None)
+    }
+
+    /// Like [`crl`], with a distribution point whose URI is one letter.
+    fn crl_at(name: &str, key: u8, issued: i64, point: Option<u8>) -> Vec<u8> {
         let mut issuer = X509Name::builder().unwrap();
         issuer.append_entry_by_nid(Nid::COMMONNAME, name).unwrap();
         let mut builder = X509CrlBuilder::new().unwrap();
@@ -234,7 +263,9 @@ mod tests {
 
         let number = ("crlNumber", vec![0x02, 1, 1]);
         let authority_key = ("authorityKeyIdentifier", vec![0x30, 3, 0x80, 1, key]);
-        for (id, der) in [number, authority_key] {
+        let point =
+            point.map(|uri| ("issuingDistributionPoint", vec![0x30, 7, 0xa0, 5, 0xa0, 3, 0x86, 1, uri]));
+        for (id, der) in [number, authority_key].into_iter().chain(point) {
             let id = Asn1Object::from_str(id).unwrap();
             let value = Asn1OctetString::new_from_bytes(&der).unwrap();
             builder.append_extension(X509Extension::new_from_der(&id, false, &value).unwrap()).unwrap();
@@ -294,6 +325,20 @@ mod tests {
             assert_eq!(find_flaw(&file, b"", 250), Some((flaw, "other".into())));
             assert_eq!(find_flaw(&file, &invalid, 250), None);
         }
+    }
+
+    #[test]
+    fn a_crl_may_gain_or_lose_its_distribution_point() {
+        let at = |point: Option<u8>, issued: i64| crl_at("root", 1, issued, point);
+        let flaw = |new: &[u8], old: &[u8]| find_flaw(new, old, 250).map(|(flaw, _)| flaw);
+        let [complete, first, second] = [None, Some(b'a'), Some(b'b')];
+        assert_eq!(flaw(&at(first, 201), &at(complete, 200)), None);
+        assert_eq!(flaw(&at(complete, 201), &at(first, 200)), None);
+        assert_eq!(flaw(&at(first, 200), &at(complete, 201)), Some(Flaw::Superseded));
+        assert_eq!(flaw(&at(second, 201), &at(first, 200)), Some(Flaw::Missing));
+
+        let both = bundle(&[&at(complete, 200), &at(first, 200)]);
+        assert_eq!(flaw(&at(first, 201), &both), Some(Flaw::Missing));
     }
 
     #[test]
