@@ -65,7 +65,9 @@ fn start_with_certificate() -> (Machine, Ca) {
     let node = Machine::new("lb1", Network::reserve().unwrap().host(1), None);
     let ca = Ca::new(&node.path(""), "ca.pem");
     fs::rename(ca.issue("shop.test", 2), node.path("site.pem")).unwrap();
-    node.configure(&CONFIG.replace("lua-load script.lua", "").replace("site.sock", "site.sock ssl crt site.pem"));
+    node.configure(
+        &CONFIG.replace("lua-load script.lua", "").replace("site.sock", "site.sock ssl crt site.pem"),
+    );
     node.run("touch banned.lst read.lst");
     node.start();
     (node, ca)
@@ -222,4 +224,14 @@ fn a_certificate_that_loses_a_name_needs_force() {
     node.expect("lb ctl show ssl cert site.pem", 0, "DNS:shop.test");
     node.run("lb cluster store --force site.pem blog.test.pem");
     node.expect("lb ctl show ssl cert site.pem", 0, "DNS:blog.test");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn content_of_the_wrong_kind_is_refused_with_its_cause() {
+    let (node, _) = start_with_certificate();
+    let certificate = openssl::x509::X509::from_pem(&fs::read(node.path("site.pem")).unwrap()).unwrap();
+    fs::write(node.path("site.der"), certificate.to_der().unwrap()).unwrap();
+    node.expect("lb cluster store site.pem site.der", 1, "site.pem is not in PEM format");
+    node.expect("lb cluster store banned.lst site.pem", 1, "banned.lst is a list or map");
 }

@@ -40,6 +40,7 @@ pub(crate) fn run(words: &[String]) -> Fallible<u8> {
     };
     let content = read_parts(&parts)?;
 
+    require_same_kind(&args.operand, is_pem(&content), &inventory)?;
     let name = resolve(&args.operand, is_pem(&content), &inventory)?;
     let bundle = Bundle { config: Vec::new(), files: [(name, Some(content))].into() };
     if super::files::is_too_large(&bundle) {
@@ -83,6 +84,24 @@ fn read_parts(parts: &[PathBuf]) -> Result<Vec<u8>, String> {
         content.extend(text);
     }
     Ok(content)
+}
+
+/// Fails if `operand` is installed as a PEM file and its new content is not PEM, or the reverse.
+fn require_same_kind(operand: &str, is_pem: bool, inventory: &Inventory) -> Result<(), String> {
+    let installed_as = |is_pem: bool| {
+        let name = resolve(operand, is_pem, inventory).ok()?;
+        data_files(&inventory.node.bundle.files, is_pem).find(|other| **other == name)
+    };
+    match (installed_as(is_pem), installed_as(!is_pem)) {
+        (None, Some(name)) if is_pem => Err(format!(
+            "Nothing was changed: {name} is a list or map, but the new content is in PEM format."
+        )),
+        (None, Some(name)) => Err(format!(
+            "Nothing was changed: the new content of {name} is not in PEM format. If it is in DER, convert it with \
+             'openssl x509 -inform der' or 'openssl crl -inform der'."
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Returns the name under which the node's configuration reads `operand`.
