@@ -87,7 +87,8 @@ fn files_are_pushed_pruned_and_rolled_back() {
     assert_eq!(word(), "one");
     assert!(!site.path("lists/banned").exists());
     run(&site, "history", 0, "current (a copy of version 0)");
-    run(&site, "history --json", 0, r#""by":"ann""#);
+    let (_, history) = run_with_output(&site, "history --json");
+    assert_eq!(history.contains(r#""by":"ann""#), nix::unistd::getuid().is_root(), "{history}");
     run(&site, "history 2", 0, &lines);
 }
 
