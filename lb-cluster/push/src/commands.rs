@@ -3,6 +3,8 @@
 //! A *push* replaces the configuration and its files, and runs on *trial* until it is accepted or rolled back. A
 //! *store* (`lb cluster store`) replaces only single files, such as a certificate or a list of banned addresses.
 
+mod table;
+
 use super::register::{Register, Trial};
 use super::{MIN_UP, WATCH};
 use crate::deploy::interim;
@@ -17,7 +19,7 @@ use lb_engine::extension::{Command, CommandResult};
 use lb_proxy::change::Authority;
 use lb_proxy::change::deploy::DeployError::{Conflict, Interrupted, Rejected, Unavailable};
 use lb_proxy::change::deploy::{
-    Bundle, ConfigStore, DataFile, DeployError, Deployment, Files, Revision, RevisionState, Selection, is_pem,
+    Bundle, ConfigStore, DataFile, DeployError, Deployment, Files, Selection, is_pem,
 };
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
@@ -69,7 +71,7 @@ pub(super) fn for_deployer(deployer: SharedDeployer) -> Vec<Command> {
         command(
             &deployer,
             &["cluster", "config", "push"],
-            "cluster config push [dry-run] [base <version>] [min-up <percent>] [watch <seconds>] [rollback-on <what>] [by <name>] [force] <payload>",
+            "cluster config push [dry-run] [base <version>] [min-up <percent>] [watch <seconds>] [rollback-on <what>] [by <name>] [message <text>] [force] <payload>",
             "load a configuration file on all nodes, and roll back if it fails",
             push,
         ),
@@ -271,9 +273,17 @@ enum OutputFormat {
 }
 
 impl OutputFormat {
-    /// Removes a final `json` from `args`, unless that word is the value of `by`.
+    /// Removes a final `json` from `args`, unless that word is the value of `by` or `message`.
     fn take_from(args: &mut Vec<String>) -> Self {
-        if !args.ends_with(&["json".into()]) || args.ends_with(&["by".into(), "json".into()]) {
+        let mut words = args.iter();
+        let mut last_keyword = None;
+        while let Some(word) = words.next() {
+            last_keyword = Some(word);
+            if word == "by" || word == "message" {
+                words.next();
+            }
+        }
+        if last_keyword.is_none_or(|word| word != "json") {
             return Self::Text;
         }
         args.pop();
@@ -308,6 +318,7 @@ fn parse_options(args: &[String]) -> Result<Deployment, String> {
                             Some(value.parse().map_err(|_| "'base' expects the number of a version.")?)
                     }
                     "by" => change.by.clone_from(value),
+                    "message" => change.message.clone_from(value),
                     "rollback-on" => change.rollback_on = Some(value.parse()?),
                     "min-up" => {
                         change.min_up = parse_percentage(value).ok_or("'min-up' expects 0 to 100.")?
@@ -355,7 +366,7 @@ async fn files(deployer: SharedDeployer, args: Vec<String>) -> CommandResult {
 
 async fn history(deployer: SharedDeployer, args: Vec<String>) -> CommandResult {
     let result = match args.join(" ").as_str() {
-        "" => deployer.history().await.map(|all| table(&all)),
+        "" => deployer.history().await.map(|all| table::render(&all)),
         "json" => deployer.history().await.map(|all| format!("{}\n", serde_json::json!(all))),
         // `lb cluster rollback` requests this warning: a rollback would leave the latest store in force.
         "caveat" => {
@@ -369,66 +380,4 @@ async fn history(deployer: SharedDeployer, args: Vec<String>) -> CommandResult {
         }
     };
     result.map_err(|error| error.to_string())
-}
-
-/// Formats the history as a table with aligned columns.
-fn table(revisions: &[Revision]) -> String {
-    let header = Row {
-        version: "VERSION".into(),
-        time: "TIME".into(),
-        by: "BY".into(),
-        node: "NODE".into(),
-        outcome: "OUTCOME".into(),
-    };
-    let mut rows = vec![header];
-    rows.extend(revisions.iter().map(Row::new));
-
-    let by_width = rows.iter().map(|row| row.by.len()).max().unwrap_or(0);
-    let node_width = rows.iter().map(|row| row.node.len()).max().unwrap_or(0);
-    let mut text = String::new();
-    for Row { version, time, by, node, outcome } in rows {
-        text += &format!("{version:7}  {time:20}  {by:by_width$}  {node:node_width$}  {outcome}\n");
-    }
-    text
-}
-
-/// The cells of one line of the history.
-struct Row {
-    version: String,
-    time: String,
-    by: String,
-    node: String,
-    outcome: String,
-}
-
-impl Row {
-    fn new(revision: &Revision) -> Self {
-        let seconds = i64::try_from(revision.time).ok().filter(|seconds| *seconds > 0);
-        let time = seconds.and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
-
-        let mut outcome = String::from(match revision.state {
-            RevisionState::OnTrial => "on trial",
-            RevisionState::Current => "current",
-            RevisionState::Replaced => "replaced",
-            RevisionState::RolledBack => "rolled back",
-        });
-        if let Some(number) = revision.restores {
-            outcome += &format!(" (a copy of version {number})");
-        }
-        if time.is_none() {
-            outcome += " (the local file)";
-        }
-        if let Some(reason) = &revision.reason {
-            outcome += &format!(": {reason}");
-        }
-
-        let or_dash = |cell: String| if cell.is_empty() { "-".to_owned() } else { cell };
-        Self {
-            version: revision.version.to_string(),
-            time: or_dash(time.map(|time| time.to_string()).unwrap_or_default()),
-            by: or_dash(revision.by.clone()),
-            node: or_dash(revision.node.clone()),
-            outcome,
-        }
-    }
 }

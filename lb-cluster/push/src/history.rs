@@ -77,6 +77,7 @@ impl History {
             state: RevisionState::OnTrial,
             reason: None,
             restores,
+            summary: version.summary.clone(),
         };
         let digest = version.digest.clone();
         let is_storage = version.storage.is_some();

@@ -22,7 +22,7 @@
 use super::history::History;
 use crate::messages::config::Digest;
 use crate::state::{Decision, Record, State};
-use lb_proxy::change::deploy::{Deployment, RollbackOn};
+use lb_proxy::change::deploy::{ChangeKind, ChangeSummary, Deployment, RollbackOn};
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of a rollback reason in bytes. The limit keeps the `Register`, which contains the reason,
@@ -30,6 +30,10 @@ use serde::{Deserialize, Serialize};
 const MAX_REASON_LENGTH: usize = 8 << 10;
 /// Maximum number of characters of a user's name in the history.
 const MAX_NAME_LENGTH: usize = 64;
+/// Maximum lengths in bytes of a version's message and of its listed file names. The whole history must fit into one Raft
+/// log entry.
+const MAX_MESSAGE_LENGTH: usize = 160;
+const MAX_LISTED_FILES_LENGTH: usize = 240;
 
 /// Metadata of one pushed configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +62,9 @@ pub struct Version {
     /// with a higher index. `None` if lb 0.5 or older has rewritten the record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) log_index: Option<u64>,
+    /// `None` for a file that was not pushed, and if lb 0.7 or older has written the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) summary: Option<ChangeSummary>,
 }
 
 /// Details of a version that only stores files (`lb cluster store`).
@@ -89,6 +96,31 @@ impl Version {
         });
         let reverts = change.reverts.clone();
         Self { at: crate::runtime::wall_millis(), force: change.force, storage, reverts, ..Self::default() }
+    }
+
+    /// Records the `message` of `change`, and the names of the files that it changes, as far as they fit.
+    pub(crate) fn summarise(&mut self, change: &Deployment, changed_files: &[String]) {
+        let kind = if change.restores.is_some() {
+            ChangeKind::Rollback
+        } else if self.storage.is_some() {
+            ChangeKind::Store
+        } else {
+            ChangeKind::Push
+        };
+
+        let mut files = Vec::new();
+        let mut length = 0;
+        for name in changed_files {
+            // JSON adds two quotes and a comma.
+            length += name.len() + 3;
+            if length > MAX_LISTED_FILES_LENGTH {
+                break;
+            }
+            files.push(name.clone());
+        }
+        let unlisted_files = changed_files.len() - files.len();
+        let message = truncate(&change.message.replace(char::is_control, " "), MAX_MESSAGE_LENGTH).to_owned();
+        self.summary = Some(ChangeSummary { kind, files, unlisted_files, message });
     }
 
     /// Returns whether a local edit is no reason to reject this version. A store overwrites only the files that it
@@ -167,6 +199,15 @@ impl Trial {
 /// Returns the name of the user behind `change`, fit for storing and printing.
 pub(super) fn author(change: &Deployment) -> String {
     change.by.chars().filter(|c| !c.is_control()).take(MAX_NAME_LENGTH).collect()
+}
+
+/// Returns the longest start of `text` that has at most `max_length` bytes.
+fn truncate(text: &str, max_length: usize) -> &str {
+    let mut end = text.len().min(max_length);
+    while !text.is_char_boundary(end) {
+        end -= 1;
+    }
+    &text[..end]
 }
 
 /// What has changed in the traffic during a trial without failing it.
@@ -341,12 +382,9 @@ impl Register {
 
     /// Returns an updated record in which the configuration on trial has been rolled back for `reason`.
     pub(crate) fn rolled_back(&self, reason: &str) -> Self {
-        let mut end = reason.len().min(MAX_REASON_LENGTH);
-        while !reason.is_char_boundary(end) {
-            end -= 1;
-        }
+        let why = truncate(reason, MAX_REASON_LENGTH).to_owned();
         let undone = match &self.trial {
-            Some(trial) => Some(Undone { number: trial.version.number, why: reason[..end].to_owned() }),
+            Some(trial) => Some(Undone { number: trial.version.number, why }),
             None => self.undone.clone(),
         };
         Self { turn: self.turn + 1, trial: None, undone, ..self.clone() }.with_updated_history()
@@ -412,6 +450,33 @@ pub(super) mod tests {
         assert_eq!(numbers, (11..=30).chain(51..=60).collect::<Vec<u64>>());
         assert_eq!(register.history.find(None).unwrap().revision.version, 29);
         assert!(postcard::to_allocvec(&register.decision()).unwrap().len() < 32 << 10);
+    }
+
+    #[test]
+    fn a_full_history_with_the_longest_summaries_fits_into_a_log_entry() {
+        let files: Vec<String> = (0..2000).map(|index| format!("maps/{index}.map")).collect();
+        let mut register = Register::default();
+        for number in 1..=90 {
+            let config = (number % 3 != 0).then(Vec::new);
+            let change = Deployment {
+                config,
+                by: "ü".repeat(99),
+                message: "ü\n".repeat(999),
+                ..Deployment::default()
+            };
+            let storage = Version::for_change(&change, None).storage;
+            let mut version = Version { storage, ..version(number, &number.to_string()) };
+            version.summarise(&change, &files);
+
+            let summary = version.summary.as_ref().unwrap();
+            assert_eq!(summary.files.len() + summary.unlisted_files, files.len());
+            assert!(summary.files.len() > 10 && summary.message.starts_with("ü ü "), "{summary:?}");
+
+            let tried = register.tried(Trial::new(version, &change));
+            assert!(postcard::to_allocvec(&tried.decision()).unwrap().len() < 56 << 10);
+            register = if number % 3 == 1 { tried.rolled_back(&"x".repeat(9000)) } else { tried.settled() };
+        }
+        assert_eq!(register.history.revisions().len(), 35);
     }
 
     #[test]

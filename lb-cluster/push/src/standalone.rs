@@ -139,7 +139,8 @@ impl Standalone {
         check_base(&change, current)?;
 
         let mut version = Version::for_change(&change, None);
-        let Composed { text, notes, .. } = files.compose(&mut change).await?;
+        let Composed { text, notes, changed_files, .. } = files.compose(&mut change).await?;
+        version.summarise(&change, &changed_files);
         version.digest = Digest::of(&text);
         version.length = text.len();
         if !version.ignores_local_edits() && change.restores.is_none() {

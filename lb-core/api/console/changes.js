@@ -36,14 +36,19 @@ const rollBack = (version) =>
   confirm(`Load version ${version} on all nodes?`) &&
   act(`Roll back to version ${version}`, "POST", `lb/v1/versions/${version}/rollback`);
 
+/** @param {ChangeSummary} change */
+const changedFiles = ({ files, unlisted_files }) =>
+  (unlisted_files ? [...files, `${unlisted_files} more`] : files).join(", ") || "No file has changed";
+
 export function changes() {
   const all = versions.read();
   if (!all?.length) return [panel("Versions", note(all ? "Versions appear here after 'lb cluster push'." : "Loading…"))];
   const isOnTrial = all.some(({ state }) => state === "on-trial");
-  const rows = all.map(({ version, at, by, node, state, reason, restores }, index) => ({
+  const rows = all.map(({ version, at, by, node, state, reason, restores, change }, index) => ({
     key: version,
     cells: [
-      [h("b", {}, `Version ${version}`), restores !== undefined && h("small", {}, `Copy of ${restores}`)],
+      [h("b", {}, `Version ${version}`), restores !== undefined && h("small", {}, `Rollback to ${restores}`)],
+      change && [change.message, h("small", {}, changedFiles(change))],
       [badge(...STATES[state]), h("small", {}, reason)],
       at ? [clock(at), h("small", {}, [by, node].filter(Boolean).join(" on "))] : "The local file",
       h("div.row", {},
@@ -52,5 +57,5 @@ export function changes() {
       ),
     ],
   }));
-  return [panel("Versions", table(["Version", "Outcome", "Pushed", hasRole("admin") && "Actions"], rows)), comparison];
+  return [panel("Versions", table(["Version", "Change", "Outcome", "Pushed", hasRole("admin") && "Actions"], rows)), comparison];
 }

@@ -57,6 +57,8 @@ interface Traffic { interval: number; latency_bounds_us: number[]; samples: Samp
 interface TimelineEvent { id: number; node: string; kind: string; severity: string; text: string }
 interface Certificate { file: string; domains?: string; subject?: string; not_after?: string; status: string }
 
+interface ChangeSummary { kind: "push" | "store" | "rollback"; files: string[]; unlisted_files: number; message: string }
+
 interface Version {
   version: number;
   at?: string;
@@ -65,6 +67,7 @@ interface Version {
   state: "on-trial" | "current" | "replaced" | "rolled-back";
   reason?: string;
   restores?: number;
+  change?: ChangeSummary;
 }
 
 interface Step {

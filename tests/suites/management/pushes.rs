@@ -93,6 +93,33 @@ fn files_are_pushed_pruned_and_rolled_back() {
 }
 
 #[test]
+#[ignore = "runs with ./tests/run --all"]
+fn the_history_has_the_changed_files_and_the_message_of_each_version() {
+    const QUICK: &str = "--watch 1 --rollback-on none";
+    let (site, text) = start();
+    site.write("new/maps/words", "/word one\n");
+    let text = text.replace("#RULE", "http-request deny if { path /admin }");
+    push(&site, &text, &format!("{QUICK} -m json"), 0, "Version 1 runs.");
+    site.write("new/maps/words", "/word two\n");
+    push(&site, &text, QUICK, 0, "Version 2 runs.");
+    run(&site, &format!("rollback {QUICK} -m by"), 0, "Version 3 runs.");
+    site.write("maps/words", "/word three\n");
+    run(&site, "store ../maps/words --message a;b", 0, "Version 4 runs.");
+
+    let (_, history) = run_with_output(&site, "history");
+    let last_cells: Vec<&str> = history.lines().filter_map(|line| line.rsplit("  ").next()).collect();
+    let expected = [
+        "CHANGE",
+        "store of maps/words: a;b",
+        "rollback of maps/words: by",
+        "push of maps/words",
+        "push of haproxy.cfg: json",
+        "replaced (the local file)",
+    ];
+    assert_eq!(last_cells, expected, "{history}");
+}
+
+#[test]
 fn push_neither_carries_nor_reads_a_tsig_key() {
     let (site, _) = start();
     let key = |secret: &str| format!("key k {{ algorithm hmac-sha256; secret \"{secret}\"; }};");

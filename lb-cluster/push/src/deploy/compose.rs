@@ -31,6 +31,8 @@ pub(crate) struct Composed {
     pub(crate) notes: String,
     /// The part of the notes that names what `force` would discard.
     pub(super) lost_with_force: String,
+    /// The names of the files that differ from the running version, starting with the configuration.
+    pub(crate) changed_files: Vec<String>,
 }
 
 impl From<version::Conflict> for DeployError {
@@ -54,6 +56,7 @@ impl Files {
         let mut version = running.clone();
         let mut lost_with_force = String::new();
         let mut removal_notes = String::new();
+        let mut earlier_files = running.files.clone();
         if change.restores.is_some() {
             // A rollback: `build_rollback` has already merged the files.
             version = sent;
@@ -73,6 +76,7 @@ impl Files {
             withdrawn.retain(|name, _| in_place.contains(name));
             let mut copies = sent.files.clone();
             copies.retain(|name, _| !in_place.contains(name));
+            earlier_files.append(&mut self.unversioned_files(&running, &copies).await);
             self.apply_pushed_files(&mut version, sent.files, &in_place, change.force, &lists, &tls_files)
                 .await?;
             if !change.force {
@@ -85,13 +89,39 @@ impl Files {
         }
 
         // `shared-config restricted` forbids writing files outside the configuration's directory.
-        if self.fetch(Selection::None).await?.is_restricted {
+        let node = self.fetch(Selection::None).await?;
+        if node.is_restricted {
             version.files.retain(|name, _| outside_path(name).is_none());
         }
+
+        let mut changed_files = Vec::new();
+        if change.config.as_ref().is_some_and(|new| *new != config) {
+            changed_files.extend(node.path.file_name().map(|name| name.to_string_lossy().into_owned()));
+        }
+        for (name, content) in &version.files {
+            if content.as_ref() != earlier_files.get(name).and_then(Option::as_ref) {
+                changed_files.push(outside_path(name).unwrap_or(name).to_owned());
+            }
+        }
+
         // A store uses the running configuration, because the file on disk may contain an unfinished edit.
         let config = change.config.take().unwrap_or(config);
         let text = self.encode(config, version, change.is_abridged).await?;
-        Ok(Composed { text, notes: format!("{lost_with_force}{removal_notes}"), lost_with_force })
+        Ok(Composed {
+            text,
+            notes: format!("{lost_with_force}{removal_notes}"),
+            lost_with_force,
+            changed_files,
+        })
+    }
+
+    /// Returns this node's copies of those `sent` files that the `running` version lacks, as far as it can read them.
+    async fn unversioned_files(&self, running: &VersionFiles, sent: &deploy::Files) -> deploy::Files {
+        let names = Vec::from_iter(sent.keys().filter(|name| !running.files.contains_key(*name)).cloned());
+        if names.is_empty() {
+            return deploy::Files::new();
+        }
+        self.fetch(Selection::Named(names)).await.unwrap_or_default().bundle.files
     }
 
     /// Fails if the version `text` changes a file that was also edited in place, and that cannot be merged.

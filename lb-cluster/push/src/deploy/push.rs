@@ -109,7 +109,8 @@ async fn push(node: &Node, files: &Files, me: &str, mut change: Deployment) -> R
     }
 
     let mut version = Version::for_change(&change, register.kept.as_ref());
-    let Composed { text, notes, lost_with_force } = files.compose(&mut change).await?;
+    let Composed { text, notes, lost_with_force, changed_files } = files.compose(&mut change).await?;
+    version.summarise(&change, &changed_files);
     version.digest = Digest::of(&text);
     version.length = text.len();
     version.asked = me.to_owned();

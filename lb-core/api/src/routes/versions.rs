@@ -11,7 +11,7 @@ use crate::shape::Shape::Choice;
 use haproxy_cfg_parser::raw;
 use jiff::Timestamp;
 use lb_proxy::base::timeline;
-use lb_proxy::change::deploy::{DeployError, Revision, RevisionState};
+use lb_proxy::change::deploy::{ChangeKind, ChangeSummary, DeployError, Revision, RevisionState};
 
 record! {
     struct Version {
@@ -22,6 +22,14 @@ record! {
         state: RevisionState,
         reason: Option<String>,
         restores: Option<u64>,
+        change: Option<Summary>,
+    }
+
+    struct Summary {
+        kind: ChangeKind,
+        files: Vec<String>,
+        unlisted_files: usize,
+        message: String,
     }
 
     struct File {
@@ -49,6 +57,10 @@ record! {
 
 impl Described for RevisionState {
     const SHAPE: Shape = Choice("on-trial current replaced rolled-back");
+}
+
+impl Described for ChangeKind {
+    const SHAPE: Shape = Choice("push store rollback");
 }
 
 pub(super) const ROUTES: &[Route] = &[
@@ -135,8 +147,14 @@ async fn reload(call: &Call) -> Result {
 async fn versions(call: &Call) -> Result {
     let describe = |revision: Revision| {
         let at = pushed_at(&revision).map(|at| at.to_string());
-        let Revision { version, by, node, state, reason, restores, .. } = revision;
-        Version { version, at, by, node, state, reason, restores }
+        let Revision { version, by, node, state, reason, restores, summary, .. } = revision;
+        let change = summary.map(|ChangeSummary { kind, files, unlisted_files, message }| Summary {
+            kind,
+            files,
+            unlisted_files,
+            message,
+        });
+        Version { version, at, by, node, state, reason, restores, change }
     };
     reply(Vec::from_iter(history(call).await?.into_iter().map(describe)))
 }

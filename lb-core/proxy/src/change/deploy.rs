@@ -231,6 +231,8 @@ pub struct Deployment {
     pub force: bool,
     /// Who requests the change, for the history.
     pub by: String,
+    /// The reason for the change, for the history. May be empty.
+    pub message: String,
     /// The traffic changes that fail the trial. If unset, this is the running version's `rollback-on`, or else
     /// [`RollbackOn::Lockout`]. If unset with a `min_up` of 0, it is [`RollbackOn::None`].
     pub rollback_on: Option<RollbackOn>,
@@ -286,6 +288,28 @@ pub struct Revision {
     pub reason: Option<String>,
     /// The version of which this one is a copy.
     pub restores: Option<u64>,
+    /// `None` for a file that was not pushed, and if lb 0.7 or older has written the history.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<ChangeSummary>,
+}
+
+/// What a version has changed, and why. It is stored as JSON, so rename no field.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeSummary {
+    pub kind: ChangeKind,
+    /// The first names of the changed files.
+    pub files: Vec<String>,
+    /// The number of changed files that `files` has no room for.
+    pub unlisted_files: usize,
+    pub message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ChangeKind {
+    Push,
+    Store,
+    Rollback,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

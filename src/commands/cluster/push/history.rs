@@ -15,7 +15,7 @@ const CAVEAT_DELAY: Duration = Duration::from_secs(8);
 pub(crate) const USAGE: &str = "\
 Usage: lb cluster history [-f FILE] [--socket PATH|IP:PORT] [--json|VERSION]
 
-Lists the recent versions of the configuration, or prints the file of VERSION.
+Lists the recent versions of the configuration with their changed files and messages, or prints the file of VERSION.
     -f  the configuration that names the socket (default: $LB_CONFIG, or /etc/haproxy/haproxy.cfg)
 ";
 

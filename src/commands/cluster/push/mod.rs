@@ -35,6 +35,7 @@ Usage: lb cluster push [OPTIONS] FILE
 
 Validates FILE on all nodes, replaces their configuration files with it and reloads them. All nodes roll back
 if one fails to load it, if servers go down, or if clients fail or are locked out. It also works without a cluster.
+    -m, --message TEXT     the reason for the change; the history keeps the first 160 bytes of its first line
     --dry-run              only validate FILE on this node, and show 'lb diff' against the running configuration
     --base VERSION         reject FILE if another push has followed VERSION, from which FILE was derived
     --watch SECONDS        the length of the trial (default: 60)
@@ -113,6 +114,13 @@ impl PushArgs {
             match word {
                 "--socket" => args.target.socket = Some(value()?.to_owned()),
                 "-f" => args.target.files.push(raw::path(value()?)),
+                "-m" | "--message" => {
+                    // A line end would end the runtime command.
+                    let subject = value()?.trim().split(['\r', '\n']).next().unwrap_or_default();
+                    if !subject.is_empty() {
+                        args.options += &format!(" message {}", ctl::escape(subject));
+                    }
+                }
                 "--rollback-on" => {
                     let value = value()?;
                     value.parse::<RollbackOn>()?;
@@ -334,6 +342,15 @@ mod tests {
         let command = |line: &str| PushArgs::parse(&words(line), Operation::Push).unwrap().push_command();
         assert_eq!(command("--dry-run --watch 5 a.cfg"), "cluster config push dry-run");
         assert_eq!(command("--dry-run --force --base 3 a.cfg"), "cluster config push dry-run base 3 force");
+    }
+
+    #[test]
+    fn a_message_is_one_argument_of_the_runtime_command() {
+        let options = |message: &str| {
+            PushArgs::parse(&["-m", message, "a.cfg"].map(String::from), Operation::Push).unwrap().options
+        };
+        assert_eq!(options("Ban; force <<EOF\r\n\nshutdown frontend web"), r" message Ban\;\ force\ \<\<EOF");
+        assert_eq!(options(" \n"), "");
     }
 
     #[test]

@@ -28,7 +28,10 @@ fn stored_files_are_restricted_and_roll_back() {
     admin.expect(404, "POST /lb/v1/versions/9/rollback", "");
     admin.expect(200, &format!("POST /lb/v1/versions/0/rollback?{QUICK}"), "");
     assert_eq!(mapped(&site, "/"), "SECRET");
-    assert_eq!(admin.get("/lb/v1/versions")[0]["restores"], 0);
+    let versions = admin.get("/lb/v1/versions");
+    assert_eq!(versions[0]["restores"], 0);
+    assert_eq!(versions[0]["change"]["kind"], "rollback");
+    assert_eq!(versions[1]["change"]["files"][0], "maps/app.map");
 }
 
 #[test]
