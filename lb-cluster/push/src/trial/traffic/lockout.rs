@@ -14,6 +14,9 @@ use std::time::{Duration, Instant};
 const ALMOST_NONE: usize = 10;
 /// Number of refused clients that show a lockout although they were not seen before the change.
 const MIN_NEW_CLIENTS: usize = 5;
+/// A route is locked out only for at least one in this many of its listener's clients. Fewer may be scrapers, which a
+/// new limit stops on purpose.
+const ROUTE_SHARE: usize = 4;
 /// Number of calls of [`Gate::add`] that must bring refusals.
 const MIN_REFUSALS: u32 = 5;
 /// Time for which the refusals must continue. Half of the trial is always enough.
@@ -45,6 +48,8 @@ struct Context<'a> {
     trial_time: Duration,
     /// Whether the listener has served only one address, such as that of another proxy.
     has_single_client: bool,
+    /// Number of refused clients below which there is no lockout.
+    min_lost: usize,
     /// Returns whether the change can have affected a backend.
     touches: &'a dyn Fn(&str) -> bool,
 }
@@ -73,6 +78,7 @@ impl LockoutWatch {
             baseline_time: self.baseline_time,
             trial_time: self.trial_time,
             has_single_client: false,
+            min_lost: 0,
             touches,
         };
         for (address, clients) in latest.0 {
@@ -114,6 +120,9 @@ impl ListenerGates {
 
         let context = Context { has_single_client: self.requests.note_served(&requests), ..context };
         self.requests.add(requests, context);
+
+        let context =
+            Context { min_lost: self.requests.served_before.len().div_ceil(ROUTE_SHARE), ..context };
         for (route, clients) in routes {
             if let Some(gate) = self.routes.get_mut(&route) {
                 gate.add(clients, context);
@@ -209,6 +218,7 @@ impl Gate {
         let min_time = if lost.len() == 1 { MIN_SINGLE_CLIENT_TIME } else { MIN_TIME };
         if self.refusals < MIN_REFUSALS
             || time < min_time.min(context.trial_time / 2)
+            || lost.len() < context.min_lost
             || kept.len() * ALMOST_NONE > lost.len()
         {
             return None;
@@ -337,7 +347,10 @@ mod tests {
 
     #[test]
     fn scanners_bans_and_pauses_are_no_lockouts() {
-        let harmless: [(&str, Traffic); 9] = [
+        let harmless: [(&str, Traffic); 10] = [
+            ("a limit against two scrapers", |step| {
+                vec![Request(step % 11, 1, true), Request(HEAVY + step % 2, 2, step < CHANGE)]
+            }),
             ("a ban", |step| vec![Request(step % 23, 1, true), Request(HEAVY, 1, step < CHANGE)]),
             ("a ban of a route's only client", |step| {
                 vec![Request(step % 23, 1, true), Request(HEAVY, 2, step < CHANGE)]
