@@ -219,7 +219,7 @@ fn author_option() -> String {
     let uid = nix::unistd::getuid();
     let account = || nix::unistd::User::from_uid(uid).ok().flatten().map(|user| user.name);
     // Any user can set this variable, so it counts only in a process that sudo has made root.
-    let invoker = std::env::var("SUDO_USER").ok().filter(|_| uid.is_root());
+    let invoker = if uid.is_root() { std::env::var("SUDO_USER").ok() } else { None };
     let name = invoker.or_else(account).filter(|name| !name.is_empty() && !name.contains(char::is_control));
     format!(" by {}", ctl::escape(&name.unwrap_or_else(|| uid.to_string())))
 }
