@@ -104,7 +104,7 @@ fn the_history_has_the_changed_files_and_the_message_of_each_version() {
     push(&site, &text, QUICK, 0, "Version 2 runs.");
     run(&site, &format!("rollback {QUICK} -m by"), 0, "Version 3 runs.");
     site.write("maps/words", "/word three\n");
-    run(&site, "store ../maps/words --message a;b", 0, "Version 4 runs.");
+    run(&site, "store words --message a;b", 0, "Version 4 runs.");
 
     let (_, history) = run_with_output(&site, "history");
     let last_cells: Vec<&str> = history.lines().filter_map(|line| line.rsplit("  ").next()).collect();
