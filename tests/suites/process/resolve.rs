@@ -81,7 +81,8 @@ fn address_change_updates_the_server() {
     wait::for_text("b/s: IP changed from '127.0.1.1' to '127.0.1.2' by 'r/ns0'.\n", || logged(&log));
     let counters = site.cli("show resolvers r");
     assert!(counters.starts_with("Resolvers section r\n nameserver ns0:\n  sent:        "), "{counters}");
-    assert!(counters.contains("\n  update:      2\n"), "{counters}");
+    // The counter follows the log line.
+    wait::for_text("\n  update:      2\n", || site.cli("show resolvers r"));
 }
 
 #[test]
