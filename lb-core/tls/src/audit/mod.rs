@@ -107,11 +107,15 @@ pub fn regression(new: &[u8], old: &[u8], now: i64) -> Option<Defect> {
 
 /// Returns a host name that the certificate in the PEM file `old` covers, and the one in `new` does not. A self-signed
 /// certificate has no names to lose: it is a placeholder, or its clients accept no other certificate anyway.
+/// After the first name, only fully qualified ones count, because tools add aliases such as `localhost`.
 pub fn lost_name(new: &[u8], old: &[u8]) -> Option<String> {
     let new = certificates(new).ok()?.into_iter().next()?;
     let old = certificates(old).ok()?.into_iter().next().filter(|leaf| !is_root(leaf))?;
     let names = old.subject_alt_names()?;
-    let lost = names.iter().filter_map(|name| name.dnsname()).find(|host| !is_covered(host, &new))?;
+    let hosts = names.iter().filter_map(|name| name.dnsname()).enumerate();
+    let mut in_use =
+        hosts.filter(|(position, host)| *position == 0 || host.contains('.')).map(|(_, host)| host);
+    let lost = in_use.find(|host| !is_covered(host, &new))?;
     Some(lost.replace(char::is_control, " "))
 }
 

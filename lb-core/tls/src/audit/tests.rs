@@ -30,8 +30,11 @@ fn issue(subject: &str, issuer: &str, days: Range<i64>) -> X509 {
     builder.set_not_before(&Asn1Time::from_unix(NOW + days.start * DAY).unwrap()).unwrap();
     builder.set_not_after(&Asn1Time::from_unix(NOW + days.end * DAY).unwrap()).unwrap();
     if subject == "site" || subject.ends_with(".test") {
-        let names =
-            SubjectAlternativeName::new().dns(subject).build(&builder.x509v3_context(None, None)).unwrap();
+        let names = SubjectAlternativeName::new()
+            .dns(subject)
+            .dns(issuer)
+            .build(&builder.x509v3_context(None, None))
+            .unwrap();
         builder.append_extension(names).unwrap();
     }
     if issuer == "public" {
@@ -121,7 +124,7 @@ fn a_renewal_covers_the_names_of_its_predecessor() {
         ("shop.test", "*.shop.test", Some("shop.test")),
         ("*.shop.test", "www.shop.test", Some("*.shop.test")),
     ] {
-        assert_eq!(lost_name(&pem(new, "root"), &pem(old, "root")).as_deref(), expected, "{old}, {new}");
+        assert_eq!(lost_name(&pem(new, "one"), &pem(old, "other")).as_deref(), expected, "{old}, {new}");
     }
     assert_eq!(lost_name(&pem("shop.test", "root"), &pem("placeholder.test", "placeholder.test")), None);
 }
