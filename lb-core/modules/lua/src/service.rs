@@ -142,7 +142,7 @@ pub(crate) fn commands(plan: &Plan) -> Vec<(Vec<String>, String)> {
 }
 
 /// Starts the registered command that matches `words`, if there is one.
-pub(crate) fn command(plan: &Plan, words: &[String]) -> Option<RunningCommand> {
+pub(crate) fn command(plan: &Plan, words: &[String], cause: Cause) -> Option<RunningCommand> {
     let scripts = plan.modules.get::<Scripts>()?;
     let (number, name, command) =
         registered_commands(&scripts).find(|(_, name, _)| words.starts_with(name))?;
@@ -151,7 +151,7 @@ pub(crate) fn command(plan: &Plan, words: &[String]) -> Option<RunningCommand> {
         &scripts.vms[number],
         command.get("run").ok()?,
         args,
-        Call::background(Cause::Client, scripts.shared.settings.service_timeout),
+        Call::background(cause, scripts.shared.settings.service_timeout),
         Label::new("a Lua command of the runtime API"),
     );
 

@@ -84,13 +84,15 @@ pub enum Cause {
     Client,
     /// A task that every node runs. A standby's results come from a proxy without traffic, so only the leader's count.
     Task,
+    /// A command that is limited to this node (`@local`).
+    LocalCommand,
 }
 
 impl Cause {
     /// Returns whether a write with this cause is copied to other nodes.
     #[inline]
     pub fn is_shared(self) -> bool {
-        IS_ENABLED.load(Relaxed) && (self == Self::Client || IS_LEADER.load(Relaxed))
+        IS_ENABLED.load(Relaxed) && (self == Self::Client || (self == Self::Task && IS_LEADER.load(Relaxed)))
     }
 }
 

@@ -72,12 +72,16 @@ fn what_rules_and_scripts_write_is_in_force_on_all_nodes() {
 
     // Unlike a task that every node runs, a command and its tasks count on a follower too.
     for index in members() {
+        trio.command(index, &format!("@local ban local{index}"));
         trio.command(index, &format!("ban {index}"));
         assert_banned(
             &trio,
             (index + 1) % members().count(),
             &[&index.to_string(), &format!("{index}-later")],
         );
+        let statuses = [index, (index + 1) % members().count()]
+            .map(|node| status(&trio, node, &format!("page?local{index}")));
+        assert_eq!(statuses, [403, 200]);
     }
 
     // An operator's command overrides a rule's write, and no full sync brings that write back.

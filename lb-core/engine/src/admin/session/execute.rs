@@ -11,6 +11,7 @@ use crate::admin::{suggest, timers};
 use crate::extension;
 use lb_proxy::change::{CANNOT_BE_UNDONE, COMMIT_TIMEOUT, Change};
 use lb_proxy::model::module::{CommandOutput, CommandSpec};
+use lb_proxy::model::written::Cause;
 use lb_wire::thread::Label;
 use std::io;
 use std::time::{Duration, Instant};
@@ -80,10 +81,12 @@ impl Session<'_> {
                 let outcome = self.run_module_command(spec, args, words, is_local).await;
                 return self.print(outcome, out, stream).await;
             }
+            let is_one_of_many = is_local && self.context.authority.is_shared();
+            let cause = if is_one_of_many { Cause::LocalCommand } else { Cause::Client };
             let mut hooks =
                 lb_proxy::model::module::all().iter().filter_map(|module| module.scripted.as_ref());
             if let Some(command) =
-                hooks.find_map(|hooks| (hooks.command)(&self.context.active_plan.plan(), words))
+                hooks.find_map(|hooks| (hooks.command)(&self.context.active_plan.plan(), words, cause))
             {
                 self.run_script(command, out, stream).await?;
                 return Ok(false);

@@ -47,7 +47,7 @@ pub struct ScriptHooks {
     /// Lists the runtime API commands of a configuration.
     pub commands: fn(&Plan) -> Vec<CommandHelp>,
     /// Starts the runtime API command that the words invoke, if there is one.
-    pub command: fn(&Plan, &[String]) -> Option<RunningCommand>,
+    pub command: fn(&Plan, &[String], Cause) -> Option<RunningCommand>,
     /// Runs when all proxies are compiled. Errors are recorded in the context and fail the configuration.
     pub link: fn(&Plan, &mut Context<'_>),
     /// Runs when a reload can no longer fail, before the configuration carries traffic.
