@@ -170,7 +170,7 @@ impl Cluster {
 
         let management = Arc::new(Management::new(observer.clone(), Arc::clone(&main_node)));
         let replicator = replicator
-            .with_management(Arc::clone(&management) as _, Arc::new(observer.files.clone()))
+            .with_management(Arc::clone(&management) as _, Arc::new(observer.files.store()))
             .with_flags(Arc::clone(&observer.flags));
 
         let starting = start_main_node(prepared, main_node, Arc::clone(&management));

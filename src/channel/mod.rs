@@ -25,7 +25,7 @@ pub(crate) use control::{Control, Envelope, RequestId};
 
 use crate::cli::transcript::Transcript;
 use crate::load::LoadKind;
-use lb_proxy::change::deploy::FilesVerdict;
+use lb_proxy::change::deploy::{Bundle, FilesVerdict};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
@@ -46,9 +46,9 @@ pub(crate) struct ReloadOutcome {
 
 /// Checks and reloads the configuration on behalf of the config writer.
 pub(crate) trait ConfigHost {
-    /// Validates `text` as the configuration. Returns the warnings on success and the errors on
-    /// failure.
-    fn check(&mut self, text: Vec<u8>) -> Result<String, Transcript>;
+    /// Validates `changes` on top of the files that a load of `kind` reads. Returns the warnings on success and the errors
+    /// on failure.
+    fn check(&mut self, changes: Bundle, kind: &LoadKind) -> Result<String, Transcript>;
     /// Validates the files on the disk.
     fn check_installed(&mut self) -> FilesVerdict;
     /// Reloads the configuration.

@@ -108,8 +108,6 @@ pub(crate) enum ReloadError {
 /// The reason why this node rejects a pushed configuration.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PushError {
-    #[error("{0}")]
-    MalformedBundle(String),
     #[error("config : there is no file to replace.")]
     NoFile,
     #[error("config : a push may not write '{name}', which belongs to this node.")]

@@ -15,6 +15,9 @@ pub(crate) enum LoadKind {
     /// Every file comes from the disk.
     Full,
     Refresh(Arc<Refresh>),
+    /// A reload for a version, with these files in place of those that have further edits on the disk. A new worker reads
+    /// the disk.
+    Version(Arc<BTreeMap<PathBuf, LoadedFile>>),
 }
 
 /// The inputs that a refresh takes from the previous load.
@@ -36,8 +39,12 @@ impl LoadKind {
 
     /// Returns the file as it was last loaded, or `None` if it is to be read from the disk.
     pub(super) fn retained(&self, path: &Path) -> Option<&LoadedFile> {
-        let Self::Refresh(refresh) = self else { return None };
-        refresh.files.get(&std::path::absolute(path).ok()?)
+        let files = match self {
+            Self::Full => return None,
+            Self::Refresh(refresh) => &refresh.files,
+            Self::Version(files) => files,
+        };
+        files.get(&std::path::absolute(path).ok()?)
     }
 
     /// Removes the files that were not loaded from the listing of a `-f` directory.

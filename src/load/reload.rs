@@ -7,10 +7,11 @@
 //! Reading and compiling run on a thread that yields the CPU at short intervals (`lb_engine::engine::Yielding`), so
 //! that a reload does not add latency to requests.
 
+use super::LoadKind;
 use super::fixed::FixedSettings;
 use super::identity::Identity as Privileges;
 use super::overlay::Overlay;
-use super::restricted::{Policy, Protected};
+use super::restricted::{Policy, Protected, is_further_source};
 use super::{HostWorld, Loaded, Machine, Parsed, PushError, ReloadError, Stage, cluster};
 use crate::cli::Options;
 use crate::cli::message::Messages;
@@ -150,15 +151,20 @@ impl Reloader {
         (!reasons.is_empty()).then(|| reasons.join(" and "))
     }
 
-    /// Validates `text` as a replacement for the first configuration file, without changing
+    /// Validates `changes` on top of the files that a load of `kind` reads, without changing
     /// anything. Returns the warnings.
     ///
     /// # Errors
     /// Returns the diagnostics if the configuration cannot run.
-    pub(crate) fn check(&self, text: Vec<u8>, previous: Option<&Plan>) -> Result<String, Transcript> {
+    pub(crate) fn check(
+        &self,
+        changes: deploy::Bundle,
+        kind: &LoadKind,
+        previous: Option<&Plan>,
+    ) -> Result<String, Transcript> {
         let messages = Messages::new(true, false);
         let (is_valid, logs) = messages.record(|| {
-            let result = run_yielding(|| self.validate_push(&text, previous, &messages));
+            let result = run_yielding(|| self.validate_push(changes, kind, previous, &messages));
             if let Err(error) = &result {
                 messages.alert(&error.to_string());
             }
@@ -169,12 +175,12 @@ impl Reloader {
 
     fn validate_push(
         &self,
-        text: &[u8],
+        bundle: deploy::Bundle,
+        kind: &LoadKind,
         previous: Option<&Plan>,
         messages: &Messages,
     ) -> Result<(), PushError> {
-        let bundle = deploy::Bundle::decode(text).map_err(PushError::MalformedBundle)?.without_origins();
-        let world = HostWorld::new(&self.options);
+        let world = HostWorld::new(&self.options).with_kind(kind);
         let loaded = self.compile_pushed(bundle, &world, previous, messages)?;
 
         if self.fixed.cluster.is_some() && !cluster::lists_local_node(&loaded.config) {
@@ -228,15 +234,19 @@ impl Reloader {
         messages: &Messages,
     ) -> Result<Loaded, PushError> {
         let tree = &Tree::new(self.options.files.first().ok_or(PushError::NoFile)?);
-        if let Some(name) = bundle.files.keys().find(|name| self.protected.contains(&tree.path_of(name))) {
+        // The lines of the further `-f` files are checked like those of the first.
+        let mut data_files = bundle.files.clone();
+        data_files.retain(|name, _| !is_further_source(&self.options.files, &tree.path_of(name)));
+        if let Some(name) = data_files.keys().find(|name| self.protected.contains(&tree.path_of(name))) {
             return Err(PushError::ProtectedFile { name: name.clone() });
         }
         tree.check_links(&bundle.files).map_err(PushError::SymbolicLink)?;
 
-        let mut sources = load::sources(&self.options, real).map_err(ReloadError::Load)?;
+        let on_disk =
+            load::sources(&self.options, &HostWorld::new(&self.options)).map_err(ReloadError::Load)?;
         let with_cluster_section =
             |sources: &[haproxy_cfg_parser::Source]| cluster::kept::restored(&tree.path, sources, real);
-        let installed = self.fixed.is_restricted.then(|| statements(&with_cluster_section(&sources), real));
+        let installed = self.fixed.is_restricted.then(|| statements(&with_cluster_section(&on_disk), real));
         let policy = installed.as_ref().map(|lines| Policy::new(tree, &self.protected, lines));
         // The overlay shows the pushed files in place of those on the disk, and records each read that the policy
         // refuses.
@@ -247,10 +257,12 @@ impl Reloader {
             policy: policy.as_ref(),
             refused: Default::default(),
         };
+        let unrestricted = Overlay { policy: None, refused: Default::default(), ..world };
+        let mut sources = load::sources(&self.options, &unrestricted).map_err(ReloadError::Load)?;
         sources[0] = haproxy_cfg_parser::Source::new(&*sources[0].name, bundle.config);
         if let Some(policy) = &policy {
             let mut violations =
-                policy.check_push(&statements(&with_cluster_section(&sources), &world), &bundle.files);
+                policy.check_push(&statements(&with_cluster_section(&sources), &world), &data_files);
             violations.extend(world.refused.take());
             if !violations.is_empty() {
                 return Err(PushError::Restricted { violations });
@@ -258,7 +270,6 @@ impl Reloader {
         }
 
         // The pushed lines read only permitted files, so the parser may now read the node's own files too.
-        let unrestricted = Overlay { policy: None, refused: Default::default(), ..world };
         let parsed = load::parse(&self.options, sources, &unrestricted);
         if parsed.is_valid() {
             self.fixed.check_new_interfaces(&parsed.config)?;

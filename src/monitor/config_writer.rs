@@ -1,7 +1,7 @@
 //! Installs a configuration sent by `lb cluster push`: replaces the configuration file and reloads it. The
 //! cluster node has no privileges, so it sends requests to this code, which runs in the privileged process.
 //!
-//! Each request is an `Order`, and its response a `Report`. An installation validates the pushed text, writes the
+//! Each request is an `Order`, and its response a `Report`. An installation validates the version, writes the
 //! files and reloads. If the reload fails, it restores the previous files. The other orders read files and archived
 //! versions, or start a *rehearsal*: a run of `lb explain`, `test` or `diff` in a separate process.
 //!
@@ -27,8 +27,9 @@ use haproxy_cfg_parser::model::Config;
 use haproxy_cfg_parser::raw;
 use haproxy_cfg_parser::setting::SharedConfig;
 use lb_proxy::base::operation;
-use lb_proxy::change::deploy::{Bundle, is_file_name};
-use lb_push::disk::config_file::{ConfigFile, InstallOptions, Written};
+use lb_proxy::change::deploy::{Bundle, outside_path};
+use lb_push::disk::archive::ArchiveError;
+use lb_push::disk::config_file::{ConfigFile, InstallOptions, Inventory, Load, Participation, Plan, Usage};
 use lb_push::disk::tree::{Tree, write_private};
 use lb_push::disk::writer::{self, Failure, Order, Report};
 use lb_push::{Digest, FileStatus};
@@ -51,11 +52,13 @@ pub(crate) struct ConfigWriter {
     protected: Protected,
     is_restricted: bool,
     is_in_cluster: bool,
-    /// The last text that has passed validation, which need not be validated again to install it.
-    validated_digest: Option<Digest>,
+    /// The changes that have passed validation last, which need not be validated again to install them.
+    validated: Option<Bundle>,
     /// Set while a rollback has restored the files but failed to load them. The newer version still runs, so its
     /// status is reported instead of that of the files.
-    status_before_rollback: Option<FileStatus>,
+    pending_rollback: Option<(FileStatus, Load)>,
+    /// The configuration files of the version that the current order concerns. Its response masks their variables.
+    pushed_sources: Vec<Vec<u8>>,
     ledger_path: std::path::PathBuf,
     /// This node's name in the cluster, which rehearsals need.
     node: Option<String>,
@@ -69,11 +72,36 @@ pub(crate) struct ConfigWriter {
     startup_check: StartupCheck,
 }
 
-/// The messages of a successful installation or rollback.
-struct Applied {
-    warnings: String,
-    /// What has happened to the local edits of the files.
-    notes: Vec<String>,
+/// The reason why an order was not carried out.
+enum Error {
+    /// The worker must first fetch these contents.
+    Missing(Vec<Digest>),
+    Failed(Failure),
+}
+
+impl From<ArchiveError> for Error {
+    fn from(error: ArchiveError) -> Self {
+        match error {
+            ArchiveError::Missing(digests) => Self::Missing(digests),
+            ArchiveError::Failed(text) => text.into(),
+        }
+    }
+}
+
+impl From<String> for Error {
+    fn from(text: String) -> Self {
+        Self::Failed(text.into())
+    }
+}
+
+impl From<Transcript> for Error {
+    fn from(Transcript { problems, cause, .. }: Transcript) -> Self {
+        Self::Failed(Failure {
+            cause: cause.unwrap_or_else(|| problems.clone()),
+            text: problems,
+            is_missing: false,
+        })
+    }
 }
 
 impl ConfigWriter {
@@ -100,8 +128,9 @@ impl ConfigWriter {
             protected: Protected::new(&options.files, config),
             is_restricted: access == SharedConfig::Restricted,
             is_in_cluster: config.cluster.is_some(),
-            validated_digest: None,
-            status_before_rollback: None,
+            validated: None,
+            pending_rollback: None,
+            pushed_sources: Vec::new(),
             ledger_path: std::path::absolute(state_directory.join(LEDGER_FILE))?,
             node: enrolled.or_else(|| options.local_peer.clone()),
             sources: options.files.clone(),
@@ -139,132 +168,164 @@ impl ConfigWriter {
     }
 
     /// Executes one request of the worker. `Report::Done` with an empty text means that there is nothing to report.
-    fn perform(&mut self, order: Order, host: &mut dyn ConfigHost) -> Result<Report, Failure> {
-        let report: Result<Report, String> = match order {
-            // Report the file's digest and the number of the installed version.
-            Order::Look => match &self.status_before_rollback {
-                Some(status) => Ok(Report::Standing(status.clone())),
-                None => self.file()?.status().map(Report::Standing),
+    fn perform(&mut self, order: Order, host: &mut dyn ConfigHost) -> Result<Report, Error> {
+        let done = || Report::Done(String::new());
+        Ok(match order {
+            Order::Look => match &self.pending_rollback {
+                Some((status, _)) => Report::Status(*status),
+                None => Report::Status(self.file()?.status()?),
             },
-            Order::Read => self.file()?.text().map(Report::Text).map_err(|error| error.to_string()),
-            Order::Fetch(selection) => self.fetch(&selection).map(Report::Stored),
-            Order::Running => {
-                self.file()?.running().map(Report::Text).ok_or_else(|| "the running file is unknown".into())
+            Order::Inventory => {
+                let sources = self.sources.iter().filter_map(|path| std::path::absolute(path).ok());
+                let sources = sources.filter(|path| path.to_str().is_some()).collect();
+                let mut inventory: Inventory = self.file()?.inventory()?;
+                inventory.sources = sources;
+                Report::Inventory(inventory)
             }
-            Order::Archived(digest) => {
-                self.file()?.archive().get(&digest).map(Report::Text).ok_or_else(|| "no such version".into())
+            Order::Fetch(selection) => Report::Stored(self.fetch(&selection)?),
+            Order::Content(digest) => Report::Text(
+                self.file()?.content(&digest).ok_or_else(|| "no such content".to_owned())?.to_vec(),
+            ),
+            Order::AddContent(content) => {
+                self.file()?.archive().add(&content.into())?;
+                done()
             }
+            Order::Version(digest) => Report::Version(self.file()?.version(&digest)?),
+            Order::Edits => Report::Edits(self.file()?.edits()?),
+            Order::Compose(request, situation) => {
+                self.require_shareable(request.names())?;
+                match self.file()?.compose(&request, &situation)? {
+                    Ok(composed) => Report::Composed(Box::new(composed)),
+                    Err(refusal) => Report::Refused(refusal),
+                }
+            }
+            Order::IsPushOf(digest, request) => Report::Flag(self.file()?.is_push_of(&digest, &request)?),
+            Order::Check { digest, participation } => {
+                self.file()?.check_replaceable()?;
+                let plan = self.plan(&digest, participation)?;
+                if plan.is_imported() {
+                    return Err("This node runs a newer version of lb. Upgrade the other nodes first."
+                        .to_owned()
+                        .into());
+                }
+                self.validated = None;
+                Report::Checked {
+                    warnings: self.validate(&plan, host)?,
+                    conflicts: self.file()?.conflicts(&plan),
+                }
+            }
+            Order::Prepare(digest, options) => {
+                let plan = self.plan(&digest, options.participation)?;
+                let file = self.file()?;
+                Report::Prepared {
+                    ended_commands: file.ended_commands(&plan, &options.commands),
+                    tls_files: file.written_tls_files(&plan),
+                    versioned: plan.versioned(),
+                }
+            }
+            Order::Install(number, digest, options) => {
+                Report::Installed(self.install(number, &digest, &options, host)?)
+            }
+            Order::Notes => Report::Installed(self.file()?.notes()),
+            Order::DisplacedCommands => Report::Commands(self.file()?.displaced_commands()),
+            Order::Restore => Report::Installed(self.restore(host)?),
             Order::Rehearse(task, proposed) => {
                 self.start_rehearsal(task, proposed, host)?;
-                Ok(Report::Done(String::new()))
+                done()
             }
             Order::RehearsalResult => {
                 let rehearsal =
                     self.rehearsal.as_mut().ok_or_else(|| "no rehearsal is running".to_owned())?;
-                let Some(result) = rehearsal.poll() else { return Ok(Report::Done(String::new())) };
+                let Some(result) = rehearsal.poll() else { return Ok(done()) };
                 self.rehearsal = None;
-                result.map(Report::Text)
+                Report::Text(result?)
             }
-            // Report the pushed files as they were before their first push.
-            Order::Originals => Ok(Report::Text(self.file()?.archive().originals())),
-            Order::InitialLists => Ok(Report::Text(self.file()?.archive().initial_lists())),
             Order::SaveList { name, content } => {
-                let copy = self.file()?.archive().add_replaced(&name, &content)?;
-                Ok(Report::Done(copy.display().to_string()))
+                Report::Done(self.file()?.archive().add_replaced(&name, &content)?.display().to_string())
             }
             // A node without a cluster has no Raft log, and stores the state of its pushes here.
-            Order::LoadState => Ok(Report::Text(self.file()?.load_state())),
-            Order::SaveState(state) => self.file()?.save_state(&state).map(|()| Report::Done(String::new())),
-            Order::Check(text) => {
-                self.file()?.check_replaceable()?;
-                let digest = Digest::of(&text);
-                let warnings = host.check(text)?;
-                self.validated_digest = Some(digest);
-                Ok(Report::Done(warnings))
-            }
-            Order::Install(version, text) => {
-                let applied = self.install(version, &text, &InstallOptions::default(), host)?;
-                Ok(Report::Done(applied.warnings))
-            }
-            Order::InstallWith(version, text, install_options) => {
-                let applied = self.install(version, &text, &install_options, host)?;
-                Ok(Report::Installed(applied.notes))
-            }
-            Order::UnloadedEdits => Ok(Report::Text(self.file()?.unloaded_edits())),
+            Order::LoadState => Report::Text(self.file()?.load_state()),
+            Order::SaveState(state) => self.file()?.save_state(&state).map(|()| done())?,
             Order::CheckInstalled => {
                 let verdict = self.startup_check.verdict(&self.sources, host);
-                serde_json::to_vec(&verdict).map(Report::Text).map_err(|error| error.to_string())
-            }
-            Order::LocalEdits => Ok(Report::Text(self.file()?.local_edits())),
-            Order::TlsFiles => Ok(Report::Text(self.file()?.tls_files())),
-            Order::UnloadedTlsFiles => Ok(Report::Text(self.file()?.unloaded_tls_files())),
-            // Report a file as it was before it was edited on this node, which is the base of a merge.
-            Order::Base(name) if !is_file_name(&name) => Err("invalid file name".to_owned()),
-            Order::Base(name) => {
-                self.file()?.base(&name).map(Report::Text).ok_or_else(|| "no such file".into())
+                Report::Text(serde_json::to_vec(&verdict).map_err(|error| error.to_string())?)
             }
             Order::ListStamps => {
-                Ok(Report::Text(serde_json::to_vec(&restricted::pattern_file_times()).unwrap_or_default()))
+                Report::Text(serde_json::to_vec(&restricted::pattern_file_times()).unwrap_or_default())
             }
-            Order::Conflicts(text) => {
-                let first = self.file()?.conflicts(&text)?.into_iter().next();
-                let path = first.map(|name| self.tree.path_of(&name).display().to_string());
-                Ok(Report::Done(path.unwrap_or_default()))
+            Order::LoadLedger => Report::Text(std::fs::read(&self.ledger_path).unwrap_or_default()),
+            Order::SaveLedger(_) if !self.is_in_cluster => {
+                return Err("this node is not in a cluster".to_owned().into());
             }
-            Order::HasChanges(version) => Ok(Report::Flag(self.file()?.has_changes(version))),
-            // Report the runtime commands that undoing these versions would reinstate.
-            Order::DisplacedCommands(versions) => {
-                self.file()?.displaced_commands(&versions).map(Report::Text)
-            }
-            // Repeat what the last installation has done with local edits.
-            Order::Notes => Ok(Report::Installed(self.file()?.notes())),
-            Order::LoadedList(name) => {
-                self.file()?.loaded_list(&name).map(Report::Text).ok_or_else(|| "no such list".into())
-            }
-            Order::Restore => {
-                let applied = self.restore(host)?;
-                Ok(Report::Done(applied.warnings))
-            }
-            Order::RestoreWithNotes => {
-                let applied = self.restore(host)?;
-                Ok(Report::Installed(applied.notes))
-            }
-            Order::LoadLedger => Ok(Report::Text(std::fs::read(&self.ledger_path).unwrap_or_default())),
-            Order::SaveLedger(_) if !self.is_in_cluster => Err("this node is not in a cluster".to_owned()),
-            Order::SaveLedger(ledger) => {
-                write_private(&self.ledger_path, &ledger).map(|()| Report::Done(String::new()))
-            }
-            Order::SharedLines => Ok(Report::Text(
+            Order::SaveLedger(ledger) => write_private(&self.ledger_path, &ledger).map(|()| done())?,
+            Order::SharedLines => Report::Text(
                 self.running_section()?.map(|section| section.text()).unwrap_or_default().into_bytes(),
-            )),
-            Order::Regrouping(text) => Ok(self.shared_lines_if_groups_change(&text, host)?),
-            Order::MergeLines(lines) => self.merge_lines(&lines).map(Report::Text),
-        };
-        report.map_err(Failure::from)
+            ),
+            Order::Regrouping(digest) => self.shared_lines_if_groups_change(&digest, host)?,
+            Order::MergeLines(lines) => {
+                Report::Document(self.file()?.compose_config(self.merge_lines(&lines)?)?)
+            }
+        })
+    }
+
+    /// Fails if one of the files `names` must not belong to a version. The worker, which names them, is not trusted.
+    fn require_shareable<'a>(&self, names: impl Iterator<Item = &'a String>) -> Result<(), String> {
+        for name in BTreeSet::from_iter(names) {
+            let path = self.tree.path_of(name);
+            if self.is_restricted && outside_path(name).is_some() {
+                let path = path.display();
+                return Err(format!(
+                    "{path} is outside the configuration's directory, which needs 'shared-config on'."
+                ));
+            }
+            if self.protected.contains(&path) && !restricted::is_further_source(&self.sources, &path) {
+                return Err(format!("'{name}' belongs to one node, and cannot be pushed."));
+            }
+        }
+        Ok(())
+    }
+
+    fn plan(&mut self, digest: &Digest, participation: Participation) -> Result<Plan, Error> {
+        let plan = self.file()?.plan(digest, participation)?;
+        self.require_shareable(plan.names())?;
+        let Bundle { config, files } = plan.changes();
+        let is_source =
+            |name: &String| restricted::is_further_source(&self.sources, &self.tree.path_of(name));
+        let further = files.into_iter().filter(|(name, _)| is_source(name)).filter_map(|(_, text)| text);
+        self.pushed_sources = further.chain([config]).collect();
+        Ok(plan)
+    }
+
+    /// Validates `plan`, unless the same changes have passed since the last load. Returns the warnings.
+    fn validate(&mut self, plan: &Plan, host: &mut dyn ConfigHost) -> Result<String, Error> {
+        let changes = plan.changes();
+        if self.validated.as_ref() == Some(&changes) {
+            return Ok(String::new());
+        }
+        let file = self.file()?;
+        let kind = LoadKind::Version(file.retained(&file.load_of(plan), false).into());
+        let warnings = host.check(changes.clone(), &kind)?;
+        self.validated = Some(changes);
+        Ok(warnings)
     }
 
     fn start_rehearsal(
         &mut self,
         task: String,
-        proposed: Option<Vec<u8>>,
+        proposed: Option<Digest>,
         host: &mut dyn ConfigHost,
-    ) -> Result<(), Failure> {
-        if let Some(text) = &proposed {
-            self.require_shared_config()?;
-            host.check(text.clone())?;
+    ) -> Result<(), Error> {
+        let proposed = proposed.map(|digest| self.plan(&digest, Participation::Sender)).transpose()?;
+        if let Some(plan) = &proposed {
+            self.validate(plan, host)?;
         }
 
-        let running = self.file.as_ref().and_then(ConfigFile::running_with_files);
-        let proposed = match proposed {
-            Some(text) => Some(Bundle::decode(&text)?.without_origins()),
-            None => None,
-        };
         let job = Job {
             files: self.sources.clone(),
             node: self.node.clone(),
             sources: self.running_sources.clone(),
-            running,
-            proposed,
+            running: self.file.as_ref().and_then(ConfigFile::running),
+            proposed: proposed.as_ref().map(Plan::loaded),
             task,
         };
         let process = job.start().map_err(|error| format!("Cannot start a rehearsal: {error}."))?;
@@ -272,29 +333,26 @@ impl ConfigWriter {
         Ok(())
     }
 
-    /// If the pushed `text` changes which VIPs fail over together, reports the cluster-wide lines of its `cluster`
+    /// If the version `digest` changes which VIPs fail over together, reports the cluster-wide lines of its `cluster`
     /// section, which a witness then needs.
     fn shared_lines_if_groups_change(
-        &self,
-        text: &[u8],
+        &mut self,
+        digest: &Digest,
         host: &mut dyn ConfigHost,
-    ) -> Result<Report, Failure> {
+    ) -> Result<Report, Error> {
         // Parsing reads the files that the text names, which only a valid push may do.
-        if self.validated_digest != Some(Digest::of(text)) {
-            self.require_shared_config()?;
-            host.check(text.to_vec())?;
-        }
+        let plan = self.plan(digest, Participation::Sender)?;
+        self.validate(&plan, host)?;
 
         let old_groups = self.running_section()?.map(|section| section.groups());
-        match find_section(&Bundle::decode(text)?.config) {
+        match find_section(&plan.changes().config) {
             Some(new) if old_groups != Some(new.groups()) => Ok(Report::Text(new.text().into_bytes())),
             _ => Ok(Report::Done(String::new())),
         }
     }
 
     fn running_section(&self) -> Result<Option<Section>, String> {
-        let running = self.file()?.running().ok_or("the running file is unknown")?;
-        Ok(find_section(&self.with_cluster_section(Bundle::decode(&running)?.config)))
+        Ok(find_section(&self.with_cluster_section(self.file()?.running_config()?.to_vec())))
     }
 
     /// If `config` has no `cluster` section, appends the copy of that section that this node has saved.
@@ -302,173 +360,162 @@ impl ConfigWriter {
         kept::attach(&self.tree.path, config, &HostWorld::new(&Options::default()))
     }
 
-    /// Returns this witness's encoded bundle, with `lines` in place of the cluster-wide lines of its `cluster` section.
-    /// `lines` is empty if the pushed file has no such section, and the bundle is then unchanged.
+    /// Returns this witness's configuration, with `lines` in place of the cluster-wide lines of its `cluster` section.
+    /// `lines` is empty if the pushed file has no such section, and the configuration is then unchanged.
     fn merge_lines(&self, lines: &[u8]) -> Result<Vec<u8>, String> {
-        let mut bundle = self.tree.read(self.tree.manifest())?;
-        if !lines.is_empty() {
-            bundle.config = self.with_cluster_section(bundle.config);
-            let section = find_section(&bundle.config).ok_or_else(|| {
-                format!(
-                    "{} has no 'cluster' section; move it there, or turn 'shared-config' off.",
-                    self.tree.path.display()
-                )
-            })?;
-            bundle.config = section.merge(&bundle.config, lines);
+        let config = self.tree.read([])?.config;
+        if lines.is_empty() {
+            return Ok(config);
         }
-        Ok(bundle.encode())
+        let config = self.with_cluster_section(config);
+        let section = find_section(&config).ok_or_else(|| {
+            format!(
+                "{} has no 'cluster' section; move it there, or turn 'shared-config' off.",
+                self.tree.path.display()
+            )
+        })?;
+        Ok(section.merge(&config, lines))
     }
 
-    /// Returns the files in the tree that the configuration has read, except the node's own and those that lb writes.
+    /// Returns the files that the configuration has read and that may leave this node, except those that lb writes.
     fn used_files(&self) -> Vec<String> {
         let written: BTreeSet<_> = restricted::written_files(&self.tree).into_iter().collect();
         let mut names = restricted::used_files(&self.tree);
-        names.retain(|name| !written.contains(name) && !self.protected.contains(&self.tree.path_of(name)));
+        if !self.is_restricted {
+            names.extend(restricted::outside_files(&self.tree));
+        }
+        names.retain(|name| {
+            let path = self.tree.path_of(name);
+            !written.contains(name) && !self.protected.contains(&path) && !restricted::is_state_file(&path)
+        });
         names
     }
 
-    /// Writes and loads version `version`, and restores the previous files if loading fails.
+    /// Writes and loads version `number`, and restores the previous files if loading fails. Returns the messages about
+    /// discarded edits.
     fn install(
         &mut self,
-        version: u64,
-        text: &[u8],
-        install_options: &InstallOptions,
+        number: u64,
+        digest: &Digest,
+        options: &InstallOptions,
         host: &mut dyn ConfigHost,
-    ) -> Result<Applied, Failure> {
-        let _push = operation::push(version).entered();
-        if self.is_restricted || self.is_in_cluster {
-            // A node that was down during the push has not validated it.
-            let validated_digest = self.validated_digest.take();
-            if validated_digest != Some(Digest::of(text)) {
-                host.check(text.to_vec())?;
+    ) -> Result<Vec<String>, Error> {
+        let _push = operation::push(number).entered();
+        let plan = self.plan(digest, options.participation)?;
+        // A node that was down during the push has not validated it.
+        self.validate(&plan, host)?;
+
+        let mut load = self.file()?.install(number, &plan, options)?;
+        if let Err(mut logs) = self.load(&load, host) {
+            if let Err(error) = self.file()?.restore(false) {
+                logs.problems += &format!("{error}\n");
             }
-        }
-
-        let written = self.file()?.install(version, text, install_options)?;
-        let mut applied = match self.load(written.stored, host) {
-            Ok(warnings) => Applied { warnings, notes: written.notes },
-            Err(mut failure) => {
-                if let Err(error) = self.file()?.restore() {
-                    failure.text += &format!("{error}\n");
-                }
-                return Err(failure);
-            }
-        };
-
-        // The new configuration is running, so a failure to record that on the disk is only a warning.
-        if let Err(error) = self.file()?.settle() {
-            applied.warnings += &format!("{error}\n");
-            applied.notes.push(error.to_string());
-        }
-        Ok(applied)
-    }
-
-    /// Undoes the last installation.
-    fn restore(&mut self, host: &mut dyn ConfigHost) -> Result<Applied, Failure> {
-        let status = match &self.status_before_rollback {
-            Some(status) => Some(status.clone()),
-            None => self.file()?.status().ok(),
-        };
-        let _push = status.as_ref().map(|status| operation::push(status.installed_version()).entered());
-
-        let mut written = Written::default();
-        // If an earlier attempt has restored the files but failed to load them, only the load is repeated.
-        if self.status_before_rollback.is_none() {
-            written = self.file()?.restore()?;
-            if self.is_in_cluster {
-                self.status_before_rollback = status;
-            }
-        }
-
-        let warnings = self.load(written.stored, host)?;
-        Ok(Applied { warnings, notes: written.notes })
-    }
-
-    /// Reloads the whole configuration or, with `only_files`, rereads just those data files. Returns the warnings and
-    /// errors that the reload has logged.
-    fn load(
-        &mut self,
-        only_files: Option<Vec<String>>,
-        host: &mut dyn ConfigHost,
-    ) -> Result<String, Failure> {
-        let is_used = |name: &String| restricted::is_used(&self.tree.path_of(name));
-        let ReloadOutcome { success, logs } = match &only_files {
-            None => host.reload(&LoadKind::Full),
-            Some(names) if !names.iter().any(is_used) => {
-                ReloadOutcome { success: true, logs: Transcript::default() }
-            }
-            Some(names) => {
-                let refresh =
-                    Refresh { files: self.file()?.loaded_except(names), sources: self.sources.clone() };
-                host.reload(&LoadKind::Refresh(refresh.into()))
-            }
-        };
-        if !success {
             return Err(logs.into());
         }
-
-        match only_files {
-            Some(names) => {
-                self.status_before_rollback = None;
-                if let Some(file) = &mut self.file {
-                    file.refreshed(names);
-                }
-            }
-            None => self.loaded(),
-        }
-        Ok(logs.problems)
+        // The new configuration is running, so a failure to record that on the disk is only a warning.
+        load.notes.extend(self.file()?.complete_installation().err());
+        Ok(load.notes)
     }
-}
 
-impl From<Transcript> for Failure {
-    fn from(Transcript { problems, cause, .. }: Transcript) -> Self {
-        Self { cause: cause.unwrap_or_else(|| problems.clone()), text: problems }
+    /// Undoes the last installation. Returns the messages about discarded edits.
+    fn restore(&mut self, host: &mut dyn ConfigHost) -> Result<Vec<String>, Error> {
+        // If an earlier attempt has restored the files but failed to load them, only the load is repeated.
+        let (status, load) = match self.pending_rollback.take() {
+            Some(pending) => pending,
+            None => (self.file()?.status()?, self.file()?.restore(true)?),
+        };
+        let _push = operation::push(status.installed).entered();
+        match self.load(&load, host) {
+            Ok(()) => Ok(load.notes),
+            Err(logs) => {
+                self.pending_rollback = self.is_in_cluster.then_some((status, load));
+                Err(logs.into())
+            }
+        }
+    }
+
+    /// Reloads the whole configuration, or rereads only the changed files.
+    fn load(&mut self, load: &Load, host: &mut dyn ConfigHost) -> Result<(), Transcript> {
+        let files = self.file.as_ref().map(|file| file.retained(load, !load.is_full)).unwrap_or_default();
+        let is_used = |name: &String| restricted::is_used(&self.tree.path_of(name));
+        let ReloadOutcome { success, logs } = if load.is_full {
+            host.reload(&LoadKind::Version(files.into()))
+        } else if load.changed.iter().any(is_used) {
+            host.reload(&LoadKind::Refresh(Refresh { files, sources: self.sources.clone() }.into()))
+        } else {
+            return Ok(());
+        };
+        if !success {
+            return Err(logs);
+        }
+
+        self.validated = None;
+        self.pending_rollback = None;
+        if load.is_full {
+            self.record_load(Some(load));
+        } else if let Some(file) = &mut self.file {
+            file.record_refresh(load);
+        }
+        Ok(())
+    }
+
+    /// Records the files on the disk as the running configuration, except those that `load` has taken from memory.
+    fn record_load(&mut self, load: Option<&Load>) {
+        self.validated = None;
+        self.pending_rollback = None;
+        let hides_edits = load.is_some_and(Load::hides_edits);
+        self.startup_check =
+            if hides_edits { StartupCheck::default() } else { StartupCheck::loaded(&self.sources) };
+
+        // A pipe cannot be read again.
+        self.running_sources = Vec::new();
+        if self.sources.iter().all(|path| path.is_file() || path.is_dir()) {
+            let retained = self.file.as_ref().zip(load).map(|(file, load)| file.retained(load, false));
+            let world = HostWorld::new(&Options::default())
+                .with_kind(&LoadKind::Version(retained.unwrap_or_default().into()));
+            let paths: Vec<_> = self.sources.iter().map(raw::os_text).collect();
+            let sources = haproxy_cfg_parser::load(&paths, &world).unwrap_or_default();
+            self.running_sources =
+                sources.into_iter().map(|source| (source.name.to_string(), source.bytes)).collect();
+        }
+
+        let paths =
+            self.running_sources.iter().filter_map(|(name, _)| std::path::absolute(raw::path(name)).ok());
+        let further = paths.filter(|path| *path != self.tree.path);
+        let usage = Usage {
+            sources: further
+                .map(|path| self.tree.name_of(&path).unwrap_or_else(|| path.to_string_lossy().into()))
+                .collect(),
+            files: self.used_files(),
+            lists: restricted::pattern_files(&self.tree),
+            tls_files: restricted::tls_files(&self.tree),
+        };
+        if let Some(file) = &mut self.file {
+            file.record_load(usage, load);
+        }
     }
 }
 
 impl PushHandler for ConfigWriter {
     fn serve(&mut self, host: &mut dyn ConfigHost) -> bool {
         let Ok(order) = writer::receive(&self.socket) else { return false };
-        let pushed = masking::pushed_config(&order);
-        let mut report = self.perform(order, host).unwrap_or_else(Report::FailedWith);
-        if let Some(pushed) = pushed {
+        let mut report = match self.perform(order, host) {
+            Ok(report) => report,
+            Err(Error::Missing(digests)) => Report::Missing(digests),
+            Err(Error::Failed(failure)) => Report::Failed(failure),
+        };
+        let pushed = std::mem::take(&mut self.pushed_sources);
+        if !pushed.is_empty() {
             masking::mask(&mut report, pushed, &self.running_sources);
+        }
+        if let Some(file) = &self.file {
+            file.archive().release();
         }
         writer::answer(&self.socket, &report).is_ok()
     }
 
-    /// Records the files on the disk as the running configuration, after a successful start or reload.
     fn loaded(&mut self) {
-        self.validated_digest = None;
-        self.status_before_rollback = None;
-        self.startup_check = StartupCheck::loaded(&self.sources);
-
-        // A pipe cannot be read again.
-        self.running_sources = Vec::new();
-        if self.sources.iter().all(|path| path.is_file() || path.is_dir()) {
-            let paths: Vec<_> = self.sources.iter().map(raw::os_text).collect();
-            let sources = haproxy_cfg_parser::load(&paths, &haproxy_cfg_parser::SystemWorld::default())
-                .unwrap_or_default();
-            self.running_sources =
-                sources.into_iter().map(|source| (source.name.to_string(), source.bytes)).collect();
-        }
-
-        let mut names = self.used_files();
-        for (name, _) in &self.running_sources {
-            if let Ok(path) = std::path::absolute(raw::path(name))
-                && path != self.tree.path
-            {
-                names.push(path.to_string_lossy().into_owned());
-            }
-        }
-        if let Some(file) = &mut self.file {
-            file.loaded();
-            file.loaded_files(
-                names,
-                restricted::pattern_files(&self.tree),
-                restricted::tls_files(&self.tree),
-            );
-        }
+        self.record_load(None);
     }
 }
 
@@ -494,8 +541,8 @@ mod tests {
     struct StubHost(std::path::PathBuf);
 
     impl ConfigHost for StubHost {
-        fn check(&mut self, text: Vec<u8>) -> Result<String, Transcript> {
-            if text == b"bad" { Err("no".to_owned().into()) } else { Ok(String::new()) }
+        fn check(&mut self, changes: Bundle, _: &LoadKind) -> Result<String, Transcript> {
+            if changes.config == b"bad" { Err("no".to_owned().into()) } else { Ok(String::new()) }
         }
 
         fn check_installed(&mut self) -> FilesVerdict {
@@ -508,69 +555,89 @@ mod tests {
         }
     }
 
+    /// The writer of a cluster node whose configuration file has `text`.
+    struct Node {
+        writer: ConfigWriter,
+        path: std::path::PathBuf,
+        _home: tempfile::TempDir,
+    }
+
+    impl Node {
+        fn new(text: &str) -> Self {
+            let home = tempfile::tempdir().unwrap();
+            let path = home.path().join("haproxy.cfg");
+            fs::write(&path, text).unwrap();
+            let section = format!(
+                "cluster a
+                    node x 127.0.0.1:1
+                    data-dir {}/data
+                    shared-config on\n",
+                home.path().display()
+            );
+            let (config, _) = parse(&[Source::new("a.cfg", section)], &SystemWorld::default());
+            let options = Options { files: vec![path.clone()], ..Options::default() };
+            let (_, writer) = ConfigWriter::create(&options, &config).unwrap().unwrap();
+            Self { writer, path, _home: home }
+        }
+
+        fn perform(&mut self, order: Order) -> Result<Report, String> {
+            self.writer.perform(order, &mut StubHost(self.path.clone())).map_err(|error| match error {
+                Error::Failed(failure) => failure.text,
+                Error::Missing(digests) => format!("{digests:?}"),
+            })
+        }
+
+        fn install(&mut self, number: u64, text: &str) -> Result<Report, String> {
+            let digest = self.writer.file().unwrap().compose_config(text.into()).unwrap();
+            self.perform(Order::Install(number, digest, InstallOptions::default()))
+        }
+
+        /// Returns the installed version and the file's content.
+        fn state(&mut self) -> (u64, String) {
+            let Ok(Report::Status(status)) = self.perform(Order::Look) else { panic!("expected a status") };
+            (status.installed, fs::read_to_string(&self.path).unwrap())
+        }
+    }
+
     #[test]
     fn failed_reload_restores_the_previous_file() {
-        let home = tempfile::tempdir().unwrap();
-        let path = home.path().join("haproxy.cfg");
-        fs::write(&path, "first").unwrap();
-        let text = format!(
-            "cluster a
-                node x 127.0.0.1:1
-                data-dir {}
-                secret-file f
-                shared-config on\n",
-            home.path().display()
-        );
-        let (config, _) = parse(&[Source::new("a.cfg", text)], &SystemWorld::default());
-        let options = Options { files: vec![path.clone()], ..Options::default() };
-        let (client, mut writer) = ConfigWriter::create(&options, &config).unwrap().unwrap();
-        let orders = [
-            Order::Check(b"bad".to_vec()),
-            Order::Install(1, b"unloadable".to_vec()),
-            Order::Install(2, b"second".to_vec()),
-            Order::Restore,
-        ];
-        let node = std::thread::spawn(move || {
-            orders.map(|order| match client.request(&order) {
-                Ok(Report::Done(warnings)) => Ok(warnings),
-                Err(error) => Err(error),
-                other => panic!("{other:?}"),
-            })
-        });
-        let mut texts = Vec::new();
-        while writer.serve(&mut StubHost(path.clone())) {
-            texts.push(fs::read_to_string(&path).unwrap());
-        }
-        assert_eq!(texts, ["first", "first", "second", "first"]);
-        let alert = || "[ALERT] b\n".to_owned();
-        assert_eq!(node.join().unwrap(), [Err("no".into()), Err(alert()), Ok(alert()), Ok(alert())]);
-        let alone = Config::default();
-        let (_, mut read_only) = ConfigWriter::create(&options, &alone).unwrap().unwrap();
-        assert!(read_only.perform(Order::Install(3, b"third".to_vec()), &mut StubHost(path)).is_err());
+        let mut node = Node::new("first");
+        assert_eq!(node.install(1, "bad").unwrap_err(), "no");
+        assert_eq!(node.install(1, "unloadable").unwrap_err(), "[ALERT] b\n");
+        assert_eq!(node.state(), (0, "first".to_owned()));
+        node.install(2, "second").unwrap();
+        assert_eq!(node.state(), (2, "second".to_owned()));
+        node.perform(Order::Restore).unwrap();
+        assert_eq!(node.state(), (0, "first".to_owned()));
+    }
+
+    #[test]
+    fn an_edit_is_not_overwritten_without_force() {
+        let mut node = Node::new("first");
+        fs::write(&node.path, "edited").unwrap();
+        assert!(node.install(1, "second").unwrap_err().starts_with("haproxy.cfg was edited locally"));
+        assert_eq!(node.state(), (0, "edited".to_owned()));
+    }
+
+    #[test]
+    fn an_installation_that_a_crash_has_interrupted_does_not_count() {
+        let mut node = Node::new("first");
+        let file = node.writer.file().unwrap();
+        let plan = file.plan(&file.compose_config(b"second".into()).unwrap(), Participation::Peer).unwrap();
+        file.install(1, &plan, &InstallOptions::default()).unwrap();
+        fs::write(&node.path, "first").unwrap();
+        file.complete_installation().unwrap();
+        assert_eq!(node.state(), (0, "first".to_owned()));
     }
 
     #[test]
     fn rollback_counts_only_once_the_restored_file_is_loaded() {
-        let home = tempfile::tempdir().unwrap();
-        let path = home.path().join("haproxy.cfg");
-        fs::write(&path, "unloadable").unwrap();
-        let text = format!(
-            "cluster a
-                node x 127.0.0.1:1
-                data-dir {}
-                shared-config on\n",
-            home.path().display()
-        );
-        let (config, _) = parse(&[Source::new("a.cfg", text)], &SystemWorld::default());
-        let options = Options { files: vec![path.clone()], ..Options::default() };
-        let (_, mut writer) = ConfigWriter::create(&options, &config).unwrap().unwrap();
-        let mut perform = |order| writer.perform(order, &mut StubHost(path.clone()));
-        assert!(perform(Order::Install(1, b"bad".to_vec())).is_err(), "an install is validated");
-        perform(Order::Install(1, b"second".to_vec())).unwrap();
-        assert!(perform(Order::Restore).is_err());
-        assert!(matches!(perform(Order::Look), Ok(Report::Standing(standing)) if standing.version().0 == 1));
-        fs::write(&path, "repaired").unwrap();
-        perform(Order::Restore).unwrap();
-        assert!(matches!(perform(Order::Look), Ok(Report::Standing(standing)) if standing.version().0 == 0));
+        let mut node = Node::new("unloadable");
+        node.install(1, "second").unwrap();
+        assert!(node.perform(Order::Restore).is_err());
+        assert_eq!(node.state().0, 1);
+        fs::write(&node.path, "repaired").unwrap();
+        node.perform(Order::Restore).unwrap();
+        assert_eq!(node.state().0, 0);
     }
 }

@@ -94,8 +94,11 @@ impl Job {
         let options = Options { files: self.files.clone(), ..Options::default() };
         let real = HostWorld::new(&options);
         let tree = Tree::new(self.files.first().ok_or("There is no configuration file.")?);
+        let no_files = Default::default();
+        let files = bundle.map_or(&no_files, |bundle| &bundle.files);
+        let overlay = Overlay { real: &real, tree: &tree, files, policy: None, refused: Default::default() };
         let mut sources = match saved {
-            [] => load::sources(&options, &real).map_err(|failure| failure.to_string())?,
+            [] => load::sources(&options, &overlay).map_err(|failure| failure.to_string())?,
             _ => saved.iter().map(|(name, text)| Source::new(name.as_str(), text.clone())).collect(),
         };
 
@@ -103,13 +106,6 @@ impl Job {
             return Subject::load(&sources, &real, |_| self.node.clone());
         };
         first.bytes.clone_from(&bundle.config);
-        let overlay = Overlay {
-            real: &real,
-            tree: &tree,
-            files: &bundle.files,
-            policy: None,
-            refused: Default::default(),
-        };
         Subject::load(&sources, &overlay, |_| self.node.clone())
     }
 }
@@ -157,7 +153,6 @@ fn perform() -> Fallible<()> {
     io::stdin().read_to_end(&mut input)?;
     let job: Job = decode(&input)?;
     let mut running = job.load(&job.sources, job.running.as_ref())?;
-    // A push replaces only the first `-f` file and rereads the others, so take those from the disk here too.
     let mut proposed = job.proposed.as_ref().map(|bundle| job.load(&[], Some(bundle))).transpose()?;
 
     if Uid::effective().is_root() {

@@ -16,7 +16,7 @@ use crate::sys::signals::{Signals, take_blocked_stop_signal, wait};
 use haproxy_cfg_parser::Severity;
 use lb_engine::listen::SocketFiles;
 use lb_proxy::base::operation;
-use lb_proxy::change::deploy::FilesVerdict;
+use lb_proxy::change::deploy::{Bundle, FilesVerdict};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::io;
@@ -173,8 +173,8 @@ impl WorkerMonitor<'_> {
 }
 
 impl ConfigHost for WorkerMonitor<'_> {
-    fn check(&mut self, text: Vec<u8>) -> Result<String, Transcript> {
-        self.supervisor.reloader.check(text, None)
+    fn check(&mut self, changes: Bundle, kind: &LoadKind) -> Result<String, Transcript> {
+        self.supervisor.reloader.check(changes, kind, None)
     }
 
     fn check_installed(&mut self) -> FilesVerdict {

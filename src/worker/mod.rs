@@ -34,7 +34,7 @@ use lb_cluster::Cluster;
 use lb_engine::engine::Engine;
 use lb_proxy::base::lease::ListenLease;
 use lb_proxy::base::operation;
-use lb_proxy::change::deploy::FilesVerdict;
+use lb_proxy::change::deploy::{Bundle, FilesVerdict};
 use lb_proxy::transfer;
 use lb_wire::process::live;
 use nix::sys::signal::Signal;
@@ -500,8 +500,8 @@ impl InProcessHost<'_> {
 }
 
 impl ConfigHost for InProcessHost<'_> {
-    fn check(&mut self, text: Vec<u8>) -> Result<String, Transcript> {
-        self.reloader.shared.check(text, Some(&self.engine.plan()))
+    fn check(&mut self, changes: Bundle, kind: &LoadKind) -> Result<String, Transcript> {
+        self.reloader.shared.check(changes, kind, Some(&self.engine.plan()))
     }
 
     fn check_installed(&mut self) -> FilesVerdict {

@@ -74,7 +74,8 @@ fn run(node: &str) -> String {
 /// Pushes the working configuration through any node. This changes nothing if the nodes already run it.
 fn repair() -> &'static str {
     for node in tier::NODES.iter().cycle().take(MAX_REPAIR_ATTEMPTS) {
-        let result = push(node, WORKING_FILE, &["--watch", "1", "--min-up", "0"]);
+        // A push whose connection was lost has left no record, so lb would take this file for a stale copy.
+        let result = push(node, WORKING_FILE, &["--force", "--watch", "1", "--min-up", "0"]);
         if result.is_ok_and(|output| output.status.success()) {
             return "The nodes run the working configuration again.";
         }

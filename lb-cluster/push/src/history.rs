@@ -5,13 +5,13 @@
 
 use super::register::Version;
 use crate::messages::config::Digest;
-use lb_proxy::change::deploy::{DeployError, Revision, RevisionState};
+use lb_proxy::change::deploy::{ChangeKind, DeployError, Revision, RevisionState};
 use serde::{Deserialize, Serialize};
 
-pub(super) const MAX_ACCEPTED: usize = 20;
-pub(super) const MAX_ROLLED_BACK: usize = 10;
+const MAX_ACCEPTED: usize = 20;
+const MAX_ROLLED_BACK: usize = 10;
 /// Versions that only store files have their own limit, so that they cannot displace the others.
-pub(super) const MAX_STORED: usize = 5;
+const MAX_STORED: usize = 5;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Entry {
@@ -24,18 +24,22 @@ pub(super) struct Entry {
     /// The version that this one has replaced. It is repeated here because its own entry may be trimmed from the
     /// history. `None` for the first version, and if lb 0.5 or older has rewritten the history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) before: Option<Predecessor>,
+    before: Option<Predecessor>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Predecessor {
+struct Predecessor {
     number: u64,
-    pub(super) digest: Digest,
+    digest: Digest,
     length: usize,
 }
 
 impl Entry {
-    fn is_accepted(&self) -> bool {
+    pub(super) fn is_store(&self) -> bool {
+        self.is_storage
+    }
+
+    pub(super) fn is_accepted(&self) -> bool {
         matches!(self.revision.state, RevisionState::Current | RevisionState::Replaced)
     }
 
@@ -80,18 +84,13 @@ impl History {
             summary: version.summary.clone(),
         };
         let digest = version.digest.clone();
-        let is_storage = version.storage.is_some();
+        let is_storage = version.is_store();
         let before = self.accepted_before(version.number).map(|entry| Predecessor {
             number: entry.revision.version,
             digest: entry.digest.clone(),
             length: entry.length,
         });
         self.0.insert(index, Entry { revision, digest, length: version.length, is_storage, before });
-    }
-
-    /// Returns whether an accepted version after `number` has done more than store files.
-    pub(super) fn has_push_after(&self, number: u64) -> bool {
-        self.0.iter().any(|entry| entry.revision.version > number && entry.is_accepted_push())
     }
 
     pub(super) fn remove(&mut self, number: u64) {
@@ -141,65 +140,58 @@ impl History {
         self.0.iter().rfind(|entry| entry.revision.version < number && entry.is_accepted())
     }
 
-    /// Returns the number of the last listed version that was accepted before `number`, or 0.
+    /// Returns the number of the version that was accepted before `number`, or 0.
     pub(super) fn number_before(&self, number: u64) -> u64 {
-        self.accepted_before(number).map_or(0, |entry| entry.revision.version)
+        let recorded =
+            self.find(number).ok().and_then(|entry| entry.before.as_ref()).map(|before| before.number);
+        recorded.or_else(|| Some(self.accepted_before(number)?.revision.version)).unwrap_or(0)
     }
 
-    /// Returns an entry with the number, digest and length of the version that `entry` has replaced. If that version
-    /// was not recorded, returns the last accepted entry before `entry`.
-    pub(super) fn predecessor(&self, entry: &Entry) -> Option<Entry> {
-        let mut closest = self.accepted_before(entry.revision.version)?.clone();
-        if let Some(before) = &entry.before {
-            closest.revision.version = before.number;
-            closest.digest.clone_from(&before.digest);
-            closest.length = before.length;
-        }
-        Some(closest)
+    /// Returns the digest of the last listed version that was accepted before `entry`.
+    pub(super) fn digest_before(&self, entry: &Entry) -> Option<Digest> {
+        Some(self.accepted_before(entry.revision.version)?.digest.clone())
     }
 
-    /// Returns the number of the current version, if it has only stored files.
-    pub(super) fn last_store(&self) -> Option<u64> {
-        let current = self.accepted_before(u64::MAX)?;
-        current.is_storage.then_some(current.revision.version)
+    pub(super) fn digests(&self) -> Vec<Digest> {
+        self.0.iter().map(|entry| entry.digest.clone()).collect()
     }
 
-    /// Returns the accepted versions, newest first, without those that only stored files.
-    pub(super) fn pushes(&self) -> Vec<&Entry> {
-        self.0.iter().rev().filter(|entry| entry.is_accepted_push()).collect()
+    pub(super) fn current(&self) -> Option<&Entry> {
+        self.accepted_before(u64::MAX)
     }
 
-    /// Returns the numbers of the versions after `entry`, newest first, provided that `entry` was accepted and that all
-    /// of those versions are stores. Otherwise returns an empty list.
-    pub(super) fn only_stores_after(&self, entry: &Entry) -> Vec<u64> {
-        let later = self.0.iter().rev().take_while(|later| later.revision.version > entry.revision.version);
-        if !entry.is_accepted() || later.clone().any(|later| !later.is_storage) {
-            return Vec::new();
-        }
-        later.map(|later| later.revision.version).collect()
+    pub(super) fn has_accepted(&self, version: &Version) -> bool {
+        self.find(version.number).is_ok_and(|entry| entry.is_accepted() && entry.digest == version.digest)
     }
 
-    /// Returns the accepted pushes after `entry`, newest first, without those that only stored files.
-    pub(super) fn pushes_after(&self, entry: &Entry) -> Vec<&Entry> {
-        let later = self.0.iter().rev().take_while(|later| later.revision.version > entry.revision.version);
-        later.filter(|later| later.is_accepted_push()).collect()
+    pub(super) fn has_rolled_back(&self, number: u64) -> bool {
+        self.find(number).is_ok_and(|entry| entry.revision.state == RevisionState::RolledBack)
     }
 
-    /// Returns the entry of `version`. For `None`, returns the default target of a rollback: the newest replaced push
-    /// whose content differs from that of the last accepted push.
-    pub(super) fn find(&self, version: Option<u64>) -> Result<&Entry, DeployError> {
-        let current = self.0.iter().rfind(|entry| entry.is_accepted_push());
-        let found = self.0.iter().rfind(|entry| match version {
-            Some(number) => entry.revision.version == number,
-            None => {
-                entry.revision.state == RevisionState::Replaced
-                    && !entry.is_storage
-                    && current.is_none_or(|current| current.digest != entry.digest)
-            }
-        });
+    pub(super) fn last_push_up_to(&self, number: u64) -> Option<&Entry> {
+        self.0.iter().rfind(|entry| entry.revision.version <= number && entry.is_accepted_push())
+    }
+
+    /// Iterates over the accepted pushes after version `number`, oldest first.
+    pub(super) fn pushes_after(&self, number: u64) -> impl Iterator<Item = &Entry> {
+        self.0.iter().filter(move |entry| entry.revision.version > number && entry.is_accepted_push())
+    }
+
+    /// Returns the last accepted version that lists the file `name` as changed, and that is of `kind` if that is given.
+    pub(super) fn last_change_of(&self, name: &String, kind: Option<ChangeKind>) -> Option<&Revision> {
+        let revisions = self.0.iter().rev().filter(|entry| entry.is_accepted()).map(|entry| &entry.revision);
+        revisions.into_iter().find(|revision| {
+            let summary = revision.summary.as_ref();
+            summary.is_some_and(|summary| {
+                summary.files.contains(name) && kind.is_none_or(|kind| kind == summary.kind)
+            })
+        })
+    }
+
+    pub(super) fn find(&self, number: u64) -> Result<&Entry, DeployError> {
+        let found = self.0.iter().find(|entry| entry.revision.version == number);
         found.ok_or_else(|| {
-            let what = version.map_or("earlier version".to_owned(), |number| format!("version {number}"));
-            DeployError::Rejected(format!("The history has no {what}; see 'lb cluster history'."))
+            DeployError::Rejected(format!("The history has no version {number}; see 'lb cluster history'."))
         })
     }
 }

@@ -16,9 +16,10 @@
 //! # Code map
 //!
 //! - `register` records the digest of the current version in the Raft log, and `history` lists the recent versions.
-//! - `merge` decides the content of every file, without I/O.
-//! - [`disk`] writes the files and triggers the reload, in the privileged process.
-//! - `deploy` builds, distributes and loads a version.
+//! - `merge` merges files, and `change` expresses pushes, stores and rollbacks with it. Neither performs I/O.
+//! - `document` describes a version by the digests of its files.
+//! - [`disk`] builds and writes versions, in the privileged process.
+//! - `deploy` distributes and loads a version.
 //! - `trial` decides, on the leader, whether to keep the version or roll it back. Without a quorum, each
 //!   node can still roll back its own file.
 //! - `freshness` detects files that are older than a peer's, also without pushes.
@@ -33,50 +34,53 @@
 //! Whoever controls the configuration can gain the rights of the privileged process. Each node must
 //! therefore opt in with `shared-config`, and that process enforces `restricted`.
 //!
-//! The nodes exchange and hash an encoded `Bundle`: the configuration with all files that were ever pushed.
-//!
 //! # Invariants
 //!
-//! - **A push or rollback writes only what `merge` has planned**, and nothing infers who wrote a line. A version has
-//!   the merged contents, so a node needs none of the versions that it has missed.
+//! - **Every file is written by one function, `merge::merge`**, and nothing infers who wrote a line. A version has the
+//!   merged contents, so a node needs none of the versions that it has missed.
+//! - **A node that has installed a version has all contents that its document names.**
 //! - **Runtime edits of a list are the difference between its live and loaded entries.** A version rebases them. Before
 //!   a version writes a list, the node stores what a restart needs in order to finish the load.
-//! - **Dates decide only for a server's certificate and for CRLs.** The configuration, and not the content, determines
-//!   whether a certificate is a server's. Any other file that both sides have changed is merged by key, or is a conflict.
+//! - **A date can refuse a change, but never selects a file.**
 //! - **Private keys from runtime API commands never reach a disk.** On a single node, `tls_edits` keeps them in memory.
 
+mod change;
 pub mod commands;
 mod deploy;
 pub mod disk;
+mod document;
 mod freshness;
 mod history;
 mod merge;
 mod names;
 mod register;
+mod scope;
 mod standalone;
 mod trial;
 
 pub use crate::messages::config::Digest;
+pub use deploy::config_store::Store;
 pub use deploy::lists::{ChangedKeys, LoadNotice, VersionLoad, assign, keys_of};
 pub(crate) use deploy::push::{INTERRUPTED, PushRequest};
-pub use deploy::push::{TRIAL_EXTRA_TIME, WATCH};
-pub use deploy::step::{FileStatus, InstallRecord};
+pub use deploy::push::{STORE_WATCH, TRIAL_EXTRA_TIME, WATCH};
+pub use deploy::step::FileStatus;
 pub use disk::tls_paths::tls_paths;
+pub use merge::list::{ListKind, Lists};
 pub use merge::tls_commands::TlsCommandState;
 pub use merge::tls_files::{TlsFile, TlsFiles};
-pub use merge::version::mark_in_place;
 pub use register::Register;
+pub use scope::Scope;
 pub use standalone::Standalone;
 
 use crate::events::Events;
 use crate::messages::config::{CHUNK_SIZE, ConfigRequest, ConfigResponse, TrialFailure, TrialStatus};
 use crate::raft::{Node, Replica, View};
 use crate::runtime::now;
-use deploy::staging::{Candidate, InstallResults, StagingArea, Text};
+use deploy::staging::{Candidate, InstallResults, StagingArea};
 use deploy::{follow, push};
 use disk::writer::{ConfigWriter, Failure, Order, Report};
 use lb_consensus::{events, messages, raft, runtime, state, transport};
-use lb_proxy::change::deploy::{DeployError, Selection};
+use lb_proxy::change::deploy::DeployError;
 use lb_proxy::change::{ActivePlan, Authority};
 use lb_proxy::compile::Plan;
 use parking_lot::{Mutex, MutexGuard};
@@ -94,6 +98,8 @@ use trial::traffic;
 const MIN_UP: u8 = 50;
 /// Maximum size of a pushed configuration, in bytes.
 pub const MAX_TEXT: usize = (4 << 20) - (64 << 10);
+/// The name of the first `-f` file in a [`Scope`].
+pub const CONFIG: &str = merge::CONFIG;
 /// Maximum number of push requests queued on this node.
 const PUSH_QUEUE_CAPACITY: usize = 4;
 
@@ -370,39 +376,14 @@ impl Files {
         response.await.unwrap_or_else(|_| Err("this node is stopping".to_owned().into()))
     }
 
-    /// Returns the configuration with the given digest from the cache, the archive or the local file.
-    async fn text(&self, digest: &Digest) -> Option<Text> {
-        if let Some(cached) = self.staging().text(digest) {
-            return Some(cached);
-        }
-
-        let text = match self.request_text(Order::Archived(digest.clone())).await {
-            Ok(text) => text,
-            Err(_) => self.request_text(Order::Read).await.ok()?,
-        };
-        let actual_digest = Digest::of(&text);
-        let text = Arc::new(text);
-        self.staging().cache(actual_digest.clone(), Arc::clone(&text));
-        (actual_digest == *digest).then_some(text)
-    }
-
     /// Handles a request that belongs to a configuration push, sent by the node named `from`.
     pub async fn handle_request(&self, from: &str, request: ConfigRequest) -> ConfigResponse {
         match request {
             ConfigRequest::Compare(message) => self.compare(from, &message),
             _ if !self.follows_pushes() => ConfigResponse::Closed,
             ConfigRequest::SharedLines(number) => self.shared_lines(number).await,
-            ConfigRequest::Digests(offset) => {
-                let stored = self.fetch(Selection::Digests).await.ok();
-                push::chunk_response(
-                    stored.and_then(|stored| postcard::to_allocvec(&stored.bundle.files).ok()),
-                    offset,
-                )
-            }
-            ConfigRequest::LocalEdits(offset) => {
-                let edits = self.local_edits().await.ok();
-                push::chunk_response(edits.and_then(|edits| postcard::to_allocvec(&edits).ok()), offset)
-            }
+            ConfigRequest::Digests(_) => ConfigResponse::Piece(None),
+            ConfigRequest::LocalEdits(offset) => self.edits_chunk(offset).await,
             ConfigRequest::ListHistory(offset) => push::chunk_response(self.encode_list_history(), offset),
             ConfigRequest::RestoreNotes(offset) => {
                 let restored = self.staging().restored.clone();
@@ -410,8 +391,8 @@ impl Files {
             }
             ConfigRequest::CheckLines(lines) => self.check_lines(lines).await,
             ConfigRequest::Check { .. } if self.register().trial.is_some() => ConfigResponse::Busy,
-            ConfigRequest::Check { push, digest, length } => {
-                let candidate = Candidate { push, from: from.to_owned(), digest, length };
+            ConfigRequest::Check { push, digest, .. } => {
+                let candidate = Candidate { push, from: from.to_owned(), digest };
                 let response = self.staging().submit(candidate, now());
                 self.0.wake.notify_one();
                 response
@@ -422,7 +403,7 @@ impl Files {
                 }
                 ConfigResponse::Noted
             }
-            ConfigRequest::Piece(digest, offset) => ConfigResponse::Piece(self.chunk(&digest, offset).await),
+            ConfigRequest::Piece(digest, offset) => self.chunk(&digest, offset).await,
             ConfigRequest::State => ConfigResponse::State(self.trial_status()),
             // The sender queries whether this node has completed the rollback: `Noted` is yes, and `Busy` is not yet.
             ConfigRequest::RolledBack(number) => {
@@ -440,13 +421,6 @@ impl Files {
             }
             ConfigRequest::Observations(number) => ConfigResponse::Piece(self.observations(number).encode()),
         }
-    }
-
-    /// Returns the chunk at `offset` of the configuration with `digest`.
-    async fn chunk(&self, digest: &Digest, offset: usize) -> Option<Vec<u8>> {
-        let text = self.text(digest).await?;
-        let rest = text.get(offset..)?;
-        Some(rest[..rest.len().min(CHUNK_SIZE)].to_vec())
     }
 
     fn trial_status(&self) -> TrialStatus {

@@ -15,7 +15,6 @@
 //! | `undone` | Rolled back. |
 //! | `turn` | The revision of this record, which is distinct from a configuration's version number. |
 //! | `asked` | The node that initiated the push. |
-//! | `config_of` | The number of the last push before a store. |
 //! | `watch` | The duration of the trial. |
 //! | `decision` | The Raft log entry that carries this record. |
 
@@ -40,24 +39,23 @@ const MAX_LISTED_FILES_LENGTH: usize = 240;
 pub struct Version {
     /// Version number, starting at 1. Numbers of rolled-back versions are not reused.
     pub number: u64,
-    /// Digest of the content.
+    /// Digest of the version's document.
     pub(crate) digest: Digest,
-    /// Length of the content in bytes.
+    /// Length of that document in bytes.
     pub(crate) length: usize,
     /// Time of the push, in milliseconds since the Unix epoch.
     pub at: u64,
     /// Name of the node that initiated the push.
     pub asked: String,
-    /// Whether this configuration version overwrites a node's configuration file even if that was edited
-    /// manually.
+    /// Whether the version wins its conflicts with the edits on the nodes that have validated it.
     pub(crate) force: bool,
     // Records that were stored by 0.4 or older lack the remaining fields.
     /// Set for a store, and `None` for a push.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) storage: Option<Storage>,
-    /// For a rollback, the versions that it undoes, newest first. Otherwise empty.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) reverts: Vec<u64>,
+    /// For a store that only records the edits that were in force on all nodes, the version that those had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) edits_of: Option<u64>,
     /// The Raft log index at the start of the trial. The version does not override runtime API edits of ACLs and maps
     /// with a higher index. `None` if lb 0.5 or older has rewritten the record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -67,47 +65,23 @@ pub struct Version {
     pub(crate) summary: Option<ChangeSummary>,
 }
 
-/// Details of a version that only stores files (`lb cluster store`).
+/// Marks a store. lb 0.7 and older have stored its details here.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Storage {
-    /// The names of the stored files.
-    pub(crate) names: Vec<String>,
-    /// The number of the last push before this store. A node that has missed that push must also install the
-    /// configuration, and not only the stored files.
-    config_of: u64,
-    /// Whether the other nodes merge the stored ACL and map files with their local edits, instead of overwriting them.
-    /// Always false in a store that lb 0.5 has initiated.
-    #[serde(default)]
-    pub(crate) merges: bool,
-}
+pub(crate) struct Storage {}
 
 impl Version {
-    /// Describes `change`, which follows the `accepted` version. The number and the content are left to the caller.
-    pub(crate) fn for_change(change: &Deployment, accepted: Option<&Self>) -> Self {
-        let config_of = match accepted {
-            Some(Self { storage: Some(storage), .. }) => storage.config_of,
-            Some(push) => push.number,
-            None => 0,
-        };
-        let storage = change.config.is_none().then(|| Storage {
-            names: change.files.keys().cloned().collect(),
-            config_of,
-            merges: !change.force,
-        });
-        let reverts = change.reverts.clone();
-        Self { at: crate::runtime::wall_millis(), force: change.force, storage, reverts, ..Self::default() }
+    /// Describes a version that the node `me` is about to commit. Its content is left to the caller.
+    pub(crate) fn new(number: u64, me: &str, is_store: bool) -> Self {
+        let storage = is_store.then_some(Storage {});
+        Self { number, at: crate::runtime::wall_millis(), asked: me.to_owned(), storage, ..Self::default() }
     }
 
-    /// Records the `message` of `change`, and the names of the files that it changes, as far as they fit.
-    pub(crate) fn summarise(&mut self, change: &Deployment, changed_files: &[String]) {
-        let kind = if change.restores.is_some() {
-            ChangeKind::Rollback
-        } else if self.storage.is_some() {
-            ChangeKind::Store
-        } else {
-            ChangeKind::Push
-        };
+    pub(crate) fn is_store(&self) -> bool {
+        self.storage.is_some()
+    }
 
+    /// Records the operator's `message`, and the names of the changed files as far as they fit.
+    pub(crate) fn summarise(&mut self, kind: ChangeKind, message: &str, changed_files: &[String]) {
         let mut files = Vec::new();
         let mut length = 0;
         for name in changed_files {
@@ -119,14 +93,8 @@ impl Version {
             files.push(name.clone());
         }
         let unlisted_files = changed_files.len() - files.len();
-        let message = truncate(&change.message.replace(char::is_control, " "), MAX_MESSAGE_LENGTH).to_owned();
+        let message = truncate(&message.replace(char::is_control, " "), MAX_MESSAGE_LENGTH).to_owned();
         self.summary = Some(ChangeSummary { kind, files, unlisted_files, message });
-    }
-
-    /// Returns whether a local edit is no reason to reject this version. A store overwrites only the files that it
-    /// names.
-    pub(crate) fn ignores_local_edits(&self) -> bool {
-        self.force || self.storage.is_some()
     }
 
     /// Returns whether both describe the same push.
@@ -135,11 +103,6 @@ impl Version {
             && self.digest == other.digest
             && self.at == other.at
             && self.asked == other.asked
-    }
-
-    /// Returns whether a node with version `installed` leaves its configuration file alone.
-    pub(crate) fn keeps_config(&self, installed: u64) -> bool {
-        self.storage.as_ref().is_some_and(|storage| installed >= storage.config_of)
     }
 }
 
@@ -167,12 +130,16 @@ pub struct Trial {
     /// Whether the level is `lockout`. `rollback_on` then has `failures`, as in the stored records of 0.7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     rolls_back_lockout: bool,
+    /// Whether only a lockout of several clients fails the trial. That is the default for a store, which may be a ban.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_lenient: bool,
 }
 
 impl Trial {
-    pub(super) fn new(version: Version, change: &Deployment) -> Self {
-        let Deployment { min_up, watch, rollback_on, restores, .. } = *change;
-        let rolls_back_lockout = rollback_on == Some(RollbackOn::Lockout);
+    pub(super) fn new(version: Version, change: &Deployment, restores: Option<u64>) -> Self {
+        let Deployment { min_up, watch, rollback_on, .. } = *change;
+        let is_lenient = version.is_store() && rollback_on.is_none();
+        let rolls_back_lockout = is_lenient || rollback_on == Some(RollbackOn::Lockout);
         let rollback_on = if rolls_back_lockout { Some(RollbackOn::Failures) } else { rollback_on };
         Self {
             version,
@@ -183,6 +150,7 @@ impl Trial {
             by: author(change),
             restores,
             rolls_back_lockout,
+            is_lenient,
         }
     }
 
@@ -302,9 +270,8 @@ impl Register {
         }
 
         if let Some(lockout) = &findings.lockout {
-            // Without a number, `rollback` keeps stored files.
-            let is_store = self.trial.as_ref().is_some_and(|trial| trial.version.storage.is_some());
-            let target = if is_store { format!(" {}", self.accepted_number()) } else { String::new() };
+            let store = self.trial.as_ref().map(|trial| &trial.version).filter(|version| version.is_store());
+            let target = store.map(|version| format!(" --only {}", version.number)).unwrap_or_default();
             text += &format!(
                 "Warning: {lockout} 'rollback-on lockout' would have rolled this version back. To undo it, run:\n    \
                  lb cluster rollback{target}\n"
@@ -321,14 +288,7 @@ impl Register {
         self
     }
 
-    /// Adds `version` to the history as rolled back. It is a manual edit that a push overwrites before it was loaded.
-    pub(super) fn with_overwritten_edit(mut self, version: &Version) -> Self {
-        self.history.add(version, "", None);
-        self.history.roll_back(version.number, "it was overwritten before it was loaded.");
-        self
-    }
-
-    /// Makes a file that was loaded without a push the accepted version. Only for a node without a cluster.
+    /// Makes `version` the accepted one, without a trial.
     pub(super) fn with_accepted(self, version: Version) -> Self {
         Self { kept: Some(version), ..self }.with_updated_history()
     }
@@ -344,13 +304,9 @@ impl Register {
         Record::Push { revision: self.turn, json: &json }.encode()
     }
 
-    /// Advances `base`, the version on which a push is based, to the accepted version if only stores have followed it.
-    /// Stores do not conflict with a push, because the push merges their changes.
-    pub(super) fn advance_past_stores(&self, base: u64) -> u64 {
-        match &self.kept {
-            Some(kept) if !self.history.has_push_after(base) => kept.number.max(base),
-            _ => base,
-        }
+    /// Returns whether a node with version `installed` lacks something of the accepted version.
+    pub(crate) fn is_ahead_of(&self, installed: u64) -> bool {
+        self.kept.as_ref().is_some_and(|kept| installed < kept.number && kept.edits_of != Some(installed))
     }
 
     /// Returns the number of the accepted version, or 0 if there is none.
@@ -411,7 +367,7 @@ pub(super) mod tests {
     #[test]
     fn older_releases_read_lockout_as_failures() {
         let change = Deployment { rollback_on: Some(RollbackOn::Lockout), ..Deployment::default() };
-        let json = serde_json::to_value(Trial::new(version(1, "a"), &change)).unwrap();
+        let json = serde_json::to_value(Trial::new(version(1, "a"), &change, None)).unwrap();
         assert_eq!(json["rollback_on"], "failures");
         assert_eq!(serde_json::from_value::<Trial>(json).unwrap().rollback_on(), RollbackOn::Lockout);
         assert!(!serde_json::to_string(&trial(version(1, "a"))).unwrap().contains("lockout"));
@@ -427,9 +383,9 @@ pub(super) mod tests {
                 && first.notes.ends_with(" lb cluster rollback\n")
         );
 
-        let storage = Some(Storage { names: Vec::new(), config_of: 1, merges: true });
+        let storage = Some(Storage {});
         let store = first.tried(trial(Version { storage, ..version(2, "b") }));
-        assert!(store.settled_with(&findings).notes.ends_with(" lb cluster rollback 1\n"));
+        assert!(store.settled_with(&findings).notes.ends_with(" lb cluster rollback --only 2\n"));
         assert_eq!(store.settled_with(&Findings::default()).notes, "");
     }
 
@@ -448,7 +404,7 @@ pub(super) mod tests {
         }
         let numbers: Vec<u64> = register.history.revisions().iter().rev().map(|one| one.version).collect();
         assert_eq!(numbers, (11..=30).chain(51..=60).collect::<Vec<u64>>());
-        assert_eq!(register.history.find(None).unwrap().revision.version, 29);
+        assert_eq!(register.history.number_before(30), 29);
         assert!(postcard::to_allocvec(&register.decision()).unwrap().len() < 32 << 10);
     }
 
@@ -457,22 +413,16 @@ pub(super) mod tests {
         let files: Vec<String> = (0..2000).map(|index| format!("maps/{index}.map")).collect();
         let mut register = Register::default();
         for number in 1..=90 {
-            let config = (number % 3 != 0).then(Vec::new);
-            let change = Deployment {
-                config,
-                by: "ü".repeat(99),
-                message: "ü\n".repeat(999),
-                ..Deployment::default()
-            };
-            let storage = Version::for_change(&change, None).storage;
+            let change = Deployment { by: "ü".repeat(99), ..Deployment::default() };
+            let storage = (number % 3 == 0).then_some(Storage {});
             let mut version = Version { storage, ..version(number, &number.to_string()) };
-            version.summarise(&change, &files);
+            version.summarise(ChangeKind::Push, &"ü\n".repeat(999), &files);
 
             let summary = version.summary.as_ref().unwrap();
             assert_eq!(summary.files.len() + summary.unlisted_files, files.len());
             assert!(summary.files.len() > 10 && summary.message.starts_with("ü ü "), "{summary:?}");
 
-            let tried = register.tried(Trial::new(version, &change));
+            let tried = register.tried(Trial::new(version, &change, None));
             assert!(postcard::to_allocvec(&tried.decision()).unwrap().len() < 56 << 10);
             register = if number % 3 == 1 { tried.rolled_back(&"x".repeat(9000)) } else { tried.settled() };
         }

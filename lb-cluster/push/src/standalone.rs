@@ -7,15 +7,14 @@
 //! A file takes the place of the Raft log. It is written before each step, so that a new worker, or a process that
 //! starts after a crash, continues the trial.
 
-use super::register::{Register, Trial, Version};
+use super::register::{Register, Trial};
 use super::trial::{TrialMonitor, Verdict};
-use super::{Digest, FileStatus, Files, INTERRUPTED, commands};
-use crate::deploy::compose::Composed;
+use super::{FileStatus, Files, INTERRUPTED, Store, commands};
+use crate::deploy::compose::{Change as FileChange, ChangeError, Prepared};
+use crate::deploy::config_store::{Deployer, check_base};
 use crate::deploy::follow;
 use crate::deploy::lists::VersionLoad;
-use crate::deploy::rollback::{note_on_stores, note_on_undone};
 use crate::deploy::staging::{InstallResults, RestoreNotes};
-use crate::deploy::store::check_base;
 use crate::deploy::tls_edits::TlsEdits;
 use crate::disk::writer::{ConfigWriter, Failure, Order};
 use crate::runtime::{now, since, sleep};
@@ -25,10 +24,7 @@ use lb_engine::admin::management;
 use lb_engine::extension::{CommandResult, Extension};
 use lb_proxy::base::{operation, timeline};
 use lb_proxy::change::deploy::DeployError::{Conflict, Rejected, Unavailable};
-use lb_proxy::change::deploy::{
-    Accepted, Bundle, ConfigStore, DeployError, Deployment, FilesVerdict, Revision, RollbackOn, Selection,
-    Stored,
-};
+use lb_proxy::change::deploy::{Accepted, ConfigStore, DeployError, RollbackOn, Selection};
 use lb_proxy::change::{ActivePlan, Applied, Authority, Change, Requester};
 use lb_tls::FileCopy;
 use lb_wire::process::{self, Severity};
@@ -83,7 +79,7 @@ impl Standalone {
         if !self.files.accepts_pushes() {
             return Extension::default();
         }
-        let mut push_commands = commands::for_deployer(Arc::new(self.clone()));
+        let mut push_commands = commands::all(self.store());
         push_commands.push(commands::command(
             self,
             &["show", "cluster", "config"],
@@ -94,9 +90,13 @@ impl Standalone {
         Extension { commands: push_commands, ..Extension::default() }
     }
 
+    fn store(&self) -> Store {
+        Store(Arc::new(self.clone()))
+    }
+
     async fn status(self, _: Vec<String>) -> CommandResult {
         let (register, _) = self.read_state().await.map_err(|error| error.to_string())?;
-        let installed = self.file_status().await.map_err(|error| error.to_string())?.installed_version();
+        let installed = self.file_status().await.map_err(|error| error.to_string())?.installed;
         let version = register.kept.map(|version| version.number);
         let on_trial = register.trial.map(|trial| trial.version.number);
         let undone = register.undone.map(|undone| (undone.number, undone.why));
@@ -132,28 +132,26 @@ impl Standalone {
         Ok(())
     }
 
-    async fn push(&self, mut change: Deployment) -> Result<Accepted, DeployError> {
+    async fn push(&self, change: FileChange) -> Result<Accepted, DeployError> {
         let files = &self.files;
         let (register, _) = self.read_state().await?;
         let current = files.fetch(Selection::None).await?.version;
-        check_base(&change, current)?;
+        check_base(&change.options, current)?;
 
-        let mut version = Version::for_change(&change, None);
-        let Composed { text, notes, changed_files, .. } = files.compose(&mut change).await?;
-        version.summarise(&change, &changed_files);
-        version.digest = Digest::of(&text);
-        version.length = text.len();
-        if !version.ignores_local_edits() && change.restores.is_none() {
-            files.require_no_conflict(&text).await?;
-        }
         files.start_baseline();
         let sampling_start = now();
-        let warnings = notes + &files.perform(Order::Check(text.clone())).await?;
-
-        let (register, number) = self.assign_number(register, &version, &text, current).await?;
-        version.number = number;
-        files.apply_default_level(&mut change);
-        let trial = Trial::new(version, &change);
+        let Prepared { register, mut trial, is_unchanged, notes } =
+            files.prepare(&change, register, "", &self.replaced_tls_files()).await?;
+        let warnings = notes + &files.check_here(&trial.version.digest, trial.version.force).await?;
+        if is_unchanged {
+            let version = register.accepted_number();
+            return Ok(Accepted { version, report: format!("Version {version} runs already.\n{warnings}") });
+        }
+        // A client may have read an edited file as version `current`, so other content needs a higher number.
+        if change.replaces_config() {
+            trial.version.number = trial.version.number.max(current + 1);
+        }
+        let number = trial.version.number;
 
         // Sample enough traffic for the trial to compare against.
         while trial.rollback_on() != RollbackOn::None
@@ -166,51 +164,12 @@ impl Standalone {
         let register = register.tried(trial.clone());
         self.save_state(&register).await?;
         let span = operation::push(number);
-        // A single node misses no versions, so the number of the installed one is irrelevant and passed as 0.
-        if let Err(failure) = files.install(&trial.version, text, 0).instrument(span.clone()).await {
+        if let Err(failure) = files.install(&trial.version, &register).instrument(span.clone()).await {
             let reason = format!("this node cannot load it:\n{}", failure.text);
             self.save_state(&register.rolled_back(&reason)).await?;
             return Err(Rejected(format!("Rolled back version {number}: {reason}")));
         }
         Ok(self.run_trial(&register, &trial).instrument(span).await?.with_warnings(&warnings))
-    }
-
-    /// Returns the number for a new `version` with content `text`. First adds manual edits of the file to the history,
-    /// as versions of their own. `current` is the version number that clients see.
-    async fn assign_number(
-        &self,
-        mut register: Register,
-        version: &Version,
-        text: &[u8],
-        current: u64,
-    ) -> Result<(Register, u64), DeployError> {
-        // Add the running configuration if it was loaded without a push.
-        let running = self.files.running_version().await?;
-        let on_disk = self.file_status().await?.digest;
-        let has_unloaded_edit = on_disk != running.digest;
-        if register.kept.as_ref().is_none_or(|kept| kept.digest != running.digest) {
-            let number = if register.kept.is_some() { register.next_number() } else { 0 };
-            register = register.with_accepted(Version { number, ..running });
-        }
-
-        // A client may have read an edited file as version `current`, so other content needs a higher number.
-        let minimum = if on_disk == version.digest { current } else { current + 1 };
-        let mut number = register.next_number().max(minimum);
-
-        // Add an edit that the push will overwrite before it was ever loaded.
-        let local = self.files.request_text(Order::Read).await?;
-        let config_of = |text: &[u8]| Bundle::decode(text).map(|bundle| bundle.config);
-        if version.storage.is_none() && has_unloaded_edit && config_of(&local) != config_of(text) {
-            let edit = Version {
-                number: register.next_number(),
-                digest: on_disk,
-                length: local.len(),
-                ..Version::default()
-            };
-            number = number.max(edit.number + 1);
-            register = register.with_overwritten_edit(&edit);
-        }
-        Ok((register, number))
     }
 
     /// Watches the installed version, and keeps it or rolls it back.
@@ -238,7 +197,7 @@ impl Standalone {
             Some(Verdict::Undo(reason)) => {
                 // Restore the files even if the verdict cannot be saved.
                 let saved = self.save_state(&register.rolled_back(&reason)).await;
-                let text = self.restore(number, &reason, trial.version.storage.is_some()).await?;
+                let text = self.restore(number, &reason).await?;
                 saved?;
                 Err(Rejected(text))
             }
@@ -259,15 +218,8 @@ impl Standalone {
     }
 
     /// Restores the predecessor of version `number`, and returns the message that it has logged.
-    async fn restore(&self, number: u64, reason: &str, keeps_config: bool) -> Result<String, DeployError> {
-        let file_status = self.file_status().await?;
-        let result =
-            if file_status.installed_version() == number && (!file_status.is_edited() || keeps_config) {
-                self.files.restore().await.map_err(Failure::into_rejection)
-            } else {
-                Err(Conflict(format!("{} was edited during the trial.", file_status.path)))
-            };
-
+    async fn restore(&self, number: u64, reason: &str) -> Result<String, DeployError> {
+        let result = self.files.restore().await.map_err(Failure::into_rejection);
         let text = match &result {
             Ok(notes) => {
                 self.files.staging().restored = RestoreNotes { version: number, notes: notes.clone() };
@@ -278,6 +230,64 @@ impl Standalone {
         process::report(Severity::Warning, &operation::label(&text));
         timeline::record(timeline::Kind::Reload, Severity::Warning, &text);
         if result.is_ok() { Ok(text) } else { Err(Conflict(text)) }
+    }
+
+    /// Completes the trial or the rollback that an earlier worker has begun.
+    async fn resume(&self) -> Result<(), DeployError> {
+        let (register, results) = self.read_state().await?;
+        let file_status = self.file_status().await?;
+        let installed = file_status.installed;
+        let span = operation::push(installed);
+        match (&register.trial, &register.undone) {
+            (Some(trial), _) if trial.version.number == installed => {
+                self.files.staging().results = results;
+                self.files.report_inherited_notes(installed).instrument(span.clone()).await;
+                self.run_trial(&register, trial).instrument(span).await.map(drop)
+            }
+            (Some(_), _) => {
+                self.save_state(&register.rolled_back("lb stopped before it was installed.")).await
+            }
+            (None, Some(undone)) if undone.number == installed => {
+                self.restore(installed, &undone.why).instrument(span).await.map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+#[async_trait]
+impl Deployer for Standalone {
+    fn files(&self) -> &Files {
+        &self.files
+    }
+
+    async fn versions(&self) -> Result<Register, DeployError> {
+        Ok(self.read_state().await?.0)
+    }
+
+    fn replaced_tls_files(&self) -> BTreeSet<String> {
+        self.edited_tls_files()
+    }
+
+    async fn attempt(&self, change: FileChange) -> Result<Accepted, ChangeError> {
+        let Ok(guard) = crate::runtime::timeout(LOCK_TIMEOUT, Arc::clone(&self.deploying).lock_owned()).await
+        else {
+            return Err(match self.versions().await?.trial {
+                Some(running) => change.refusal_during(&running),
+                None => ChangeError::Busy("Nothing was changed: another change is under way.".to_owned()),
+            });
+        };
+
+        // A separate task completes the trial even if the client leaves.
+        let this = self.clone();
+        let runtime = management::runtime().map_err(|error| Unavailable(error.to_string()))?;
+        let task = runtime.spawn(async move {
+            let result = this.push(change).await;
+            this.files.expire_baseline_soon();
+            drop(guard);
+            result
+        });
+        Ok(task.await.map_err(|error| Unavailable(error.to_string()))??)
     }
 
     /// Waits for the cancelled trial of version `number` to end, and reports whether it was rolled back.
@@ -293,116 +303,12 @@ impl Standalone {
                 "A new worker has just taken over the trial of version {number}; repeat the command."
             )));
         }
-        if file_status.is_ok_and(|file| file.installed_version() == number) {
+        if file_status.is_ok_and(|file| file.installed == number) {
             return Err(Conflict(format!(
                 "This node still runs version {number}; see 'lb cluster history'."
             )));
         }
         Ok(format!("Version {number} was rolled back.\n{}", self.files.rollback_notes(number)))
-    }
-
-    /// Completes the trial or the rollback that an earlier worker has begun.
-    async fn resume(&self) -> Result<(), DeployError> {
-        let (register, results) = self.read_state().await?;
-        let file_status = self.file_status().await?;
-        let installed = file_status.installed_version();
-        let span = operation::push(installed);
-        match (&register.trial, &register.undone) {
-            (Some(trial), _) if trial.version.number == installed => {
-                self.files.staging().results = results;
-                self.files.report_inherited_notes(installed).instrument(span.clone()).await;
-                self.run_trial(&register, trial).instrument(span).await.map(drop)
-            }
-            (Some(_), _) => {
-                self.save_state(&register.rolled_back("lb stopped before it was installed.")).await
-            }
-            (None, Some(undone)) if undone.number == installed && !file_status.is_edited() => {
-                self.restore(installed, &undone.why, false).instrument(span).await.map(drop)
-            }
-            _ => Ok(()),
-        }
-    }
-}
-
-#[async_trait]
-impl commands::Deployer for Standalone {
-    async fn versions(&self) -> Register {
-        self.read_state().await.map(|(register, _)| register).unwrap_or_default()
-    }
-
-    fn node_files(&self) -> &Files {
-        &self.files
-    }
-
-    fn authority(&self) -> Option<Arc<dyn Authority>> {
-        Some(Arc::new(self.clone()))
-    }
-}
-
-#[async_trait]
-impl ConfigStore for Standalone {
-    async fn rehearse(&self, task: String, change: Option<Deployment>) -> Result<Vec<u8>, DeployError> {
-        self.files.rehearse(task, change).await
-    }
-
-    async fn read(&self, selection: Selection) -> Result<Stored, DeployError> {
-        self.files.read(selection).await
-    }
-
-    async fn check_installed(&self) -> FilesVerdict {
-        self.files.check_installed().await
-    }
-
-    async fn check(&self, change: Deployment) -> Result<String, DeployError> {
-        self.files.check(change).await
-    }
-
-    async fn deploy(&self, change: Deployment) -> Result<Accepted, DeployError> {
-        let Ok(guard) = crate::runtime::timeout(LOCK_TIMEOUT, Arc::clone(&self.deploying).lock_owned()).await
-        else {
-            return Err(Conflict("Nothing was changed: another change is still on trial.".into()));
-        };
-
-        // A separate task completes the trial even if the client leaves.
-        let this = self.clone();
-        let runtime = management::runtime().map_err(|error| Unavailable(error.to_string()))?;
-        let task = runtime.spawn(async move {
-            let result = this.push(change).await;
-            this.files.expire_baseline_soon();
-            drop(guard);
-            result
-        });
-        task.await.map_err(|error| Unavailable(error.to_string()))?
-    }
-
-    async fn history(&self) -> Result<Vec<Revision>, DeployError> {
-        let (register, _) = self.read_state().await?;
-        Ok(register.history.revisions())
-    }
-
-    async fn content(&self, version: u64) -> Result<Bundle, DeployError> {
-        let (register, _) = self.read_state().await?;
-        self.files.archived(register.history.find(Some(version))?).await.map(Bundle::without_origins)
-    }
-
-    async fn rollback(&self, version: Option<u64>, mut options: Deployment) -> Result<String, DeployError> {
-        let (register, _) = self.read_state().await?;
-        if let Some(number) = self.files.cancel_trial(&register, version, &options) {
-            return self.await_cancellation(number).await;
-        }
-
-        // If a manually edited file has been loaded since the last push, the default target is that push.
-        let running = self.files.running_version().await?.digest;
-        let last_pushed =
-            register.kept.as_ref().filter(|kept| kept.digest != running).map(|kept| kept.number);
-        let entry = self.files.rollback_target(&register.history, version.or(last_pushed)).await?;
-        let note = note_on_stores(&register.history, version, &options);
-
-        // The rollback contains whole files, and would overwrite a concurrent change. `base` makes it fail instead.
-        options.base = options.base.or(Some(self.files.fetch(Selection::None).await?.version));
-        let change = self.files.build_rollback(&register.history, entry, options).await?;
-        let note = format!("{}{note}", note_on_undone(&change));
-        Ok(self.deploy(change).await?.with_warnings(&note).report)
     }
 }
 
@@ -478,7 +384,7 @@ impl Authority for Standalone {
     }
 
     fn config_store(&self) -> Option<Arc<dyn ConfigStore>> {
-        Some(Arc::new(self.clone()))
+        Some(Arc::new(self.store()))
     }
 }
 
@@ -487,11 +393,13 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::disk::writer::{Report, answer, pair, receive};
+    use crate::register::Version;
+    use lb_proxy::change::deploy::Deployment;
 
     #[tokio::test]
     async fn a_replaced_worker_reports_only_a_rollback_that_it_has_saved() {
         for is_saved in [false, true] {
-            let trial = Trial::new(Version { number: 1, ..Version::default() }, &Deployment::default());
+            let trial = Trial::new(Version { number: 1, ..Version::default() }, &Deployment::default(), None);
             let register = Register::default().tried(trial);
             let state = serde_json::to_vec(&(&register, InstallResults::default())).unwrap();
             let (writer, master) = pair().unwrap();
@@ -506,7 +414,7 @@ mod tests {
             if is_saved {
                 store.save_state(&register.rolled_back("requested")).await.unwrap();
             }
-            let result = store.rollback(None, Deployment::default()).await;
+            let result = store.store().rollback(None, Deployment::default()).await;
             assert!(if is_saved { result.is_ok() } else { matches!(result, Err(Conflict(_))) }, "{result:?}");
         }
     }

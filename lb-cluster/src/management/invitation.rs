@@ -180,7 +180,7 @@ impl Management {
         }
 
         let selection = if member.witness { Selection::Witness } else { Selection::Needed };
-        let stored = self.observer.files.read(selection).await?;
+        let stored = self.observer.files.store().read(selection).await?;
         pins.trust().redeem(&secret, address, key, wall_millis())?;
         self.save().await?;
         self.observer

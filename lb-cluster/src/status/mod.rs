@@ -160,7 +160,7 @@ impl Observer {
         let for_metrics = self.clone();
         let for_panels = self.clone();
         let mut commands = command::all(self);
-        commands.extend(lb_push::commands::all(Arc::new(self.files.clone())));
+        commands.extend(lb_push::commands::all(self.files.store()));
         Extension {
             commands,
             metrics: Some(Box::new(move || for_metrics.metrics())),

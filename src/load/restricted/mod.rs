@@ -18,7 +18,7 @@ use lb_proxy::base::privileged::Operation;
 use lb_proxy::change::deploy::{Files, outside_path};
 use lb_proxy::compile::Plan;
 use lb_push::disk::tree::Tree;
-use lb_push::{TlsFile, TlsFiles, tls_paths};
+use lb_push::{ListKind, Lists, TlsFile, TlsFiles, tls_paths};
 use lines::PrivilegedLines;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -68,10 +68,12 @@ struct Usage {
     opened: BTreeSet<PathBuf>,
     /// The queries about this machine that loads have made, such as running a passphrase command.
     facts: BTreeSet<Fact>,
-    /// The names and paths of the pattern files of the configuration that was compiled last.
-    lists: Vec<(String, PathBuf)>,
+    /// The names, paths and kinds of the pattern files of the configuration that was compiled last.
+    lists: Vec<(String, PathBuf, ListKind)>,
     /// The certificates, CA files and CRLs of the configuration that was compiled last.
     tls_files: Vec<(PathBuf, TlsFile)>,
+    /// The files with this node's own state, which belong to no version.
+    state_files: BTreeSet<PathBuf>,
 }
 
 /// The record belongs to the process, not to a plan: it accumulates over all loads, and a monitor keeps no plan.
@@ -82,6 +84,7 @@ static USAGE: Mutex<Usage> = Mutex::new(Usage {
     facts: BTreeSet::new(),
     lists: Vec::new(),
     tls_files: Vec::new(),
+    state_files: BTreeSet::new(),
 });
 
 fn was_accessed(path: &Path, access: Access) -> bool {
@@ -90,6 +93,10 @@ fn was_accessed(path: &Path, access: Access) -> bool {
 
 fn was_opened(path: &Path) -> bool {
     USAGE.lock().opened.contains(&absolute(path))
+}
+
+pub(crate) fn is_state_file(path: &Path) -> bool {
+    USAGE.lock().state_files.contains(&absolute(path))
 }
 
 pub(super) fn record_opened(path: &Path) {
@@ -113,8 +120,8 @@ pub(super) fn may_obtain(fact: &Fact) -> bool {
 }
 
 /// Returns the maps and ACL lists, by their names in a bundle.
-pub(crate) fn pattern_files(tree: &Tree) -> BTreeSet<String> {
-    USAGE.lock().lists.iter().filter_map(|(_, path)| tree.any_name_of(path)).collect()
+pub(crate) fn pattern_files(tree: &Tree) -> Lists {
+    USAGE.lock().lists.iter().filter_map(|(_, path, kind)| Some((tree.any_name_of(path)?, *kind))).collect()
 }
 
 /// Returns the certificates, CA files and CRLs, by their names in a bundle.
@@ -130,7 +137,7 @@ pub(crate) fn pattern_file_times() -> Vec<(String, u64)> {
         .lock()
         .lists
         .iter()
-        .filter_map(|(name, path)| Some((name.clone(), stamp(path)?.as_nanos() as u64)))
+        .filter_map(|(name, path, _)| Some((name.clone(), stamp(path)?.as_nanos() as u64)))
         .collect()
 }
 
@@ -173,11 +180,17 @@ fn runtime_paths(plan: &Plan) -> impl Iterator<Item = (PathBuf, Access)> {
 
 /// Records the grants, pattern files, TLS files and ACME files of a configuration that was read from the disk.
 pub(crate) fn record_grants(plan: &Plan) {
-    let lists = plan.references.iter().filter_map(|list| list.file.as_ref());
-    USAGE.lock().lists =
-        lists.filter_map(|name| Some((name.clone(), absolute(plan.inputs.path(name)?)))).collect();
+    let lists = plan.references.iter().filter_map(|list| {
+        let name = list.file.as_ref()?;
+        let kind = if list.is_map() { ListKind::Map } else { ListKind::Acl };
+        Some((name.clone(), absolute(plan.inputs.path(name)?), kind))
+    });
+    USAGE.lock().lists = lists.collect();
     USAGE.lock().tls_files =
         tls_paths(plan).into_iter().map(|(path, file)| (absolute(&path), file)).collect();
+    for path in lb_proxy::compile::state_files(&plan.config) {
+        USAGE.lock().state_files.insert(absolute(&path));
+    }
     for (path, access) in runtime_paths(plan) {
         record_use(&path, access);
     }
@@ -234,6 +247,14 @@ pub(crate) fn written_files(tree: &Tree) -> Vec<String> {
 pub(crate) fn is_system_file(path: &Path) -> bool {
     SYSTEM_FILES.iter().any(|known| path.starts_with(known))
         && path.components().all(|part| part != Component::ParentDir)
+}
+
+/// Returns whether `path` is one of the `-f` arguments `sources` besides the first, or would be loaded from such a
+/// directory.
+pub(crate) fn is_further_source(sources: &[PathBuf], path: &Path) -> bool {
+    let is_in =
+        |source: &Path| path.parent() == Some(source) && path.extension().is_some_and(|end| end == "cfg");
+    sources.iter().skip(1).map(|source| absolute(source)).any(|source| source == path || is_in(&source))
 }
 
 /// The paths that are never sent, served or written as a configuration's files.

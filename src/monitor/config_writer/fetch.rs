@@ -7,21 +7,17 @@ use crate::load::{HostWorld, restricted};
 use lb_consensus::transport::join::MAX_FILES_SIZE;
 use lb_proxy::change::deploy::{DataFile, Files, STORAGE, Selection, Stored, is_file_name, outside_path};
 use lb_push::MAX_TEXT;
-use lb_push::disk::config_file::ConfigFile;
 use std::collections::BTreeSet;
 
 impl ConfigWriter {
     /// Returns the digests of the certificates, maps and ACL lists in use.
     fn digests(&self) -> Files {
         let lists = restricted::pattern_files(&self.tree);
-        let mut outside = if self.is_restricted { Vec::new() } else { restricted::outside_files(&self.tree) };
-        outside.retain(|name| !self.protected.contains(&self.tree.path_of(name)));
-
         let mut digests = Files::new();
-        for name in self.used_files().into_iter().chain(outside) {
+        for name in self.used_files() {
             let Ok(content) = haproxy_cfg_parser::file::read(self.tree.path_of(&name)) else { continue };
             let file = DataFile::of(&content);
-            if file.is_pem || lists.contains(&name) {
+            if file.is_pem || lists.kind(&name).is_some() {
                 digests.insert(name, Some(file.encode()));
             }
         }
@@ -32,7 +28,7 @@ impl ConfigWriter {
     fn select(&self, selection: &Selection) -> Result<Vec<String>, String> {
         let tree = &self.tree;
         let mut names = match selection {
-            Selection::None | Selection::Witness | Selection::Digests | Selection::Uploads => Vec::new(),
+            Selection::None | Selection::Witness | Selection::Digests => Vec::new(),
             Selection::Named(names) => {
                 self.require_shared_config()?;
                 let is_in_storage_directory =
@@ -45,7 +41,6 @@ impl ConfigWriter {
                 };
                 names.iter().filter(is_permitted).filter(is_known).cloned().collect()
             }
-            Selection::Pushed => tree.manifest(),
             Selection::Needed => [tree.manifest(), restricted::used_files(tree)].concat(),
             Selection::Directory(name) if STORAGE.contains(&name.as_str()) && self.file.is_some() => {
                 let entries = std::fs::read_dir(tree.directory().join(name)).into_iter().flatten().flatten();
@@ -88,11 +83,13 @@ impl ConfigWriter {
             bundle.config = witness_config(bundle.config).into_bytes();
         }
 
-        let status = self.file.as_ref().map(ConfigFile::status).transpose()?.unwrap_or_default();
-        let (mut version, is_edited) = status.version();
-        // A cluster refuses to overwrite a local edit. On a standalone node, the edit counts as a new version.
-        if is_edited && !self.is_in_cluster {
-            version += 1;
+        let mut version = 0;
+        if let Some(file) = &self.file {
+            version = file.status()?.installed;
+            // On a standalone node, an edit counts as a new version.
+            if !self.is_in_cluster && file.is_edited()? {
+                version += 1;
+            }
         }
         Ok(Stored {
             version,

@@ -29,7 +29,7 @@ use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model::Level;
 use lb_proxy::base::operation;
-use lb_proxy::change::deploy::FilesVerdict;
+use lb_proxy::change::deploy::{Bundle, FilesVerdict};
 use nix::poll::PollFlags;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
@@ -487,9 +487,9 @@ impl Master for Monitor<'_> {
 }
 
 impl ConfigHost for Monitor<'_> {
-    fn check(&mut self, text: Vec<u8>) -> Result<String, Transcript> {
+    fn check(&mut self, changes: Bundle, kind: &LoadKind) -> Result<String, Transcript> {
         match self.current.supervisor() {
-            Some(supervisor) => supervisor.reloader.check(text, None),
+            Some(supervisor) => supervisor.reloader.check(changes, kind, None),
             None => Err(Transcript::from_message(Severity::Alert, "the worker has been replaced")),
         }
     }

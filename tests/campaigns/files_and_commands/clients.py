@@ -1,83 +1,82 @@
-"""Checks with real clients which content of a file is in force on a node."""
+"""Checks with real clients what is in force on a node."""
 
 import functools
 import re
-import socket
 import ssl
 import tempfile
 
 import pki
-from formats import BANNED, CAS, CERTIFICATE, CRLS, ROLES, ZOE, ZOE_IN_LATIN_1
-from lab.sockets import tls_context
-from model import Content
-from nodes import CAS_PORT, CERTIFICATE_PORT, CRLS_PORT, TIMEOUT, Failure, Node
-from tls_model import crl_numbers
+from formats import BANS, CERTIFICATE, CONFIG, CRL, HTTP_PORT, PAGE, ROLES, STAFF, TLS_PORT
+from lab.certificates import public_blocks
+from lab.sockets import connect, tls_context
+from merge import WHOLE, Lines
+from model import Place
+from nodes import TIMEOUT, Failure, exchange
 
-# The keys that steps may use, because clients test only these.
-USERS = {BANNED: ["a", "b", "c", ZOE], ROLES: ["ann", "bob", ZOE]}
+InForce = dict[Place, Lines]
+
+
+def check(address: str, expected: InForce, keys: set[str]) -> None:
+    """Compares the responses with `expected`. The lists are tested for `keys`."""
+    # One connection carries all requests, and ends with the error page.
+    requests = [f"GET /key?{key} HTTP/1.1\r\nhost: site.test\r\n\r\n" for key in sorted(keys)]
+    responses = exchange((address, HTTP_PORT), "".join(requests) + "GET /page HTTP/1.0\r\n\r\n")
+    check_lists(responses, expected, keys)
+
+    settings = {f"{setting} {value}" for setting, value in re.findall(r"^x-(s\d): (.*)", responses, re.MULTILINE)}
+    expect(CONFIG, sorted(settings), [line for line in expected[CONFIG, WHOLE] if not line.startswith("#")])
+    expect(PAGE, re.findall(r"^x-page: (.*)", responses, re.MULTILINE), list(expected[PAGE, WHOLE]))
+    check_tls(address, int(expected[CERTIFICATE, WHOLE][0]), int(expected[CRL, WHOLE][0]))
+
+
+def expect(name: str, actual: list[str], expected: list[str]) -> None:
+    if actual != expected:
+        raise Failure(f"{name} has {actual} in force instead of {expected}")
+
+
+def check_lists(responses: str, expected: InForce, keys: set[str]) -> None:
+    results = re.findall(r"^x-key: (.*)/(.*)/(.*)/(.*)", responses, re.MULTILINE)
+    if len(results) != len(keys):
+        raise Failure(f"{len(results)} of {len(keys)} requests get a response")
+    actual = {
+        BANS: [key for key, ban, _, _ in results if ban],
+        STAFF: [key for key, _, staff, _ in results if staff],
+        ROLES: [f"{key} {role}" for key, _, _, role in results if role],
+    }
+    for name, lines in actual.items():
+        expect(name, lines, [expected[name, key][0] for key in sorted(keys) if (name, key) in expected])
+
+
+def check_tls(address: str, certificate: int, crl: int) -> None:
+    """The last revoked client and the first other one identify a CRL."""
+    if visit(address, crl) is not None:
+        raise Failure(f"{CRL} in force is older than number {crl}")
+    served = visit(address, crl + 1)
+    if served is None:
+        raise Failure(f"{CRL} in force is newer than number {crl}")
+    if served != ssl.PEM_cert_to_DER_cert(public_blocks(pki.site(certificate))[0]):
+        raise Failure(f"{CERTIFICATE} in force is not number {certificate}")
 
 
 @functools.cache
-def client_context(issuer: str, number: int) -> ssl.SSLContext:
+def client_context(number: int) -> ssl.SSLContext:
     with tempfile.NamedTemporaryFile("w") as file:
-        file.write(pki.client(issuer, number))
+        file.write(pki.client(number))
         file.flush()
         return tls_context(certificate=file.name)
 
 
-def is_admitted(node: Node, port: int, issuer: str, number: int) -> bool:
-    """Sends a request, because in TLS 1.3 a client finishes its handshake before the server has verified it."""
-    context = client_context(issuer, number)
-    with socket.create_connection((node.address, port), TIMEOUT) as connection:
-        try:
-            with context.wrap_socket(connection) as stream:
-                stream.sendall(b"GET / HTTP/1.0\r\n\r\n")
-                return stream.recv(100).startswith(b"HTTP/")
-        except (ssl.SSLError, ConnectionError):
-            return False
+def visit(address: str, client: int) -> bytes | None:
+    """Returns the server's certificate if the server admits this client.
 
-
-def expect_client(node: Node, port: int, issuer: str, number: int, is_expected: bool) -> None:
-    if is_admitted(node, port, issuer, number) != is_expected:
-        raise Failure(f"client {number} of {issuer} is {'refused' if is_expected else 'admitted'}")
-
-
-def check_banned(node: Node, content: Content) -> None:
-    for user in [*USERS[BANNED], ZOE_IN_LATIN_1]:
-        status = node.get(user).partition("\n")[0]
-        if (" 403 " if user in content else " 200 ") not in status:
-            raise Failure(f"{user!r} gets {status!r}")
-
-
-def check_roles(node: Node, content: Content) -> None:
-    for user in [*USERS[ROLES], ZOE_IN_LATIN_1]:
-        role = "".join(re.findall("x-role: (.*)", node.get(user)))
-        if role != content.get(user, "none"):
-            raise Failure(f"{user!r} has the role {role!r}")
-
-
-def check_certificate(node: Node, content: Content) -> None:
-    with tls_context().wrap_socket(socket.create_connection((node.address, CERTIFICATE_PORT), TIMEOUT)) as stream:
-        [serial] = pki.labels(ssl.DER_cert_to_PEM_cert(stream.getpeercert(binary_form=True) or b""))
-    if serial != content["serial"]:
-        raise Failure(f"clients receive certificate {serial}")
-
-
-def check_cas(node: Node, content: Content) -> None:
-    for issuer in pki.AUTHORITIES:
-        expect_client(node, CAS_PORT, issuer, 1, is_expected=issuer in content["cas"].split(","))
-
-
-def check_crls(node: Node, content: Content) -> None:
-    """The last revoked client and the first other one identify a CRL. Without a valid CRL, all are refused."""
-    numbers = crl_numbers(content)
-    for issuer in pki.AUTHORITIES:
-        number = numbers.get(issuer)
-        if number is None or number in pki.EXPIRED_CRL_NUMBERS:
-            expect_client(node, CRLS_PORT, issuer, max(pki.CRL_NUMBERS) + 1, is_expected=False)
-        else:
-            expect_client(node, CRLS_PORT, issuer, number, is_expected=False)
-            expect_client(node, CRLS_PORT, issuer, number + 1, is_expected=True)
-
-
-CHECKS = {BANNED: check_banned, ROLES: check_roles, CERTIFICATE: check_certificate, CAS: check_cas, CRLS: check_crls}
+    A request is needed, because in TLS 1.3 a client finishes its handshake before the server has verified it.
+    """
+    context = client_context(client)
+    connection = connect((address, TLS_PORT), TIMEOUT)
+    try:
+        with connection, context.wrap_socket(connection) as stream:
+            certificate = stream.getpeercert(binary_form=True)
+            stream.sendall(b"GET /key HTTP/1.0\r\n\r\n")
+            return certificate if stream.recv(100).startswith(b"HTTP/") else None
+    except (ssl.SSLError, ConnectionError):
+        return None

@@ -1,75 +1,112 @@
-"""Converts between the model's contents and the bytes of files."""
-
-import codecs
+"""The files of the site, as the model's lines and as the text that lb reads."""
 
 import pki
-from lab.certificates import public_blocks
-from model import Content
+from merge import Lines, Tree, entries
 
-BANNED = "lists/banned"
-ROLES = "maps/roles"
-CERTIFICATE = "certs/site.pem"
-CAS = "certs/cas.pem"
-CRLS = "certs/crls.pem"
-LISTS = (BANNED, ROLES)
+CONFIG = "haproxy.cfg"
+BANS = "bans.lst"
+STAFF = "staff.lst"
+ROLES = "roles.map"
+CERTIFICATE = "site.pem"
+CRL = "ca.crl"
+PAGE = "503.http"
 
-# The key outside ASCII. lb matches bytes, as HAProxy does, so its spelling in Latin-1 is another key.
-ZOE = "zoë"
-ZOE_IN_LATIN_1 = ZOE.encode("latin-1").decode(errors="surrogateescape")
+SETTINGS = 4
+HTTP_PORT = 8080
+TLS_PORT = 8443
+CLUSTER_PORT = 7000
 
-
-def raw(text: str) -> bytes:
-    """Encodes as UTF-8, and restores the bytes that `decode` has found not to be UTF-8."""
-    return text.encode(errors="surrogateescape")
-
-
-def recoded(text: str, codec: str) -> bytes:
-    return text.replace(ZOE_IN_LATIN_1, ZOE).encode(codec)
-
-
-# The ways in which editors save a list.
-ENCODINGS = {
-    "utf-8": raw,
-    "utf-8-bom": lambda text: codecs.BOM_UTF8 + recoded(text, "utf-8"),
-    "utf-16-le-bom": lambda text: codecs.BOM_UTF16_LE + recoded(text.replace("\n", "\r\n"), "utf-16-le"),
-    "utf-16-be-bom": lambda text: codecs.BOM_UTF16_BE + recoded(text, "utf-16-be"),
-    "latin-1": lambda text: recoded("# Geändert\n" + text, "latin-1"),
-    "crlf": lambda text: raw(text.replace("\n", "\r\n")),
-    "cr": lambda text: raw(text.replace("\n", "\r")),
-    "no-final-newline": lambda text: raw(text.removesuffix("\n")),
+INITIAL: Tree = {
+    # Constant lines separate the settings, so that every diff algorithm finds the same hunks.
+    CONFIG: tuple(line for number in range(SETTINGS) for line in (f"# start {number}", f"s{number} 0", f"# end {number}")),
+    BANS: ("g0",),
+    STAFF: ("g1", "g2"),
+    ROLES: ("g1 0", "g2 0"),
+    CERTIFICATE: ("0",),
+    CRL: ("0",),
+    PAGE: ("0",),
 }
 
+GLOBAL = """\
+global
+    nbthread 1
+    maxconn 50
+    stats socket unix@admin.sock level admin cluster-write
+"""
 
-def decode(data: bytes) -> str:
-    """Decodes a list in UTF-8 or UTF-16."""
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return data.decode("utf-16", errors="replace")
-    return data.decode("utf-8-sig", errors="surrogateescape")
+# A busy machine must not cause elections.
+CLUSTER = """\
+cluster edge
+    node lb1 {0}:{port}
+    node lb2 {1}:{port}
+    node lb3 {2}:{port}
+    data-dir data
+    secret-file secret
+    election-timeout 2s 4s
+    heartbeat 500ms
+"""
+
+PROXIES = f"""\
+    shared-config restricted
+defaults
+    mode http
+    timeout connect 90s
+    timeout client 90s
+    timeout server 90s
+backend empty
+    errorfile 503 {PAGE}
+frontend site
+    bind "$OWN:{HTTP_PORT}"
+    bind "$OWN:{TLS_PORT}" ssl crt {CERTIFICATE} verify required ca-file ca.pem crl-file {CRL}
+    http-request set-var(txn.ban) str(yes) if {{ query -f {BANS} }}
+    http-request set-var(txn.staff) str(yes) if {{ query -f {STAFF} }}
+    http-request set-var(txn.role) query,map({ROLES})
+    http-request return hdr x-key %[query]/%[var(txn.ban)]/%[var(txn.staff)]/%[var(txn.role)] if {{ path /key }}
+    use_backend empty if {{ path /page }}
+"""
 
 
-def render(name: str, content: Content, encoding: str = "utf-8") -> bytes:
+def config_start(addresses: list[str]) -> str:
+    """Returns the part of the configuration that no step changes."""
+    section = CLUSTER.format(*addresses, port=CLUSTER_PORT) if len(addresses) > 1 else ""
+    return GLOBAL + section + PROXIES
+
+
+def render(name: str, content: Lines, start: str = "") -> str:
+    """Returns the text of a file. `start` is the result of `config_start`."""
     if name == CERTIFICATE:
-        return raw(pki.site(int(content["serial"])))
-    if name == CAS:
-        return raw("".join(public_blocks(pki.authority(label))[0] for label in content["cas"].split(",")))
-    if name == CRLS:
-        labels = [label.partition("=") for label in content["crls"].split(",")]
-        return raw("".join(pki.crl(issuer, int(number)) for issuer, _, number in labels))
-    return ENCODINGS[encoding]("".join(f"{key} {value}".strip() + "\n" for key, value in content.items()))
+        return pki.site(int(content[0]))
+    if name == CRL:
+        return pki.crl(int(content[0]))
+    if name == PAGE:
+        return f"HTTP/1.1 503 Service Unavailable\r\nx-page: {content[0]}\r\ncontent-length: 0\r\n\r\n"
+    if name == CONFIG:
+        rules = [line if line.startswith("#") else f"http-after-response set-header x-{line}" for line in content]
+        return start + "".join(f"    {rule}\n" for rule in rules)
+    return "".join(f"{line}\n" for line in content)
 
 
-def parse(name: str, data: bytes) -> Content:
-    """Parses a file. A key's first line counts."""
-    text = decode(data)
-    if name == CERTIFICATE:
-        return {"serial": ",".join(pki.labels(text))}
-    if name == CAS:
-        return {"cas": ",".join(pki.labels(text))}
-    if name == CRLS:
-        return {"crls": ",".join(sorted(pki.labels(text), key=lambda label: label.partition("=")))}
-    content: Content = {}
-    for line in text.splitlines():
-        key, _, value = line.partition(" ")
-        if key and not key.startswith("#"):
-            content.setdefault(key, value)
-    return content
+def changed(name: str, content: Lines, change: str) -> Lines:
+    """Applies a change in the notation of the steps.
+
+    | File | Change |
+    |---|---|
+    | The configuration | `SETTING=VALUE` |
+    | A list or map | `-KEY`; `+KEY[=VALUE][@POSITION]`, by default at the end; `order=KEY,KEY...` |
+    | Any other | The number of the new content |
+    """
+    if name == CONFIG:
+        setting, _, value = change.partition("=")
+        return tuple(f"{setting} {value}" if line.split()[0] == setting else line for line in content)
+    if change.startswith("order="):
+        lines_by_key = entries(name, content)
+        keys = dict.fromkeys([*change.removeprefix("order=").split(","), *lines_by_key])
+        return tuple(line for key in keys for line in lines_by_key.get(key, ()))
+    if not change.startswith(("+", "-")):
+        return (change,)
+
+    entry, _, position = change[1:].partition("@")
+    lines = [line for line in content if line.split()[0] != entry.partition("=")[0]]
+    if change.startswith("+"):
+        lines.insert(int(position or len(lines)), entry.replace("=", " "))
+    return tuple(lines)

@@ -1,277 +1,389 @@
-"""The rules of docs/changing-configuration.md, written from the manual and not from lb's code.
+"""The rules of docs/changing-configuration.md, written independently of lb's code.
 
-1. A file is the last push, plus what was stored or loaded on top of it.
-2. Runtime commands lie on top of files.
-3. A rollback undoes what its push put into force.
-4. Whatever is discarded is named, and a copy is kept.
-
-A content is a dictionary from keys to values. A line of an ACL list has an empty value. tls_model.py has the
-rules for certificates, CA files and CRL files.
+1. A version is a complete tree. Every change is merged into the current version, and then put on trial.
+2. There is one merge. `--force` wins its conflicts, and nothing else.
+3. A push applies the difference between its checkout and the last push.
+4. A store applies the difference between one file and the node's version, and wins its conflicts.
+5. A rollback gives the earlier version plus the stores since.
+6. An edit stays on its node, on top of each version. If it is in force on every node, the next change records it.
+7. A command overrides one key, in memory, until a version writes that key, or the file is rewritten and reloaded.
 """
 
-from dataclasses import dataclass, field
+import contextlib
+import enum
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field, replace
 
-Content = dict[str, str]
+from merge import (
+    ORDER, WHOLE, Files, Keys, Lines, Tree, changed_keys, copy_keys, difference, entries, is_list, merge, overlay, select,
+)
+
+# A file's name and a key.
+Place = tuple[str, str]
+# The value that commands have given to each key. None stands for a deletion.
+Commands = dict[Place, Lines | None]
 
 
-def differences(one, other):
-    """Returns the keys that have different values, or are in only one content."""
-    return {key for key in one.keys() | other.keys() if one.get(key) != other.get(key)}
+class Outcome(enum.StrEnum):
+    ACCEPTED = "accepted"
+    UNCHANGED = "unchanged"
+    ROLLED_BACK = "rolled back"
+    REFUSED = "refused"
 
 
-def take(content, source, keys):
-    """Returns `content` with these keys as they are in `source`."""
-    kept = {key: value for key, value in content.items() if key not in keys}
-    return kept | {key: value for key, value in source.items() if key in keys}
+class Refused(Exception):
+    """A change that has changed nothing. `--force` overrides the refusal if it concerns `files`."""
+
+    def __init__(self, reason: str, files: set[str] | None = None) -> None:
+        self.files = sorted(files or ())
+        super().__init__(" ".join([reason, *self.files]))
+
+
+@dataclass(eq=False)
+class Push:
+    """An accepted push from a checkout, as it was sent."""
+
+    tree: Tree
+    parent: "Push | None" = None
+
+    def follows(self, other: "Push") -> bool:
+        return self is other or (self.parent is not None and self.parent.follows(other))
+
+
+@dataclass
+class Checkout:
+    files: Tree
+    # The push that `.lb/` names. A fresh clone has none.
+    record: Push | None = None
+
+
+@dataclass
+class Version:
+    """An accepted version."""
+
+    # False for a store and for a recorded edit.
+    is_push: bool
+    before: Tree
+    tree: Tree
+    last_push_before: Push
+
+
+@dataclass
+class Options:
+    is_forced: bool = False
+    # Runs while the version is on trial, and returns whether the version passes. It may edit files.
+    trial: Callable[[], bool] = lambda: True
+    # Whether there is a version even if nothing changes. The rules leave that choice to lb.
+    needs_version: bool = False
+
+
+@dataclass(eq=False)
+class Node:
+    # The tree of the last version that this node has installed.
+    version: Tree
+    # That tree, with the edits that a reload has read.
+    loaded: Tree
+    # That tree, with all edits.
+    disk: Tree
+    commands: Commands = field(default_factory=dict)
+    # The files that were edited since they were loaded.
+    rewritten: frozenset[str] = frozenset()
+    is_up: bool = True
+
+    def in_force(self) -> dict[Place, Lines]:
+        values = {(name, key): lines for name, content in self.loaded.items() for key, lines in entries(name, content).items()}
+        return {place: lines for place, lines in {**values, **self.commands}.items() if lines is not None}
+
+    def edit(self, name: str, content: Lines) -> None:
+        self.disk = overlay(self.disk, {name: content})
+        self.rewritten |= {name}
+
+    def command(self, name: str, key: str, value: Lines | None) -> None:
+        """Rule 7. A command that restores the loaded value overrides nothing."""
+        self.commands[name, key] = value
+        if value == entries(name, self.loaded[name]).get(key):
+            del self.commands[name, key]
+
+    def reload(self) -> None:
+        self.commands = {(name, key): value for (name, key), value in self.commands.items() if name not in self.rewritten}
+        self.loaded = self.disk
+        self.rewritten = frozenset()
+
+    def carry(self, tree: Tree, written: Keys = {}, read: Files = {}) -> tuple["Installation", set[str]]:
+        """Rule 6: returns this node's files under the version `tree`, and the conflicts.
+
+        `read` has the files that a store or push has read from this node. Their edits are a part of `tree`.
+        """
+        loaded, conflicts = merge(overlay(self.version, select(self.loaded, read)), self.loaded, tree, written)
+        disk, disk_conflicts = merge(overlay(self.loaded, read), self.disk, loaded, written)
+        return Installation(tree, loaded, disk), conflicts | disk_conflicts
+
+    def installed(self) -> "Installation":
+        return Installation(self.version, self.loaded, self.disk)
+
+    def install(self, files: "Installation") -> None:
+        self.version = files.version
+        self.loaded = files.loaded
+        self.disk = files.disk
+        self.rewritten = frozenset(name for name in self.rewritten if files.disk.get(name) != files.loaded.get(name))
+
+
+@dataclass
+class Installation:
+    """The three trees of a `Node`."""
+
+    version: Tree
+    loaded: Tree
+    disk: Tree
 
 
 @dataclass
 class Change:
-    """What a push has done to one content. `in_force` is `before` with the commands that the push ended."""
+    """A proposed version."""
 
-    before: dict
-    after: dict
-    in_force: dict
-    # The commands that a rollback has put back. A deletion has the value None.
-    reinstated: dict = field(default_factory=dict)
+    is_push: bool
+    tree: Tree
+    written: Keys
+    conflicts: set[str] = field(default_factory=set)
+    # The node from whose directory the files `read` come.
+    sender: Node | None = None
+    read: Files = field(default_factory=dict)
+    # Whether a failed trial takes the edits in `read` off the sender's disk, so that no reload loads them.
+    withdraws_edits: bool = False
+    # The file that a store replaces.
+    stored: str | None = None
 
+    def writes(self, place: Place) -> bool:
+        name, key = place
+        return key in self.written.get(name, ())
 
-def undo(changes, content, skipped):
-    """Rule 3: returns `content` without these changes, and the same with the commands that they had ended."""
-    in_force = content
-    changed_later = set()
-    for change in reversed(changes):
-        touched = differences(change.before, change.after) | differences(change.before, change.in_force)
-        if not touched:
-            continue
-        changed_later |= differences(change.after, content)
-        keys = touched - changed_later - skipped
-        content = take(content, change.before, keys)
-        in_force = take(in_force, change.in_force, keys)
-    return content, in_force
+    def read_from(self, node: Node) -> Files:
+        return self.read if node is self.sender else {}
 
 
-@dataclass
-class Loss:
-    """Rule 4: an overwritten content, with the keys that a saved copy must have."""
+class Cluster:
+    """A cluster of any size, including a single node, and the checkouts from which it receives pushes."""
 
-    content: Content
-    keys: set[str]
-    is_command: bool
+    def __init__(self, tree: Tree, size: int) -> None:
+        self.nodes = [Node(tree, tree, tree) for _ in range(size)]
+        self.checkouts: dict[str, Checkout] = {}
+        # The last push in force, which is the base of the next one.
+        self.last_push = Push(tree)
+        # The last push from a checkout without a record.
+        self.unrecorded = self.last_push
+        self.versions = [Version(True, tree, tree, self.last_push)]
+        # The last command for each key that no later version has written.
+        self.journal: Commands = {}
 
+    @property
+    def tree(self) -> Tree:
+        return self.versions[-1].tree
 
-@dataclass
-class Push:
-    """What a push or a rollback has done to one file."""
+    def running(self) -> list[Node]:
+        return [node for node in self.nodes if node.is_up]
 
-    previous_push: dict
-    shared: Change
-    nodes: list[Change]
+    def command(self, name: str, key: str, value: Lines | None) -> None:
+        self.journal[name, key] = value
+        for node in self.nodes:
+            node.command(name, key, value)
 
+    def start(self, node: Node) -> None:
+        """Only a cluster keeps its commands. A node that returns with a conflict stays outdated."""
+        if len(self.nodes) == 1:
+            node.commands = {}
+        node.is_up = True
+        node.reload()
+        files, conflicts = node.carry(self.tree)
+        if not conflicts:
+            node.install(files)
 
-class Copy:
-    """A file on one node. Its commands are the keys in which `in_force` differs from `loaded`."""
+    def push(self, checkout: Checkout, options: Options) -> Outcome:
+        """Rule 3."""
+        with self.recording_edits():
+            last = self.last_push.tree
+            sent = overlay(last, checkout.files)
+            seen = checkout.record or self.unrecorded
+            if not options.is_forced and not seen.follows(self.last_push):
+                _, stale = merge(seen.tree, last, sent, difference(seen.tree, last))
+                if stale:
+                    raise Refused("the checkout lacks another push of", stale)
+            outcome = self.deploy(self.merge_push(last, sent), options)
 
-    def __init__(self, content):
-        self.disk = content
-        self.loaded = content
-        self.in_force = content
-        self.is_rewritten = False
-        # For reloads in a cluster, since the commands last ended:
-        self.has_received_commands = False
-        self.is_cleared = False
-        self.discarded: list[Loss] = []
+        if outcome is not Outcome.ROLLED_BACK:
+            if sent != last:
+                self.last_push = Push(sent, self.last_push)
+            if checkout.record is None:
+                self.unrecorded = self.last_push
+            checkout.record = self.last_push
+        return outcome
 
-    def commands(self):
-        return differences(self.loaded, self.in_force)
+    def push_in_place(self, node: Node, options: Options) -> Outcome:
+        """Pushes the node's own directory. The base is the node's version, and the last push does not move."""
+        with self.recording_edits():
+            change = self.merge_push(node.version, node.disk)
+            return self.deploy(replace(change, sender=node, read=node.disk, withdraws_edits=True), options)
 
-    def kept_commands(self, content: Content) -> set[str]:
-        """Rule 2: returns the commands that a push or `store` of `content` keeps."""
-        return self.commands() - differences(self.loaded, content)
+    def merge_push(self, base: Tree, mine: Tree) -> Change:
+        """A push writes the whole configuration, so that every node runs it byte for byte."""
+        written = difference(base, mine) | {name: {WHOLE} for name in mine if name.endswith(".cfg")}
+        tree, conflicts = merge(base, self.tree, mine, written)
+        return Change(True, tree, written, conflicts)
 
-    def edit(self, content):
-        self.disk = content
-        self.is_rewritten = True
+    def store(self, node: Node, name: str, content: Lines | None, options: Options) -> Outcome:
+        """Rule 4. Without `content`, stores the node's own file."""
+        with self.recording_edits():
+            read = select(node.disk, {name})
+            mine = overlay(node.version, read if content is None else {name: content})
+            keys = changed_keys(name, node.version.get(name), mine.get(name))
+            if not is_list(name):
+                keys = {WHOLE}
+            elif options.is_forced:
+                for tree in [self.tree, *self.loaded_and_disks()]:
+                    keys |= changed_keys(name, tree.get(name), mine.get(name))
 
-    def load(self, kept_commands):
-        self.loaded = self.disk
-        self.in_force = take(self.disk, self.in_force, kept_commands)
-        self.is_rewritten = False
+            tree, _ = merge(node.version, self.tree, mine, {name: keys})
+            change = Change(False, tree, {name: keys}, sender=node, read=read, withdraws_edits=content is None, stored=name)
+            return self.deploy(change, options)
 
-    def deploy(self, content: Content, ends_commands: bool) -> Change:
-        """Writes and loads the file."""
-        ended = self.commands() - self.kept_commands(content) if ends_commands else set()
-        self.discard(self.in_force, ended & differences(self.in_force, content), is_command=True)
+    def rollback(self, index: int | None, options: Options) -> Outcome:
+        """Rule 5: returns to `versions[index]`, or to the version before the last."""
+        with self.recording_edits():
+            later = self.versions[len(self.versions) - 1 if index is None else index + 1:]
+            pushes = [version for version in later if version.is_push and version is not self.versions[0]]
+            if not pushes:
+                raise Refused("no push has followed that version")
 
-        # An edit in place that a command has applied was in force before.
-        before = take(self.loaded, self.disk, self.commands() - differences(self.disk, self.in_force))
-        change = Change(before, content, take(before, self.in_force, ended))
-        self.disk = content
-        self.load(self.commands() - ended)
-        return change
+            # The stores between two pushes are replayed as one.
+            tree = pushes[0].before
+            conflicts: set[str] = set()
+            for push, after_stores in zip(pushes, [*(push.before for push in pushes[1:]), self.tree]):
+                tree, more_conflicts = merge(push.tree, after_stores, tree)
+                conflicts |= more_conflicts
+            outcome = self.deploy(Change(True, tree, difference(self.tree, tree), conflicts), options)
 
-    def discard(self, content: Content, keys: set[str], is_command: bool = False) -> None:
-        if keys:
-            self.discarded.append(Loss(content, keys, is_command))
+        if outcome is not Outcome.ROLLED_BACK:
+            # The same checkout can then push its change again.
+            self.last_push = pushes[0].last_push_before
+        return outcome
 
-    def forget_restored(self):
-        discarded = self.discarded
-        self.discarded = []
-        for loss in discarded:
-            keys = loss.keys & differences(loss.content, self.disk) & differences(loss.content, self.in_force)
-            self.discard(loss.content, keys, loss.is_command)
+    def undo_store(self, index: int, options: Options) -> Outcome:
+        """`rollback --only`: undoes `versions[index]` alone."""
+        with self.recording_edits():
+            store = self.versions[index]
+            if store.is_push:
+                raise Refused("that version is not a store")
+            tree, conflicts = merge(store.tree, self.tree, store.before)
+            return self.deploy(Change(False, tree, difference(self.tree, tree), conflicts), options)
 
+    def loaded_and_disks(self) -> list[Tree]:
+        return [tree for node in self.running() for tree in (node.loaded, node.disk)]
 
-class File:
-    """A list or map on all nodes."""
+    def tree_with_edits(self) -> Tree:
+        """Rule 6: returns the current version with the edits that are in force on every running node."""
+        nodes = self.running()
+        if any(node.version != self.tree for node in nodes):
+            return self.tree
 
-    copy_type = Copy
+        in_force = [node.in_force() for node in nodes]
+        tree = dict(self.tree)
+        for name in tree:
+            if all(node.loaded[name] == nodes[0].loaded[name] for node in nodes):
+                tree[name] = nodes[0].loaded[name]
+            for files in self.loaded_and_disks():
+                edited = entries(name, files[name])
+                keys = changed_keys(name, self.tree[name], files[name]) - {ORDER}
+                keys = {key for key in keys if all(values.get((name, key)) == edited.get(key) for values in in_force)}
+                tree[name] = copy_keys(name, tree[name], files[name], keys)
+        return tree
 
-    def __init__(self, content, size):
-        self.last_push = content
-        # The last push, plus what was stored on top of it.
-        self.shared = content
-        self.copies = [self.copy_type(content) for _ in range(size)]
-        self.pushes = []
-        # The copy whose node has received the last command for each key.
-        self.receivers = {}
-
-    def command(self, index, key, content):
-        """Gives `key` the value that it has in `content`."""
-        self.receivers[key] = self.copies[index]
-        self.copies[index].has_received_commands = True
-        for copy in self.copies:
-            copy.in_force = take(copy.in_force, content, {key})
-
-    def clear(self):
-        for copy in self.copies:
-            copy.in_force = {}
-            copy.is_cleared = True
-
-    def reload(self, index):
-        """Rule 2: rewriting a file and reloading ends its commands. docs/cluster/shared-state.md has a cluster's part."""
-        own = self.copies[index]
-        if not own.is_rewritten:
-            return
-        if len(self.copies) == 1 or own.is_cleared or not own.has_received_commands:
-            own.load(kept_commands=set())
-            own.has_received_commands = False
-            own.is_cleared = False
-            return
-
-        contradicted = {key for key in differences(own.in_force, own.disk) if self.receivers.get(key) is own}
-        is_local = own.disk != own.loaded and all(receiver is own for receiver in self.receivers.values())
-        own.load(own.commands() - contradicted)
-        if not is_local:
-            for key in contradicted:
-                self.command(index, key, own.disk)
-
-    def restart(self, index: int) -> None:
-        """Rule 2: only a cluster keeps its commands."""
-        if len(self.copies) == 1:
-            self.copies[index].load(kept_commands=set())
-        else:
-            self.reload(index)
-
-    def has_conflict(self, content: Content, sender: Copy | None) -> bool:
-        """Rule 1: returns whether a push without `--force` is refused. Lists always merge."""
-        return False
-
-    def refuses_store(self, index: int, content: Content) -> bool:
-        """Returns whether a `store` without `--force` is refused."""
-        return False
-
-    def merge(self, content, sender):
-        """Rule 1: returns the shared content, and that of each node, after a push.
-
-        `sender` is the copy that is pushed, or None for a checkout that differs from it.
-        """
-        if sender:
-            return content, self.spread(content, sender)
-        shared = take(self.shared, content, differences(self.last_push, content))
-        changed = differences(self.shared, shared)
-        return shared, [take(copy.disk, shared, changed) for copy in self.copies]
-
-    def spread(self, content, sender):
-        """Rule 1: returns the content of each node after `content` has replaced the copy `sender`."""
-        changed = set().union(*(differences(content, old) for old in (self.shared, sender.disk, sender.loaded)))
-        return [take(copy.disk, content, changed) for copy in self.copies]
-
-    def lost_keys(self, old, new):
-        return differences(old, new)
-
-    def install(self, shared, disks, replaceable, ends_commands=True):
-        """Gives each node its content. Rule 4: only the values of `replaceable` may be overwritten without a word."""
-        changes = []
-        for copy, disk in zip(self.copies, disks):
-            copy.discard(copy.disk, self.lost_keys(copy.disk, disk) & differences(copy.disk, replaceable))
-            changes.append(copy.deploy(disk, ends_commands))
-        push = Push(self.last_push, Change(self.shared, shared, self.shared), changes)
-        self.shared = shared
-        return push
-
-    def push(self, content, sender, is_in_place, is_forced):
-        shared, disks = self.merge(content, sender)
-        if is_forced:
-            shared = content
-            disks = [content] * len(self.copies)
-
-        # The stored lines of a node's own file remain stored lines, which no later checkout needs to have.
-        pushed = take(self.last_push, content, differences(self.shared, content)) if is_in_place else content
-        self.pushes.append(self.install(shared, disks, self.last_push))
-        self.last_push = pushed
-
-    def store(self, index, content, is_forced):
-        disks = [content] * len(self.copies) if is_forced else self.spread(content, self.copies[index])
-        self.install(content, disks, self.shared)
-
-    def changed_back(self, pushes):
-        """Rule 3: returns the keys of the lines that one of the last `pushes` changed and another changed back."""
-        checkout = pushes[0].previous_push
-        ever_changed = set().union(*(differences(push.previous_push, checkout) for push in pushes))
-        return ever_changed - differences(self.last_push, checkout)
-
-    def pushed_content(self) -> Content:
-        """Rule 4: returns the values that a rollback may overwrite without a word."""
-        return self.last_push
-
-    def roll_back(self, count, forced_content=None):
-        """Rule 3: undoes the last `count` pushes as one, and is a push of the earlier checkout."""
-        undone = self.pushes[-count:]
-        checkout = undone[0].previous_push
-        if forced_content is not None:
-            self.push(forced_content, sender=None, is_in_place=False, is_forced=True)
-            self.last_push = checkout
+    @contextlib.contextmanager
+    def recording_edits(self) -> Iterator[None]:
+        """Rule 6: makes the common edits a version, which needs no trial, unless the enclosed change is refused."""
+        tree = self.tree_with_edits()
+        if tree == self.tree:
+            yield
             return
 
-        changed_back = self.changed_back(undone)
-        shared, _ = undo([push.shared for push in undone], self.shared, changed_back)
-        results = [
-            undo([push.nodes[index] for push in undone], copy.disk, changed_back)
-            for index, copy in enumerate(self.copies)
-        ]
+        backups = {node: replace(node) for node in self.running()}
+        for node in backups:
+            loaded, _ = merge(node.version, node.loaded, tree)
+            disk, _ = merge(node.loaded, loaded, node.disk)
+            node.install(Installation(tree, loaded, disk))
+        self.versions.append(Version(False, self.tree, tree, self.last_push))
+        try:
+            yield
+        except Refused:
+            self.versions.pop()
+            for node, backup in backups.items():
+                node.install(backup.installed())
+                node.rewritten = backup.rewritten
+            raise
 
-        earlier = [(copy.disk, copy.in_force, copy.commands()) for copy in self.copies]
-        disks = [disk for disk, _ in results]
-        self.pushes.append(self.install(shared, disks, self.pushed_content(), ends_commands=False))
-        self.last_push = checkout
-        for index, (copy, (_, restored)) in enumerate(zip(self.copies, results)):
-            disk, in_force, commands = earlier[index]
-            # An undone rollback has put these commands into force, so they did not come after it.
-            reinstated = [item for push in undone for item in push.nodes[index].reinstated.items()]
-            ended = {key for key, value in reinstated if in_force.get(key) == value} & differences(disk, copy.disk)
-            later = commands - ended
-            copy.in_force = take(restored, in_force, later)
+    def deploy(self, change: Change, options: Options) -> Outcome:
+        """Rule 1: installs a version on the running nodes, and keeps it if its trial passes."""
+        plans = self.plan(change, options.is_forced)
+        has_effect = change.tree != self.tree or any(
+            node.installed() != files or any(map(change.writes, node.commands)) for node, files in plans.items()
+        )
+        if not has_effect and not options.needs_version:
+            return Outcome.UNCHANGED
 
-            change = self.pushes[-1].nodes[index]
-            # A command with which the restored file agrees was also in force before this rollback.
-            absorbed = commands - copy.commands()
-            change.in_force = take(change.in_force, in_force, (ended & commands) | absorbed)
-            change.reinstated = {key: restored.get(key) for key in copy.commands() - later}
+        backups = {node: replace(node) for node in plans}
+        for node, files in plans.items():
+            node.install(files)
+            node.commands = without_written(node.commands, change)
 
-    def fail_trial(self):
-        """Undoes the last push, and leaves nothing for the next rollback."""
-        self.roll_back(1)
-        del self.pushes[-2:]
-        for copy in self.copies:
-            copy.forget_restored()
+        if not options.trial():
+            for node, files in plans.items():
+                revert(node, backups[node], files, change)
+            return Outcome.ROLLED_BACK
+
+        for node in self.nodes:
+            node.commands = without_written(node.commands, change)
+        self.journal = without_written(self.journal, change)
+        if change.tree != self.tree or options.needs_version:
+            self.versions.append(Version(change.is_push, self.tree, change.tree, self.last_push))
+        return Outcome.ACCEPTED
+
+    def plan(self, change: Change, is_forced: bool) -> dict[Node, Installation]:
+        """Returns the files of each node that takes part in the trial, or refuses the change."""
+        plans = {}
+        conflicts = set(change.conflicts)
+        for node in self.running():
+            files, own_conflicts = node.carry(change.tree, change.written, change.read_from(node))
+            if change.stored is None:
+                conflicts |= own_conflicts
+            elif own_conflicts - {change.stored}:
+                # An outdated node does not hold up a store.
+                continue
+            plans[node] = files
+
+        if not is_forced:
+            if conflicts:
+                raise Refused("a conflict in", conflicts)
+            self.check_crls(change)
+        return plans
+
+    def check_crls(self, change: Change) -> None:
+        """A date can refuse a change, but never selects a file."""
+        for name in change.written:
+            if name.endswith(".crl"):
+                newest = max(int(node.in_force()[name, WHOLE][0]) for node in self.running())
+                if int(change.tree[name][0]) < newest:
+                    raise Refused("an older CRL in", {name})
+
+
+def without_written(commands: Commands, change: Change) -> Commands:
+    """Rule 7."""
+    return {place: value for place, value in commands.items() if not change.writes(place)}
+
+
+def revert(node: Node, backup: Node, tried: Installation, change: Change) -> None:
+    """Undoes a failed trial on one node. The edits that were made during the trial stay."""
+    old_disk = backup.disk
+    if change.withdraws_edits:
+        old_disk = overlay(old_disk, select(backup.loaded, change.read_from(node)))
+    loaded, _ = merge(tried.loaded, node.loaded, backup.loaded)
+    disk, _ = merge(tried.disk, old_disk, node.disk)
+    node.install(Installation(backup.version, loaded, disk))
+    node.commands = backup.commands | node.commands

@@ -1,59 +1,32 @@
-"""Runs lb on one node or on three, and operates it as the manual describes."""
+"""Runs lb on one node, and operates it as the manual describes."""
 
 import contextlib
+import json
 import os
 import signal
 import socket
 import subprocess
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
 
-from formats import raw
+from formats import CLUSTER_PORT, CONFIG, HTTP_PORT, TLS_PORT
 from lab import processes, sockets
 from lab.waits import retry
+from model import Outcome
 
 # Only a failing run waits this long, in seconds.
 TIMEOUT = 90
 
-CERTIFICATE_PORT = 8443
-CAS_PORT = 8444
-CRLS_PORT = 8445
-
-CONFIG = """\
-global
-    nbthread {threads}
-    maxconn 50
-    stats socket unix@admin.sock level admin cluster-write
-{sharing}
-defaults
-    mode http
-    timeout connect 90s
-    timeout client 90s
-    timeout server 90s
-frontend site
-    bind "$OWN:8080"
-    bind "$OWN:8443" ssl crt certs/site.pem
-    bind "$OWN:8444" ssl crt certs/site.pem verify required ca-file certs/cas.pem
-    bind "$OWN:8445" ssl crt certs/site.pem verify required ca-file certs/issuers.pem crl-file certs/crls.pem
-    http-request return status 403 hdr x-role %[hdr(x-user),map(maps/roles,none)] if {{ hdr(x-user) -f lists/banned }}
-    http-request return hdr x-revision {revision} hdr x-role %[hdr(x-user),map(maps/roles,none)]
-"""
-
-CLUSTER = """\
-cluster edge
-    node lb1 {0}:7000
-    node lb2 {1}:7000
-    node lb3 {2}:7000
-    data-dir data
-    secret-file secret
-    election-timeout 2s 4s
-    heartbeat 500ms
-"""
+T = TypeVar("T")
 
 
 class Failure(Exception):
     """A difference between lb and the model."""
 
 
-def wait(check, timeout=TIMEOUT):
+def wait(check: Callable[[], T], timeout: float = TIMEOUT) -> T:
     """Repeats `check` until it raises no error, and returns its result."""
     try:
         return retry(check, (Failure, OSError), timeout)
@@ -61,25 +34,73 @@ def wait(check, timeout=TIMEOUT):
         raise Failure(str(error)) from error
 
 
-def exchange(address, request):
-    return sockets.exchange(address, raw(request), TIMEOUT).decode(errors="surrogateescape").replace("\r\n", "\n")
+def exchange(address: Path | sockets.Address, request: str) -> str:
+    return sockets.exchange(address, request.encode(), TIMEOUT).decode(errors="replace").replace("\r\n", "\n")
 
 
-class Node:
-    def __init__(self, program, directory, address):
+@dataclass
+class Revision:
+    """An entry of `lb cluster history`."""
+
+    number: int
+    state: str
+
+    @property
+    def is_accepted(self) -> bool:
+        return self.state in ("current", "replaced")
+
+    @property
+    def is_on_trial(self) -> bool:
+        return self.state == "on-trial"
+
+
+class Client:
+    """A run of `lb cluster`."""
+
+    def __init__(self, words: list[str], process: subprocess.Popen[bytes], log: Path) -> None:
+        self.words = words
+        self.process = process
+        self.log = log
+
+    def is_running(self) -> bool:
+        return self.process.poll() is None
+
+    def output(self) -> str:
+        return self.log.read_text(errors="replace")
+
+    def outcome(self) -> Outcome | None:
+        """Waits for the exit. Returns None if the client reports none of the model's outcomes."""
+        try:
+            code = self.process.wait(TIMEOUT)
+        except subprocess.TimeoutExpired:
+            raise Failure("the command does not end") from None
+        output = self.output()
+        verdicts = [line for line in output.splitlines() if line.startswith("Version ")]
+        if code == 0 and verdicts:
+            return Outcome.UNCHANGED if "already" in verdicts[0] else Outcome.ACCEPTED
+        if code == 1 and "Rolled back version" in output:
+            return Outcome.ROLLED_BACK
+        if code == 1 and "Nothing was changed" in output:
+            return Outcome.REFUSED
+        return None
+
+
+class Machine:
+    """The directory and the processes of one node."""
+
+    def __init__(self, program: Path, directory: Path, address: str) -> None:
         self.program = program
         self.directory = directory
         self.address = address
-        self.environment = {**os.environ, "OWN": address, "LB_CONFIG": str(directory / "haproxy.cfg")}
+        self.environment = {**os.environ, "OWN": address, "LB_CONFIG": str(directory / CONFIG)}
         self.log = directory.with_suffix(".log")
-        self.process = None
+        self.process: subprocess.Popen[bytes] | None = None
 
-    def start(self):
-        master = self.directory / "master.sock"
-        words = [self.program, "-W", "-db", "-L", self.directory.name, "-f", "haproxy.cfg", "-S", master]
-        self.process = processes.spawn(words, self.log, cwd=self.directory, env=self.environment, process_group=0)
+    def start(self) -> None:
+        words = ["-W", "-db", "-L", self.directory.name, "-f", CONFIG, "-S", str(self.directory / "master.sock")]
+        self.process = processes.spawn([self.program, *words], self.log, cwd=self.directory, env=self.environment, process_group=0)
 
-    def crash(self):
+    def crash(self) -> None:
         if self.process is None:
             return
         with contextlib.suppress(ProcessLookupError):
@@ -88,20 +109,31 @@ class Node:
         self.process = None
         wait(self.check_closed)
 
-    def check_closed(self):
+    def check_closed(self) -> None:
         """Fails while a killed worker, which can outlive its monitor, still has its sockets."""
-        for port in 7000, 8080, CERTIFICATE_PORT, CAS_PORT, CRLS_PORT:
+        for port in CLUSTER_PORT, HTTP_PORT, TLS_PORT:
             socket.create_server((self.address, port)).close()
 
-    def command(self, line, name="admin.sock"):
-        return exchange(self.directory / name, line + "\n")
+    def command(self, line: str, socket_name: str = "admin.sock") -> str:
+        return exchange(self.directory / socket_name, line + "\n")
 
-    def get(self, user: str = "anybody") -> str:
-        return exchange((self.address, 8080), f"GET / HTTP/1.0\r\nx-user: {user}\r\n\r\n")
+    def history(self) -> list[Revision]:
+        """Returns what `lb cluster history --json` prints, oldest first, without the cost of a process."""
+        response = self.command("show cluster history json")
+        try:
+            revisions = [Revision(entry["version"], entry["state"]) for entry in json.loads(response)]
+        except ValueError:
+            raise Failure(f"the history is unavailable: {response}") from None
+        return sorted(revisions, key=lambda revision: revision.number)
 
-    def spawn(self, *words):
+    def installed_version(self) -> int:
+        response = self.command("show cluster config json")
+        try:
+            return int(json.loads(response)["pushed"]["runs"])
+        except ValueError:
+            raise Failure(f"the version is unavailable: {response}") from None
+
+    def spawn_client(self, words: list[str], log: Path) -> Client:
         """Starts `lb cluster` with these arguments."""
-        return subprocess.Popen(
-            [self.program, "cluster", *words], cwd=self.directory, env=self.environment,
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace",
-        )
+        words = ["cluster", *words]
+        return Client(words, processes.spawn([self.program, *words], log, cwd=self.directory, env=self.environment), log)

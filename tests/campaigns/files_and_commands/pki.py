@@ -1,57 +1,51 @@
-"""Certificates and CRLs with labels. All dates are fixed, so no result depends on the time of the run."""
+"""Numbered certificates and CRLs from one CA. All dates are fixed, and a higher number has a later date."""
 
 import functools
-from datetime import datetime
+import threading
+from collections.abc import Callable
+from datetime import datetime, timedelta
 
-from lab.certificates import issue, public_blocks, revocation_list
+from lab.certificates import issue, revocation_list
 
-# The common name of each CA. `staff2` succeeds `staff`, with the same name, a new key and a later date.
-AUTHORITIES = {"partners": "Partners", "staff": "Staff", "staff2": "Staff"}
-
-# Each CA numbers its CRLs in the order of their dates. CRL number N revokes the CA's clients 1 to N.
-CRL_NUMBERS = range(1, 10)
-EXPIRED_CRL_NUMBERS = {1, 6}
-
+START = datetime(2020, 1, 1)
+END = datetime(2049, 1, 1)
 ISSUER_KEY_ID = "authorityKeyIdentifier = keyid"
+# The serial numbers of number 0.
+FIRST_SITE_SERIAL = 0x1000
+FIRST_CLIENT_SERIAL = 0x2000
 
-# The label of each certificate and CRL that this process has created, by its PEM block.
-LABELS: dict[str, str] = {}
-
-
-def labels(text: str) -> list[str]:
-    return [LABELS.get(block, "unknown") for block in public_blocks(text)]
+LOCK = threading.RLock()
 
 
-def labelled(label: str, text: str) -> str:
-    [block] = public_blocks(text)
-    LABELS[block] = label
-    return text
+def created_once(create: Callable[[int], str]) -> Callable[[int], str]:
+    """Caches a function under a lock, because two threads would otherwise create different keys for one number."""
+    cached = functools.cache(create)
 
+    def get(number: int) -> str:
+        with LOCK:
+            return cached(number)
 
-def certify(label: str, name: str, extensions: str, serial: int, issuer: str = "") -> str:
-    """Returns a certificate with its key. A higher serial number, up to 59, is valid from a later time."""
-    start, end = (datetime(year, 1, 1, minute=serial) for year in (2020, 2049))
-    return labelled(label, issue(f"/CN={name}", start, end, extensions, issuer, serial=f"{serial:02}"))
+    return get
 
 
 @functools.cache
-def site(serial: int) -> str:
-    return certify(str(serial), "site.test", "subjectAltName = DNS:site.test", serial)
+def authority() -> str:
+    return issue("/CN=Authority", START, END, "basicConstraints = critical, CA:TRUE\nsubjectKeyIdentifier = hash")
 
 
-@functools.cache
-def authority(name: str) -> str:
-    extensions = "basicConstraints = critical, CA:TRUE\nsubjectKeyIdentifier = hash"
-    return certify(name, AUTHORITIES[name], extensions, 50 + list(AUTHORITIES).index(name))
+@created_once
+def site(number: int) -> str:
+    start = START + timedelta(hours=number)
+    return issue("/CN=site.test", start, END, "subjectAltName = DNS:site.test", authority(), serial=f"{FIRST_SITE_SERIAL + number:X}")
 
 
-@functools.cache
-def client(issuer: str, number: int) -> str:
-    return certify("client", f"client{number}", ISSUER_KEY_ID, number, authority(issuer))
+@created_once
+def client(number: int) -> str:
+    return issue(f"/CN=client{number}", START, END, ISSUER_KEY_ID, authority(), serial=f"{FIRST_CLIENT_SERIAL + number:X}")
 
 
-@functools.cache
-def crl(issuer: str, number: int) -> str:
-    revoked = [f"{serial:02}" for serial in range(1, number + 1)]
-    end = datetime(2021 if number in EXPIRED_CRL_NUMBERS else 2049, 1, 1)
-    return labelled(f"{issuer}={number}", revocation_list(authority(issuer), revoked, datetime(2020, 2, number), end, ISSUER_KEY_ID))
+@created_once
+def crl(number: int) -> str:
+    """Returns the CRL that revokes the clients from 0 to `number`."""
+    revoked = [f"{FIRST_CLIENT_SERIAL + client:X}" for client in range(number + 1)]
+    return revocation_list(authority(), revoked, START + timedelta(hours=number), END, ISSUER_KEY_ID)

@@ -1,4 +1,3 @@
-# Check the four rules for files, commands and rollbacks with COUNT random sequences on one node, and a twentieth as many on three.
+# Compare pushes, stores, rollbacks, edits and commands with their model, in COUNT random histories on one node or three.
 files-and-commands COUNT="1000" FIRST="0": _build-unless-given
-    tests/campaigns/files_and_commands/run "${LB_PROGRAM:-target/release/lb}" --first {{FIRST}} --seeds {{COUNT}} --jobs 12
-    tests/campaigns/files_and_commands/run "${LB_PROGRAM:-target/release/lb}" --first {{FIRST}} --seeds $(({{COUNT}} / 20)) --jobs 4 --nodes 3
+    tests/campaigns/files_and_commands/run "${LB_PROGRAM:-target/release/lb}" --first {{FIRST}} --count {{COUNT}} --jobs 16

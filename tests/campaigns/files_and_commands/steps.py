@@ -1,436 +1,514 @@
 """Applies each step to lb and to the model, and compares them.
 
-A step is the name of a method of `Run`, a node's number and further arguments. Any sequence is valid, so that a failing
-one can be shrunk: a step that is impossible at its place does nothing.
-
-A change is `+KEY`, `+KEY=VALUE` or `-KEY` for a list, `+ISSUER=NUMBER` or `-ISSUER` for the CRLs, and the new bundle for
-the CAs. The certificate takes none, and is renewed. The encoding in which a list is saved may follow its change.
+A step is the name of a method of `Player`, its arguments, and the words of `Manner`. Nodes are numbered from 1, and
+`formats.changed` describes the notation of a change. Any sequence is valid, so that a failing one can be shrunk: a step
+that is impossible at its place does nothing.
 """
 
-import functools
-import re
+import copy
+import shutil
+import time
+from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
 import clients
 import pki
-from formats import BANNED, CAS, CERTIFICATE, CRLS, LISTS, ROLES, parse, raw, render
-from model import Content, Copy, File, Loss, differences, take
-from nodes import CLUSTER, CONFIG, TIMEOUT, Failure, Node, wait
-from tls_model import CaFile, Certificate, CrlFile, crl_bundle, crl_numbers
+from formats import BANS, CERTIFICATE, CONFIG, CRL, INITIAL, ROLES, STAFF, changed, config_start, render
+from lab.certificates import public_blocks
+from merge import WHOLE, Lines, entries, is_list, overlay
+from model import Checkout, Cluster, Node, Options, Outcome, Refused
+from nodes import Client, Failure, Machine, Revision, wait
 
-INITIAL = {
-    BANNED: {"a": "", "b": ""},
-    ROLES: {"ann": "user", "bob": "user"},
-    CERTIFICATE: {"serial": "1"},
-    CAS: {"cas": "staff"},
-    CRLS: {"crls": "partners=2,staff=2"},
-}
-MODELS = {BANNED: File, ROLES: File, CERTIFICATE: Certificate, CAS: CaFile, CRLS: CrlFile}
-KINDS = {BANNED: "acl", ROLES: "map", CERTIFICATE: "ssl cert", CAS: "ssl ca-file", CRLS: "ssl crl-file"}
-QUICK = ["--watch", "1", "--rollback-on", "none"]
+# The objects of the runtime commands for each file.
+KINDS = {BANS: "acl", STAFF: "acl", ROLES: "map", CERTIFICATE: "ssl cert", CRL: "ssl crl-file"}
+RECORD = ".lb"
+IN_PLACE = "in-place"
+# The length of a trial that is to be cancelled, in seconds.
+ENDLESS_WATCH = 600
+
+# Applies a change to a model.
+Rule = Callable[[Cluster, Options], Outcome]
 
 
 @dataclass
-class Version:
-    """A push or rollback to which a rollback can return."""
+class Manner:
+    """How a push, store or rollback is played."""
 
-    number: str
-    revision: int
-    # By file and node.
-    contents: dict
-    # The manual does not say whether a rollback's version has a TLS file that was edited in place, and that it has kept.
-    has_known_contents: bool = True
+    # `--force`
+    is_forced: bool = False
+    # `--fail`: an operator cancels the trial.
+    fails: bool = False
+    # `--ban=NODE:KEY`: fail2ban appends a line during the trial.
+    ban: tuple[int, str] | None = None
+    # `--crash=NODE:SECONDS`: a node is killed that long after the start of the command, and restarts after its end.
+    crash: tuple[int, float] | None = None
 
-
-def changed(content, change):
-    """Applies `+KEY`, `+KEY=VALUE` or `-KEY` to a content."""
-    key, _, value = change[1:].partition("=")
-    return take(content, {key: value} if change.startswith("+") else {}, {key})
-
-
-def changed_crls(content: Content, change: str) -> Content:
-    """Keeps the last CRL, because lb cannot load an empty file."""
-    numbers = {issuer: int(number) for issuer, number in changed(crl_numbers(content), change).items()}
-    return crl_bundle(numbers) if numbers else content
-
-
-@functools.cache
-def initial_files() -> dict[str, bytes]:
-    files = {name: render(name, content) for name, content in INITIAL.items()}
-    files["certs/issuers.pem"] = render(CAS, {"cas": ",".join(pki.AUTHORITIES)})
-    files["secret"] = b"0123456789abcdef" * 2
-    return files
+    @staticmethod
+    def parse(words: list[str]) -> "Manner":
+        manner = Manner(is_forced="--force" in words, fails="--fail" in words)
+        for word in words:
+            option, _, value = word.partition("=")
+            number, _, argument = value.partition(":")
+            if option == "--ban":
+                manner.ban = (int(number) - 1, argument)
+            elif option == "--crash":
+                manner.crash = (int(number) - 1, float(argument))
+        return manner
 
 
-def write(path: Path, data: bytes) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_bytes(data)
-
-
-class Run:
-    def __init__(self, program, directory, addresses, timeout):
-        self.nodes = [Node(program, directory / f"lb{number}", address) for number, address in enumerate(addresses, 1)]
-        self.is_cluster = len(addresses) > 1
+class Player:
+    def __init__(self, program: Path, directory: Path, addresses: list[str], timeout: float) -> None:
+        self.directory = directory
         self.timeout = timeout
-        self.git = directory / "checkout"
-        # The successive contents of each file in the checkout.
-        self.commits = {name: [initial_files()[name]] for name in INITIAL}
-        self.files = {name: MODELS[name](content, len(addresses)) for name, content in INITIAL.items()}
-        self.versions = [Version("0", 0, {})]
-        self.last_revision = 0
-        self.last_serial = 1
-        # Handshakes are expensive, so clients test the CAs and the CRLs only once a step has named their file.
-        self.untested = {CAS, CRLS}
-        self.reply = ""
-        # The size of each node's log before the current step.
-        self.log_sizes: list[int] = []
+        self.machines = [Machine(program, directory / f"lb{number}", address) for number, address in enumerate(addresses, 1)]
+        self.config_start = config_start(addresses)
+        self.model = Cluster(INITIAL, len(addresses))
+        # lb's number for each of the model's versions.
+        self.numbers = [0]
+        # The highest number so far, which may belong to a failed trial.
+        self.last_number = 0
+        # Every key that a list has had.
+        self.keys = {"g0", "g1", "g2"}
+        self.clients: list[Client] = []
+        self.manner = Manner()
+        # The result of the last step, if that was a change whose result lb has reported.
+        self.outcome: Outcome | None = None
+        self.refused_files: list[str] = []
+        # The arguments of the previous step, if that was a successful push of files that are still the same.
+        self.pushed: list[str] = []
+        self.counts: Counter[str] = Counter()
 
-    def start(self):
-        for directory in [self.git, *(node.directory for node in self.nodes)]:
-            write(directory / "haproxy.cfg", self.config(threads=1))
-            for name, data in initial_files().items():
-                write(directory / name, data)
-        for node in self.nodes:
-            node.start()
-        wait(self.check_ready)
+    def set_up(self) -> None:
+        for machine in self.machines:
+            self.create_directory(machine.directory)
+            machine.start()
+        self.await_quorum()
+        self.compare()
 
-    def config(self, threads):
-        section = CLUSTER.format(*(node.address for node in self.nodes)) if self.is_cluster else ""
-        sharing = section + "    shared-config restricted"
-        return raw(CONFIG.format(threads=threads, sharing=sharing, revision=self.last_revision))
+    def tear_down(self) -> None:
+        for client in self.clients:
+            client.process.kill()
+            client.process.wait()
+        for machine in self.machines:
+            machine.crash()
 
-    def apply(self, step):
-        method, number, *arguments = step.split()
+    def apply(self, step: str) -> None:
+        method, *words = step.split()
+        arguments = [word for word in words if not word.startswith("--")]
+        self.manner = Manner.parse(words)
+        self.outcome = None
+        getattr(self, method)(*arguments)
+
+        is_pushed = method == "push" and self.outcome in (Outcome.ACCEPTED, Outcome.UNCHANGED)
+        is_repeated = arguments == self.pushed and not self.manner.is_forced
+        if is_pushed and is_repeated and self.outcome is not Outcome.UNCHANGED:
+            raise Failure("a repeated push makes a version")
+        is_edited = self.manner.ban is not None and IN_PLACE in arguments
+        self.pushed = arguments if is_pushed and not is_edited else []
+
+    # Steps in the checkouts.
+
+    def commit(self, checkout: str, name: str, change: str) -> None:
+        self.write_checkout(checkout, name, changed(name, self.checkout(checkout).files[name], change))
+
+    def pull(self, checkout: str, source: str) -> None:
+        """Copies the files of another checkout."""
+        for name, content in self.checkout(source).files.items():
+            self.write_checkout(checkout, name, content)
+
+    def clone(self, checkout: str, source: str) -> None:
+        """Replaces a checkout by one without a record."""
+        self.pull(checkout, source)
+        self.checkout(checkout).record = None
+        shutil.rmtree(self.directory / checkout / RECORD, ignore_errors=True)
+
+    def copy(self, checkout: str, number: str) -> None:
+        """Replaces a checkout by a copy of a node's directory, which has a record too."""
+        node = self.node(number)
+        if not node.is_up or node.version != self.model.tree:
+            return
+        self.clone(checkout, checkout)
+        for name, content in node.disk.items():
+            self.write_checkout(checkout, name, content)
+        self.checkout(checkout).record = self.model.last_push
+        record = self.machine(node).directory / RECORD
+        if record.exists():
+            shutil.copytree(record, self.directory / checkout / RECORD)
+
+    def sync(self, checkout: str, number: str) -> None:
+        """Copies a node's configuration, as a refusal advises."""
+        self.write_checkout(checkout, CONFIG, self.node(number).disk[CONFIG])
+
+    # Steps on the nodes.
+
+    def edit(self, number: str, name: str, change: str) -> None:
+        node = self.node(number)
+        self.write_in_place(node, name, changed(name, node.disk[name], change))
+
+    def distribute(self, number: str, name: str) -> None:
+        """Copies a node's file to the other nodes."""
+        source = self.node(number)
+        for node in self.model.nodes:
+            if node is not source:
+                self.write_in_place(node, name, source.disk[name])
+
+    def command(self, name: str, change: str) -> None:
+        key = change[1:].partition("=")[0] if is_list(name) else WHOLE
+        if self.model.running():
+            self.set_key(name, key, changed(name, (), change) or None)
+            self.compare()
+
+    def reload(self, number: str) -> None:
+        node = self.node(number)
+        if not node.is_up:
+            return
+        self.align_commands(node)
+        response = self.machine(node).command("reload", "master.sock")
+        if "Success=1" not in response:
+            raise Failure(f"the reload fails: {response}")
+        node.reload()
+        self.await_quorum()
+        self.compare()
+
+    def crash(self, number: str) -> None:
+        """Kills a node, unless another one is down."""
+        if self.model.running() == self.model.nodes:
+            node = self.node(number)
+            self.machine(node).crash()
+            node.is_up = False
+            self.counts["crashes between steps"] += 1
+            self.await_quorum()
+
+    def start(self, number: str) -> None:
+        node = self.node(number)
+        if node.is_up:
+            return
+        self.align_commands(node)
+        self.machine(node).start()
+        self.model.start(node)
+        self.await_quorum()
+        self.await_versions()
+        self.compare()
+
+    # Steps that create versions.
+
+    def push(self, number: str, source: str) -> None:
+        """Pushes a checkout, or with `in-place` the node's own directory."""
         index = int(number) - 1
-        self.untested -= set(arguments)
-        if self.nodes[index].process is None and method != "restart":
-            return
-        self.reply = ""
-        self.log_sizes = [node.log.stat().st_size for node in self.nodes]
-        getattr(self, method)(index, *arguments)
-        if method not in ("checkout", "revert", "pull", "edit", "renew"):
-            # The other nodes follow a moment later.
-            wait(self.check_contents, self.timeout)
-            self.check_discarded()
-
-    # Steps that only write files.
-
-    def checkout(self, _index: int, name: str, *change: str) -> None:
-        self.write_checkout(name, self.edited(self.git, name, *change))
-
-    def revert(self, _index: int, name: str, count: str) -> None:
-        """Returns a file of the checkout to the content that it had `count` changes ago."""
-        self.write_checkout(name, self.commits[name][-1 - int(count):][0])
-
-    def pull(self, index: int, name: str) -> None:
-        """Copies the node's file into the checkout."""
-        self.write_checkout(name, (self.nodes[index].directory / name).read_bytes())
-
-    def write_checkout(self, name: str, data: bytes) -> None:
-        write(self.git / name, data)
-        self.commits[name].append(data)
-
-    def edit(self, index: int, name: str, *change: str) -> None:
-        self.write_in_place(index, name, self.edited(self.nodes[index].directory, name, *change))
-
-    def renew(self, index: int, name: str = CERTIFICATE, *change: str) -> None:
-        """Replaces a file in place on all nodes."""
-        data = self.edited(self.nodes[index].directory, name, *change)
-        for other in range(len(self.nodes)):
-            self.write_in_place(other, name, data)
-
-    def write_in_place(self, index: int, name: str, data: bytes) -> None:
-        copy = self.files[name].copies[index]
-        content = parse(name, data)
-        if self.is_cluster and content == copy.disk:
-            return
-        write(self.nodes[index].directory / name, data)
-        copy.edit(content)
-
-    def edited(self, directory: Path, name: str, change: str = "", encoding: str = "utf-8") -> bytes:
-        """Returns the file `name` of this directory with a change."""
-        content = parse(name, (directory / name).read_bytes())
-        if name == CERTIFICATE:
-            self.last_serial += 1
-            return render(name, {"serial": str(self.last_serial)})
-        if name == CAS:
-            return render(name, {"cas": change})
-        if name == CRLS:
-            return render(name, changed_crls(content, change))
-        return render(name, changed(content, change), encoding)
-
-    # Runtime commands, reloads and restarts.
-
-    def command(self, index, name, change):
-        copies = self.files[name].copies
-        key, _, value = change[1:].partition("=")
-        has_key = [key in copy.in_force for copy in copies]
-        if change.startswith("-") and not any(has_key):
-            return
-        target = f"{KINDS[name]} {name} {key}"
-        if value and all(has_key):
-            self.send(index, f"set {target} {value}")
+        if source == IN_PLACE:
+            path = self.machines[index].directory / CONFIG
+            self.change(index, ["push", str(path)], lambda model, options: model.push_in_place(model.nodes[index], options))
         else:
-            if any(has_key) and (value or change.startswith("-")):
-                self.send(index, f"del {target}")
-            if change.startswith("+"):
-                self.send(index, f"add {target} {value}")
-        self.files[name].command(index, key, changed({}, change))
+            self.checkout(source)
+            path = self.directory / source / CONFIG
+            self.change(index, ["push", str(path)], lambda model, options: model.push(model.checkouts[source], options))
 
-    def fail2ban(self, index, name, change):
-        self.edit(index, name, change)
-        self.command(index, name, change)
+    def store(self, number: str, name: str, change: str = "") -> None:
+        """Stores the node's own file, or a changed copy."""
+        index = int(number) - 1
+        words = ["store", name]
+        content = None
+        if change:
+            content = changed(name, self.node(number).disk[name], change)
+            self.write(self.directory / "upload", name, content)
+            words.append(str(self.directory / "upload" / name))
+        self.change(index, words, lambda model, options: model.store(model.nodes[index], name, content, options))
 
-    def commit(self, index: int, name: str, *change: str) -> None:
-        """Replaces a certificate, CA file or CRL file in memory."""
-        self.set_and_commit(index, name, self.edited(self.nodes[index].directory, name, *change))
+    def rollback(self, number: str, age: str = "") -> None:
+        """Undoes the last version, or returns to the version that `age` others have followed."""
+        if not age:
+            self.change(int(number) - 1, ["rollback"], lambda model, options: model.rollback(None, options))
+        elif (target := self.listed_version(number, int(age))) is not None:
+            words = ["rollback", str(self.numbers[target])]
+            self.change(int(number) - 1, words, lambda model, options: model.rollback(target, options))
 
-    def hook(self, index: int, name: str, *change: str) -> None:
-        """Replaces a certificate, CA file or CRL file on all disks, and then in memory."""
-        self.renew(index, name, *change)
-        self.set_and_commit(index, name, (self.nodes[index].directory / name).read_bytes())
+    def undo(self, number: str, age: str) -> None:
+        """Undoes only the store that `age` versions have followed."""
+        if (target := self.listed_version(number, int(age))) is not None:
+            words = ["rollback", "--only", str(self.numbers[target])]
+            self.change(int(number) - 1, words, lambda model, options: model.undo_store(target, options))
 
-    def set_and_commit(self, index: int, name: str, data: bytes) -> None:
-        self.reply = self.nodes[index].command(f"set {KINDS[name]} {name} <<\n{data.decode()}")
-        self.reply += self.nodes[index].command(f"commit {KINDS[name]} {name}")
-        if "Success!" not in self.reply:
-            raise Failure(f"the commit of {name} fails")
-        content = parse(name, data)
-        [key] = content
-        self.files[name].command(index, key, content)
+    def listed_version(self, number: str, age: int) -> int | None:
+        """Returns the index of a version, unless lb has trimmed it from the history."""
+        index = len(self.numbers) - 1 - age
+        node = self.node(number)
+        if index < 0 or not node.is_up:
+            return None
+        listed = [revision.number for revision in wait(self.machine(node).history)]
+        return index if self.numbers[index] in listed else None
 
-    def clear(self, index, name):
-        self.send(index, f"clear {KINDS[name]} {name}")
-        self.files[name].clear()
+    # Files.
 
-    def send(self, index, line):
-        def attempt():
-            if response := self.nodes[index].command(line).strip():
+    def node(self, number: str) -> Node:
+        return self.model.nodes[int(number) - 1]
+
+    def machine(self, node: Node) -> Machine:
+        return self.machines[self.model.nodes.index(node)]
+
+    def checkout(self, name: str) -> Checkout:
+        if name not in self.model.checkouts:
+            self.model.checkouts[name] = Checkout(INITIAL)
+            self.create_directory(self.directory / name)
+        return self.model.checkouts[name]
+
+    def create_directory(self, directory: Path) -> None:
+        for name, content in INITIAL.items():
+            self.write(directory, name, content)
+        (directory / "ca.pem").write_text(public_blocks(pki.authority())[0])
+        (directory / "secret").write_text("0123456789abcdef" * 2)
+
+    def write_checkout(self, checkout: str, name: str, content: Lines) -> None:
+        files = self.checkout(checkout).files
+        if files[name] != content:
+            self.checkout(checkout).files = overlay(files, {name: content})
+            self.write(self.directory / checkout, name, content)
+
+    def write_in_place(self, node: Node, name: str, content: Lines) -> None:
+        node.edit(name, content)
+        self.write(self.machine(node).directory, name, content)
+
+    def write(self, directory: Path, name: str, content: Lines) -> None:
+        """Replaces a file atomically, because a node may read it at any time."""
+        if is_list(name):
+            self.keys |= entries(name, content).keys()
+        directory.mkdir(exist_ok=True)
+        draft = self.directory / "draft"
+        draft.write_text(render(name, content, self.config_start))
+        draft.replace(directory / name)
+
+    # Runtime commands.
+
+    def set_key(self, name: str, key: str, value: Lines | None) -> None:
+        """Sends the commands that give a key this value on every node."""
+        running = self.model.running()
+        holders = [node for node in running if (name, key) in node.in_force()]
+        target = f"{KINDS[name]} {name}"
+        if value is None:
+            if not holders:
+                return
+            self.send(holders[0], f"del {target} {key}")
+        elif not is_list(name):
+            machine = self.machine(running[0])
+            response = machine.command(f"set {target} <<\n{render(name, value)}") + machine.command(f"commit {target}")
+            if "Success!" not in response:
+                raise Failure(f"the commit of {name} fails: {response}")
+        elif name == ROLES and holders == self.model.nodes:
+            self.send(holders[0], f"set {target} {value[0]}")
+        else:
+            self.keys.add(key)
+            if holders:
+                self.send(holders[0], f"del {target} {key}")
+            self.send(running[0], f"add {target} {value[0]}")
+        self.model.command(name, key, value)
+
+    def send(self, node: Node, line: str) -> None:
+        """Sends a command, again if an election has interrupted it."""
+        def attempt() -> None:
+            if response := self.machine(node).command(line).strip():
                 raise Failure(f"'{line}' fails: {response}")
 
         wait(attempt, self.timeout)
 
-    def reload(self, index):
-        self.reply = self.nodes[index].command("reload", "master.sock")
-        if "Success=1" not in self.reply:
-            raise Failure("the reload fails")
-        for name, file in self.files.items():
-            copy = file.copies[index]
-            before = copy.in_force
-            commands = copy.commands()
-            file.reload(index)
+    def align_commands(self, node: Node) -> None:
+        """Makes the commands for a node's rewritten lists agree with the files, before a cluster's node loads those.
 
-            ended = commands & differences(before, copy.in_force)
-            is_named = re.search(f"Discarded runtime changes to .*{name}", self.reply)
-            if ended and not is_named:
-                raise Failure(f"the reload does not name the discarded {sorted(ended)} of {name}")
-            if ended and name in LISTS:
-                wait(functools.partial(self.check_saved, index, name, Loss(before, ended, is_command=True)), self.timeout)
+        The model leaves out on which nodes such a load ends a command, which depends on the node that received it.
+        """
+        if len(self.machines) == 1:
+            return
+        for (name, key), value in list(self.model.journal.items()):
+            in_file = entries(name, node.disk[name]).get(key)
+            if is_list(name) and name in node.rewritten and value != in_file:
+                self.set_key(name, key, in_file)
 
-    def restart(self, index):
-        self.nodes[index].crash()
-        self.nodes[index].start()
-        wait(self.check_ready)
-        for file in self.files.values():
-            file.restart(index)
+    # Changes.
 
-    def stop(self, index):
-        """Stops a node without edits of its own. After `restart`, it must be as if it had missed nothing."""
-        is_edited = any(
-            file.copies[index].is_rewritten or file.copies[index].disk != file.shared for file in self.files.values()
-        )
-        if len(self.running()) == 3 and not is_edited:
-            self.nodes[index].crash()
-            wait(self.check_ready)
-
-    # Steps that create versions.
-
-    def push(self, index: int, *options: str) -> None:
-        """Pushes the checkout. The options are `in-place`, `new-worker`, `cancelled`, `resolved` and `--force`."""
-        node = self.nodes[index]
-        source = node.directory if "in-place" in options else self.git
-        installed = (node.directory / "haproxy.cfg").read_bytes()
-        is_threaded = b"nbthread 2" in installed
-        self.last_revision += 1
-        write(source / "haproxy.cfg", self.config(threads=2 if is_threaded != ("new-worker" in options) else 1))
-
-        conflicts = [name for name, file in self.files.items() if file.has_conflict(*self.pushed(index, source, name))]
-        if conflicts and "--force" not in options:
-            self.expect_refusal(node, conflicts, "push", *QUICK, str(source / "haproxy.cfg"))
-            if source == node.directory:
-                write(source / "haproxy.cfg", installed)
-            if "resolved" in options:
-                self.resolve(index, conflicts, [option for option in options if option != "resolved"])
+    def change(self, index: int, words: list[str], rule: Rule) -> None:
+        """Runs `lb cluster` with these arguments on one node, and applies `rule` to the model."""
+        if not self.model.nodes[index].is_up:
+            return
+        machine = self.machines[index]
+        words = [*words, "--force"] if self.manner.is_forced else words
+        words = [*words, "--rollback-on", "none", "--watch", str(ENDLESS_WATCH if self.manner.fails else 1)]
+        if self.manner.crash and not self.manner.fails and self.model.running() == self.model.nodes:
+            self.change_with_crash(machine, words, rule, *self.manner.crash)
             return
 
-        originals = self.versions[0].contents
-        first_pushed = self.files.keys() - originals.keys()
-        for name, file in self.files.items():
-            self.record_original(name)
-            file.push(*self.pushed(index, source, name), "in-place" in options, "--force" in options)
+        client = wait(lambda: self.begin(machine, words))
+        revisions = self.new_revisions(machine)
+        options = self.options(revisions, lambda: self.play_trial(machine, client))
+        try:
+            expected = rule(self.model, options)
+            reason = ""
+        except Refused as refusal:
+            expected = Outcome.REFUSED
+            reason = f" ({refusal})"
+            self.refused_files = refusal.files
+            if revisions:
+                raise Failure(f"lb makes a version, but the change should be refused{reason}") from None
 
-        arguments = [*(option for option in options if option == "--force"), source / "haproxy.cfg"]
-        if "cancelled" in options:
-            self.cancel(node, arguments)
-            # Rule 3: a failed trial no longer counts.
-            for name in first_pushed:
-                del originals[name]
+        self.outcome = client.outcome()
+        if self.outcome != expected and {self.outcome, expected} != {Outcome.ACCEPTED, Outcome.UNCHANGED}:
+            raise Failure(f"the outcome is {self.outcome or 'unknown'} instead of {expected}{reason}")
+        if reason and self.refused_files and not any(name in client.output() for name in self.refused_files):
+            raise Failure(f"the refusal does not name the file{reason}")
+        self.counts[expected] += 1
+        self.adopt_numbers(wait(lambda: self.settled_revisions(machine)))
+        self.compare()
+
+    def spawn_client(self, machine: Machine, words: list[str]) -> Client:
+        self.clients.append(machine.spawn_client(words, self.directory / f"client{len(self.clients)}.out"))
+        return self.clients[-1]
+
+    def begin(self, machine: Machine, words: list[str]) -> Client:
+        """Starts a change, and waits for its end, or for its trial if something is to happen during that."""
+        def check_begun() -> None:
+            if client.is_running() and not any(revision.is_on_trial for revision in self.new_revisions(machine)):
+                raise Failure("the trial does not begin")
+
+        client = self.spawn_client(machine, words)
+        if self.manner.fails or self.manner.ban:
+            wait(check_begun)
         else:
-            self.add_version(self.deploy(node, "push", *QUICK, *arguments), self.last_revision)
+            client.outcome()
+        if not client.is_running() and "Not committed" in client.output():
+            raise Failure("the cluster has no quorum")
+        return client
 
-    def pushed(self, index: int, source: Path, name: str) -> tuple[Content, Copy | None]:
-        """Returns the content that a push sends, and the node's copy if it is the same file."""
-        data = (source / name).read_bytes()
-        is_own = data == (self.nodes[index].directory / name).read_bytes()
-        return parse(name, data), self.files[name].copies[index] if is_own else None
+    def options(self, revisions: list[Revision], trial: Callable[[], bool]) -> Options:
+        """Returns the options with which the model follows lb's choice to make a version that changes nothing."""
+        recorded_edits = int(self.model.tree_with_edits() != self.model.tree)
+        return Options(self.manner.is_forced, trial, needs_version=len(revisions) > recorded_edits)
 
-    def resolve(self, index: int, conflicts: list[str], options: list[str]) -> None:
-        """Takes the node's side in each conflict and pushes again, so that a conflict does not block a whole sequence."""
-        wait(self.check_contents, self.timeout)
-        for name in conflicts:
-            self.pull(index, name)
-        self.push(index, *options)
+    def play_trial(self, machine: Machine, client: Client) -> bool:
+        """Returns whether the trial should pass."""
+        is_endless = self.manner.fails and client.is_running()
+        if is_endless or (self.manner.ban and (client.is_running() or client.outcome() is Outcome.ACCEPTED)):
+            self.compare("during the trial, ")
+            if self.manner.ban:
+                index, key = self.manner.ban
+                self.edit(str(index + 1), BANS, f"+{key}")
+        if is_endless:
+            self.spawn_client(machine, ["rollback"]).outcome()
+        return not is_endless
 
-    def cancel(self, node, arguments):
-        with node.spawn("push", "--watch", "600", "--rollback-on", "none", *arguments) as push:
-            try:
-                wait(lambda: self.check_revision(self.last_revision))
-                self.deploy(node, "rollback")
-                self.reply += push.communicate(timeout=TIMEOUT)[0]
-            finally:
-                push.kill()
-        for file in self.files.values():
-            file.fail_trial()
+    def change_with_crash(self, machine: Machine, words: list[str], rule: Rule, victim: int, delay: float) -> None:
+        """The change may succeed or fail, but the nodes must agree with the history, and that with the client."""
+        self.align_commands(self.model.nodes[victim])
+        client = self.spawn_client(machine, words)
+        time.sleep(delay)
+        self.machines[victim].crash()
+        reported = client.outcome()
+        self.machines[victim].start()
+        self.await_quorum()
+        revisions = wait(lambda: self.settled_revisions(machine))
+        self.counts["crashes during steps"] += 1
 
-    def store(self, index: int, name: str, *options: str) -> None:
-        """Stores the node's own file."""
-        self.store_content(index, name, self.files[name].copies[index].disk, [*options, name])
+        candidates = self.models_after_crash(rule, victim, revisions, reported)
+        if not candidates:
+            raise Failure(f"the history has {revisions} after a change that is reported as {reported or 'unknown'}")
+        self.model = candidates[0]
+        self.adopt_numbers(revisions)
 
-    def upload(self, index: int, name: str, *words: str) -> None:
-        """Stores an edited copy of the node's file. `--force` may follow the change."""
-        options = [word for word in words if word == "--force"]
-        data = self.edited(self.nodes[index].directory, name, *(word for word in words if word not in options))
-        write(self.git / "upload", data)
-        self.store_content(index, name, parse(name, data), [*options, name, str(self.git / "upload")])
+        def select_candidate() -> None:
+            failures = []
+            for self.model in candidates:
+                try:
+                    self.check_versions()
+                    self.check_nodes()
+                    return
+                except Failure as failure:
+                    failures.append(str(failure))
+            raise Failure("after the crash, " + ", or ".join(dict.fromkeys(failures)))
 
-    def store_content(self, index: int, name: str, content: Content, arguments: list[str]) -> None:
-        is_forced = "--force" in arguments
-        if self.files[name].refuses_store(index, content) and not is_forced:
-            self.expect_refusal(self.nodes[index], [name], "store", *arguments)
-            return
-        self.record_original(name)
-        self.files[name].store(index, content, is_forced)
-        self.deploy(self.nodes[index], "store", *arguments)
+        wait(select_candidate, self.timeout)
 
-    def rollback(self, index, count, *options):
-        """Undoes the last `count` pushes and rollbacks."""
-        count = min(int(count), len(self.versions) - 1)
-        target = self.versions[-1 - count]
-        if target.revision == self.versions[-1].revision or ("--force" in options and not target.has_known_contents):
-            return
-        for name, file in self.files.items():
-            file.roll_back(count, target.contents[name][index] if "--force" in options else None)
-        operand = [target.number] if count > 1 or options else []
-        self.add_version(self.deploy(self.nodes[index], "rollback", *QUICK, *options, *operand), target.revision)
-        tls_files = [file for name, file in self.files.items() if name not in LISTS]
-        self.versions[-1].has_known_contents = all(file.copies[index].disk == file.shared for file in tls_files)
+    def models_after_crash(self, rule: Rule, victim: int, revisions: list[Revision], reported: Outcome | None) -> list[Cluster]:
+        """Returns the states that fit the history: the victim took part in the change, or missed it, or there was none."""
+        passes = all(revision.is_accepted for revision in revisions)
+        is_success = reported in (Outcome.ACCEPTED, Outcome.UNCHANGED)
+        if (is_success and not passes) or (reported is Outcome.ROLLED_BACK and passes) or (reported is Outcome.REFUSED and revisions):
+            return []
 
-    def run_cluster_command(self, node: Node, *words: str) -> int:
-        """Runs `lb cluster`, again if an election has interrupted it. Returns the exit code."""
-        def attempt() -> int:
-            process = node.spawn(*words)
-            self.reply = process.communicate()[0]
-            if "Not committed" in self.reply:
-                raise Failure("the cluster has no quorum")
-            return process.returncode
+        candidates = []
+        if not revisions and not is_success:
+            candidates.append(copy.deepcopy(self.model))
+        else:
+            for takes_part in [True, False] if len(self.machines) > 1 else [True]:
+                model = copy.deepcopy(self.model)
+                model.nodes[victim].is_up = takes_part
+                recorded_edits = int(model.tree_with_edits() != model.tree)
+                try:
+                    rule(model, Options(self.manner.is_forced, lambda: passes, len(revisions) > recorded_edits))
+                except Refused:
+                    continue
+                candidates.append(model)
 
-        return wait(attempt)
+        for model in candidates:
+            model.start(model.nodes[victim])
+        count = len(self.numbers) + sum(revision.is_accepted for revision in revisions)
+        return [model for model in candidates if len(model.versions) == count]
 
-    def expect_refusal(self, node: Node, names: list[str], *words: str) -> None:
-        """Runs a command that must fail because of these files. It may stop at the first one."""
-        code = self.run_cluster_command(node, *words)
-        if code != 1:
-            raise Failure(f"the {words[0]} exits with {code} instead of refusing {' and '.join(names)}")
-        if not any(Path(name).name in self.reply for name in names):
-            raise Failure(f"the refused {words[0]} does not name {' or '.join(names)}")
+    def new_revisions(self, machine: Machine) -> list[Revision]:
+        return [revision for revision in wait(machine.history) if revision.number > self.last_number]
 
-    def deploy(self, node, *words):
-        """Runs a command that must succeed. Returns the number of the version."""
-        if self.run_cluster_command(node, *words) != 0:
-            raise Failure(f"the {words[0]} fails")
-        wait(self.check_ready)
-        return re.search(r"^Version (\d+)", self.reply, re.MULTILINE)[1]
+    def settled_revisions(self, machine: Machine) -> list[Revision]:
+        revisions = self.new_revisions(machine)
+        if any(revision.is_on_trial for revision in revisions):
+            raise Failure("the trial does not end")
+        return revisions
 
-    def record_original(self, name):
-        """Version 0 has each file as each node had loaded it before it was first pushed or stored."""
-        self.versions[0].contents.setdefault(name, [copy.loaded for copy in self.files[name].copies])
-
-    def add_version(self, number, revision):
-        contents = {name: [file.shared] * len(self.nodes) for name, file in self.files.items()}
-        self.versions.append(Version(number, revision, contents))
+    def adopt_numbers(self, revisions: list[Revision]) -> None:
+        accepted = [revision.number for revision in revisions if revision.is_accepted]
+        expected = len(self.model.versions) - len(self.numbers)
+        if len(accepted) != expected:
+            raise Failure(f"the history gains {len(accepted)} accepted versions instead of {expected}")
+        self.numbers += accepted
+        self.last_number = max([self.last_number, *(revision.number for revision in revisions)])
 
     # Comparisons.
 
-    def running(self):
-        return [(index, node) for index, node in enumerate(self.nodes) if node.process]
+    def await_quorum(self) -> None:
+        def check(machine: Machine) -> None:
+            machine.history()
+            if len(self.machines) > 1 and "quorum: yes" not in machine.command("show cluster"):
+                raise Failure(f"{machine.directory.name} has no quorum")
 
-    def check_ready(self):
-        for index, node in self.running():
-            node.get()
-            if self.is_cluster and "quorum: yes" not in node.command("show cluster"):
-                raise Failure(f"node {index + 1} has no quorum")
+        for node in self.model.running():
+            wait(lambda: check(self.machine(node)))
 
-    def check_revision(self, revision):
-        for index, node in self.running():
-            if f"x-revision: {revision}\n" not in node.get():
-                raise Failure(f"node {index + 1} does not run revision {revision} of the configuration")
+    def await_versions(self) -> None:
+        wait(self.check_versions, self.timeout)
 
-    def check_contents(self):
-        """Checks rules 1 to 3."""
-        self.check_revision(self.versions[-1].revision)
-        for index, _ in self.running():
-            for name in self.files:
-                self.check_file(index, name)
+    def check_versions(self) -> None:
+        """Fails while a node catches up, which may have no visible effect."""
+        for node in self.model.running():
+            machine = self.machine(node)
+            if node.version == self.model.tree and (number := machine.installed_version()) != self.numbers[-1]:
+                raise Failure(f"{machine.directory.name} has version {number} instead of {self.numbers[-1]}")
 
-    def check_file(self, index: int, name: str) -> None:
-        node = self.nodes[index]
-        copy = self.files[name].copies[index]
+    def compare(self, moment: str = "") -> None:
+        """Waits until lb agrees with the model, because the other nodes follow a command a moment later."""
         try:
-            if name not in self.untested:
-                clients.CHECKS[name](node, copy.in_force)
+            wait(self.check_nodes, self.timeout)
         except Failure as failure:
-            raise Failure(f"on node {index + 1}, {failure}, but {name} should have {copy.in_force} in force") from None
+            raise Failure(f"{moment}{failure}") from None
 
-        disk = parse(name, (node.directory / name).read_bytes())
-        if disk != copy.disk:
-            raise Failure(f"on node {index + 1}, the file {name} has {disk} instead of {copy.disk}")
+    def check_nodes(self) -> None:
+        for node, machine in zip(self.model.nodes, self.machines):
+            try:
+                self.check_disk(node, machine)
+                if node.is_up:
+                    clients.check(machine.address, node.in_force(), self.keys)
+            except Failure as failure:
+                raise Failure(f"on {machine.directory.name}, {failure}") from None
 
-    def check_discarded(self):
-        """Checks rule 4."""
-        for name, file in self.files.items():
-            for index, _ in self.running():
-                for loss in file.copies[index].discarded:
-                    self.check_loss(index, name, loss)
-            for copy in file.copies:
-                copy.discarded.clear()
-
-    def check_loss(self, index: int, name: str, loss: Loss) -> None:
-        """What a TLS command has committed is only named, and never reaches a disk."""
-        if loss.is_command and name not in LISTS:
-            if name not in self.reply:
-                raise Failure(f"the reply does not name the ended command for {name} on node {index + 1}")
-            wait(functools.partial(self.check_logged, index, name), self.timeout)
-            return
-        if not re.search(f"{name}.* saved as", self.reply):
-            raise Failure(f"the reply does not name the discarded {sorted(loss.keys)} of {name} on node {index + 1}")
-        wait(functools.partial(self.check_saved, index, name, loss), self.timeout)
-
-    def check_logged(self, index: int, name: str) -> None:
-        if raw(name) not in self.nodes[index].log.read_bytes()[self.log_sizes[index]:]:
-            raise Failure(f"the log of node {index + 1} does not name the ended command for {name}")
-
-    def check_saved(self, index: int, name: str, loss: Loss) -> None:
-        saved = self.nodes[index].directory.glob(f"*/config.history/replaced/{Path(name).name}.*")
-        if all(differences(parse(name, path.read_bytes()), loss.content) & loss.keys for path in saved):
-            raise Failure(f"no copy has the discarded {sorted(loss.keys)} of {name} on node {index + 1}")
+    def check_disk(self, node: Node, machine: Machine) -> None:
+        for name, content in node.disk.items():
+            text = (machine.directory / name).read_bytes().decode(errors="replace")
+            if text != render(name, content, self.config_start):
+                lines = text.removeprefix(self.config_start).splitlines()
+                actual = "another content" if name in (CERTIFICATE, CRL) else [line.strip() for line in lines]
+                raise Failure(f"the file {name} has {actual} instead of {list(content)}")

@@ -125,10 +125,10 @@ impl Fleet {
     }
 }
 
-/// Pushes `text` with a trial of `watch` seconds, and returns the verdict. Repeats a push that an election has kept
+/// Pushes `text` with the runtime command's `options`, and returns the verdict. Repeats a push that an election has kept
 /// from being committed. Needs no [`Fleet`], so that the test can kill nodes meanwhile.
-fn push_to_socket(socket: &Path, text: &str, watch: u32) -> io::Result<String> {
-    let line = format!("cluster config push watch {watch} <<E\n{text}E");
+fn push_to_socket(socket: &Path, text: &str, options: &str) -> io::Result<String> {
+    let line = format!("cluster config push {options} <<E\n{text}E");
     wait::for_some("a quorum for the push", || match command(socket, &line, 2 * wait::TIMEOUT) {
         Ok(response) if response.contains("Not committed") => None,
         result => Some(result),
@@ -184,10 +184,7 @@ fn push_applies_to_all_nodes_or_none() {
     // A push is rejected if it has an unknown keyword, or if its `cluster` section omits one of the nodes.
     let (code, output) = fleet.push(1, &fleet.config("three", " blind *:80"), "");
     assert!(code == 1 && output.contains(&format!("{all} rejected the file:\n[ALERT]")), "{output}");
-    assert!(
-        output.contains("unknown keyword 'blind'") && output.ends_with("Nothing was changed.\n"),
-        "{output}"
-    );
+    assert!(output.contains("unknown keyword 'blind'") && output.contains("Nothing was changed"), "{output}");
     let (code, output) = fleet.push(0, &fleet.config("three", "").replace(" node lb2 ", " node lb9 "), "");
     assert!(code == 1 && output.contains("lb2 rejected the file"), "{output}");
 
@@ -238,7 +235,7 @@ fn offline_node_catches_up_and_local_edits_are_kept() {
     fs::write(fleet.file(1), &edited).unwrap();
     let four = fleet.config("four", "");
     let (code, output) = fleet.push(0, &four, "--watch 1");
-    assert!(code == 1 && output.contains("at1/haproxy.cfg was edited locally since version 2"), "{output}");
+    assert!(code == 1 && output.contains("  haproxy.cfg: edited on lb2"), "{output}");
     assert_eq!(fs::read_to_string(fleet.file(1)).unwrap(), edited);
     fleet.push_ok(0, &four, "--watch 1 --force");
     fleet.assert_runs("four", &four);
@@ -250,7 +247,8 @@ fn offline_node_catches_up_and_local_edits_are_kept() {
     let socket = fleet.socket(other);
     let five = fleet.config("five", "");
     let pushed = thread::scope(|scope| {
-        let push = scope.spawn(|| push_to_socket(&socket, &five, 60));
+        // A socket has no record of the earlier pushes, so it names its base.
+        let push = scope.spawn(|| push_to_socket(&socket, &five, "base 3 watch 60"));
         wait::until("the trial", || probe_once(fleet.own[leader]).as_deref() == Some("five"));
         fleet.kill(leader);
         push.join().unwrap().unwrap()
@@ -313,10 +311,7 @@ fn pushed_file_must_allow_a_restart() {
         (two.replace("global\n", "global\n user no-such-user\n"), "no-such-user"),
     ] {
         let (code, output) = fleet.push(0, &text, "--watch 1");
-        assert!(
-            code == 1 && output.contains(error) && output.ends_with("Nothing was changed.\n"),
-            "{output}"
-        );
+        assert!(code == 1 && output.contains(error) && output.contains("Nothing was changed"), "{output}");
     }
 
     // A pushed configuration may add a VIP and bind it. The push must succeed, although the new VIP only
@@ -340,7 +335,7 @@ fn restarted_node_does_not_blame_a_version_for_servers_that_were_already_down() 
 
     let socket = fleet.socket(0);
     let verdict = thread::scope(|scope| {
-        let push = scope.spawn(|| push_to_socket(&socket, &three, 15));
+        let push = scope.spawn(|| push_to_socket(&socket, &three, "watch 15"));
         fleet.assert_runs("three", &three);
         fleet.kill(1);
         fleet.start_node(1);
@@ -366,7 +361,7 @@ fn bad_version_is_rolled_back_after_all_nodes_crash_during_its_trial() {
     );
     let socket = fleet.socket(0);
     thread::scope(|scope| {
-        scope.spawn(|| push_to_socket(&socket, &bad, 60));
+        scope.spawn(|| push_to_socket(&socket, &bad, "watch 60"));
         fleet.assert_runs("bad", &bad);
         for index in members() {
             fleet.kill(index);
@@ -391,7 +386,7 @@ fn last_node_rolls_back_a_bad_version_and_the_others_follow() {
     let bad = fleet.config("bad", "").replace(&fleet.web.at.to_string(), &doomed.at.to_string());
     let socket = fleet.socket(0);
     let output = thread::scope(|scope| {
-        let push = scope.spawn(|| push_to_socket(&socket, &bad, 15));
+        let push = scope.spawn(|| push_to_socket(&socket, &bad, "watch 15"));
         fleet.assert_runs("bad", &bad);
         for index in members().skip(1) {
             fleet.kill(index);
@@ -502,7 +497,7 @@ fn failing_traffic_and_operators_roll_back_all_nodes() {
     let one = fleet.config("one", "");
     let two = fleet.config("two", " http-request deny if { path -f paths.lst }");
     fs::write(fleet.path("paths.lst"), "/private\n").unwrap();
-    fleet.push_ok(leader, &two, "--watch 1 --files");
+    fleet.push_ok(leader, &two, "--watch 1");
     let list = fleet.file(follower).with_file_name("paths.lst");
     assert!(list.exists());
 
@@ -527,7 +522,7 @@ fn failing_traffic_and_operators_roll_back_all_nodes() {
     });
 
     // The follower must fetch the content from another node.
-    fs::remove_dir_all(fleet.data_dir(follower).join("config.history/installed")).unwrap();
+    fs::remove_dir_all(fleet.data_dir(follower).join("config.history/contents")).unwrap();
     let output = fleet.command(follower, "cluster config rollback watch 1");
     assert!(output.starts_with("Version 4 runs on"), "{output}");
     fleet.assert_runs("one", &one);
@@ -569,7 +564,7 @@ fn restarted_node_detects_a_lockout_with_the_baseline_of_the_others() {
     let denying = two.replace("return status 200", "return status 403");
     let socket = fleet.socket(0);
     let verdict = thread::scope(|scope| {
-        let push = scope.spawn(|| push_to_socket(&socket, &denying, 40));
+        let push = scope.spawn(|| push_to_socket(&socket, &denying, "watch 40"));
         for index in members() {
             wait::for_value(denying.as_str(), || fs::read_to_string(fleet.file(index)).unwrap());
         }

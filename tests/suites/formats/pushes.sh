@@ -137,11 +137,23 @@ await_mistakes() {
     done
 }
 
+# From format 5 on, a store follows the last recorded push, so the rollback must name the version before that push.
+undo_last_push() {
+    local last
+    if [ "$format" -lt 5 ]; then
+        roll_back
+        return
+    fi
+    eventually prints 'the last version, [0-9]+, is a store' on 1 "$program" cluster rollback "${QUICK[@]}"
+    last=$(awk -F '[ :]' '/^version / { print $2; exit }' "$recorded/$scenario.txt")
+    roll_back $((last - 2))
+}
+
 # Undoes the last recorded push, restores it, corrects it with a push, and returns to the first version. Then begins
 # again from the recording, with the push.
 exercise() {
     lasting_facts 1 >"$work/lasting"
-    roll_back
+    undo_last_push
     await_mistakes no
     roll_back
     await_mistakes yes

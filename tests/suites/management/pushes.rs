@@ -1,5 +1,6 @@
 //! Pushes to a node without a cluster: files, `shared-config restricted`, rollback on traffic, and the history.
 
+mod checkouts;
 mod files;
 mod lockouts;
 mod sessions;
@@ -66,7 +67,7 @@ fn files_are_pushed_pruned_and_rolled_back() {
     const QUICK: &str = "--watch 1 --rollback-on none";
     let (site, text) = start();
     let word = || get(site.at[0], "/word", &[]).text();
-    run(&site, "rollback", 1, "The history has no earlier version");
+    run(&site, "rollback", 1, "Nothing was changed");
     site.write("maps/words", "/word two\n");
     run(&site, &format!("push {QUICK} ../haproxy.cfg"), 0, "Version 1 runs.");
     assert_eq!(word(), "two");
@@ -76,7 +77,9 @@ fn files_are_pushed_pruned_and_rolled_back() {
     Ca::new(&site.path("new"), "ca.crt").issue("a.test", 1);
     let lines =
         format!("bind {} ssl crt a.test.pem\n http-request deny if {{ src -f lists/banned }}", site.at[2]);
-    push(&site, &text.replace("#RULE", &lines), QUICK, 0, "Version 2 runs.");
+    let extended = text.replace("#RULE", &lines);
+    push(&site, &extended, QUICK, 1, "  maps/words: changed in version 1 by ");
+    push(&site, &extended, &format!("{QUICK} --force"), 0, "Version 2 runs.");
     assert_eq!(word(), "three");
     push(&site, &text, &format!("{QUICK} --prune"), 0, "Version 3 runs.");
     assert!(!site.path("a.test.pem").exists());
@@ -104,7 +107,7 @@ fn the_history_has_the_changed_files_and_the_message_of_each_version() {
     push(&site, &text, QUICK, 0, "Version 2 runs.");
     run(&site, &format!("rollback {QUICK} -m by"), 0, "Version 3 runs.");
     site.write("maps/words", "/word three\n");
-    run(&site, "store words --message a;b", 0, "Version 4 runs.");
+    run(&site, "store ../maps/words --message a;b", 0, "Version 4 runs.");
 
     let (_, history) = run_with_output(&site, "history");
     let last_cells: Vec<&str> = history.lines().filter_map(|line| line.rsplit("  ").next()).collect();

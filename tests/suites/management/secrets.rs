@@ -103,7 +103,8 @@ fn a_push_prints_no_stored_key() {
             http-request deny unless {{ req.hdr(x-key),map(keys.map) -m found }}
             http-request return status 200 hdr x-owner %[req.hdr(x-key),map(keys.map)]\n"
     ));
-    node.run("touch keys.map; mkdir checkout; cp keys.map haproxy.cfg checkout");
+    node.run("echo SECRET-OLD SECRET-VALUE > keys.map");
+    node.run("mkdir checkout; cp haproxy.cfg checkout; touch checkout/keys.map");
     node.start();
     node.run("echo SECRET-KEY SECRET-VALUE >> keys.map; lb cluster store keys.map");
     node.run("sed -i 's/status 200/status 202/' checkout/haproxy.cfg");
@@ -112,8 +113,8 @@ fn a_push_prints_no_stored_key() {
         ("--dry-run", "x-key: <stored entry>"),
         ("--dry-run --no-files", "x-key: <stored entry>"),
         ("--dry-run --force", "- 1 stored entry"),
-        ("--watch 1 --rollback-on none", "(1 added, 0 removed)"),
-        ("--watch 1 --rollback-on none --force", "removes 1 line"),
+        ("--watch 1 --rollback-on none", "keys.map: 0 entries added, 1 removed, 0 changed."),
+        ("--watch 1 --rollback-on none --force", "Note: keys.map differs from your copy"),
     ] {
         let report = node.expect(&format!("lb cluster push {options} checkout/haproxy.cfg"), 0, part);
         assert!(!report.to_uppercase().contains("SECRET"), "{report}");

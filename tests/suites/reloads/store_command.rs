@@ -9,6 +9,7 @@ use std::fs;
 use std::process::{Child, Stdio};
 
 const PUSH: &str = "lb cluster push --watch 1 --rollback-on none checkout/haproxy.cfg";
+const ROLLBACK: &str = "lb cluster rollback --watch 1 --rollback-on none";
 const BAN: &str = "echo 192.0.2.9 >> banned.lst; lb cluster store banned.lst";
 
 const CONFIG: &str = "global
@@ -56,7 +57,7 @@ fn start_with(config: &str, script: &str) -> Machine {
     node.run("mkdir checkout; cp haproxy.cfg banned.lst checkout");
     node.start();
     // Unlike a push, a store waits until the new process accepts changes.
-    node.expect("lb cluster store roles.map", 0, "Version 1 ");
+    node.expect("echo bob guest >> roles.map; lb cluster store roles.map", 0, "Version 1 ");
     node
 }
 
@@ -123,19 +124,23 @@ fn a_restricted_push_sends_a_map_that_only_a_script_loads() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
-fn a_ban_takes_effect_during_a_trial_and_outlasts_its_rollback() {
+fn a_store_waits_for_a_trial_and_outlasts_its_rollback() {
     let node = start();
     let lookup = "lb ctl get acl banned.lst 192.0.2.9";
     node.run("echo 192.0.2.2 >> checkout/banned.lst");
     let mut push = spawn(&node, &PUSH.replace("watch 1", "watch 3600"));
-    node.wait_for("lb ctl show cluster config", 0, r#""runs":2"#);
+    node.wait_for("lb ctl get acl banned.lst 192.0.2.2", 0, "match=yes");
 
     let mut store = spawn(&node, BAN);
-    node.wait_for(lookup, 0, "match=yes");
+    node.wait_for("cat banned.lst", 0, "192.0.2.9");
+    node.expect(PUSH, 1, "Nothing was changed: version 2 is still on trial.");
+    node.expect(lookup, 0, "match=no");
+    assert!(store.try_wait().unwrap().is_none());
+
     node.expect("lb cluster rollback", 0, "Version 2 was rolled back");
-    node.expect(lookup, 0, "match=yes");
     assert_eq!(push.wait().unwrap().code(), Some(1));
     assert!(store.wait().unwrap().success());
+    node.expect(lookup, 0, "match=yes");
     assert_eq!(node.run("cat banned.lst"), "192.0.2.1\n192.0.2.9\n");
 
     node.run("echo 192.0.2.1 > banned.lst; lb cluster store banned.lst");
@@ -144,19 +149,68 @@ fn a_ban_takes_effect_during_a_trial_and_outlasts_its_rollback() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_push_waits_for_the_trial_of_a_store() {
+    let node = start();
+    node.run("echo 192.0.2.2 >> checkout/banned.lst");
+    let mut store = spawn(&node, &format!("{BAN} --watch 5"));
+    node.wait_for("lb ctl get acl banned.lst 192.0.2.9", 0, "match=yes");
+
+    node.expect(PUSH, 0, "Version 3 runs.");
+    assert!(store.wait().unwrap().success());
+    assert_eq!(node.run("sort banned.lst"), "192.0.2.1\n192.0.2.2\n192.0.2.9\n");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn only_another_push_makes_a_checkout_stale() {
     let node = start();
+    node.run("echo 192.0.2.3 >> checkout/banned.lst");
+    node.expect(PUSH, 0, "Version 2 runs.");
+    node.run(BAN);
+    node.run("mkdir clone; cp checkout/* clone; echo 192.0.2.2 >> clone/banned.lst");
+    node.expect(&format!("{} --base 2", PUSH.replace("checkout", "clone")), 0, "Version 4 runs.");
+
+    for options in ["", "--base 2", "--base 3 --dry-run"] {
+        let refusal = node.expect(&format!("{PUSH} {options}"), 1, "your copy lacks another push:");
+        assert!(refusal.contains("  banned.lst: changed in version 4 by "), "{refusal}");
+    }
+    node.expect(&format!("{PUSH} --base 5"), 1, "Nothing was changed: the history has no version 5");
+    node.expect("lb ctl get acl banned.lst 192.0.2.2", 0, "match=yes");
+
+    node.expect(&format!("{PUSH} --base 4"), 0, "banned.lst: 0 entries added, 1 removed, 0 changed.");
+    assert_eq!(node.run("sort banned.lst"), "192.0.2.1\n192.0.2.3\n192.0.2.9\n");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_rollback_after_a_store_needs_a_version() {
+    let node = start();
+    node.run("echo 192.0.2.2 >> checkout/banned.lst");
     node.run(PUSH);
     node.run(BAN);
-    node.run("echo 192.0.2.2 >> checkout/banned.lst");
-    node.expect(&format!("{PUSH} --base 2"), 0, "Version 4 ");
 
-    node.run("echo 192.0.2.1 > checkout/banned.lst");
-    for options in ["--base 2", "--base 3 --dry-run", "--base 5"] {
-        node.expect(&format!("{PUSH} {options}"), 1, "current version is 4");
-    }
-    node.expect("lb ctl get acl banned.lst 192.0.2.2", 0, "match=yes");
-    node.expect(PUSH, 0, "the push removes 1 line from banned.lst");
+    let refusal = node.expect(ROLLBACK, 1, "Nothing was changed: the last version, 3, is a store.");
+    assert!(refusal.contains("lb cluster rollback --only 3"), "{refusal}");
+    assert!(refusal.contains("lb cluster rollback 1"), "{refusal}");
+    node.expect(&format!("{ROLLBACK} 2"), 1, "Nothing was changed: no push has followed version 2.");
+    assert_eq!(node.run("sort banned.lst"), "192.0.2.1\n192.0.2.2\n192.0.2.9\n");
+
+    node.expect(&format!("{ROLLBACK} 1"), 0, "It undoes version 2.");
+    assert_eq!(node.run("sort banned.lst"), "192.0.2.1\n192.0.2.9\n");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_rollback_of_one_store_keeps_the_later_changes() {
+    let node = start();
+    node.expect(BAN, 0, "Version 2 ");
+    node.run("echo 192.0.2.2 >> checkout/banned.lst");
+    node.run(PUSH);
+    node.run("echo 192.0.2.3 >> banned.lst; lb cluster store banned.lst");
+
+    node.expect(&format!("{ROLLBACK} --only 2"), 0, "It undoes version 2.");
+    node.expect("lb ctl get acl banned.lst 192.0.2.9", 0, "match=no");
+    assert_eq!(node.run("sort banned.lst"), "192.0.2.1\n192.0.2.2\n192.0.2.3\n");
 }
 
 #[test]
@@ -203,13 +257,16 @@ fn a_reload_names_and_saves_the_list_whose_commands_it_ends() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
-fn a_second_rollback_names_the_command_that_it_ends() {
-    let rollback = "lb cluster rollback --watch 1 --rollback-on none";
+fn a_rollback_names_the_command_that_it_ends_and_revives_none() {
+    let ended = "runtime edits of roles.map end; they were saved as";
     let node = start();
-    node.run("lb ctl add acl banned.lst 192.0.2.2; echo 192.0.2.2 >> checkout/banned.lst");
-    node.run(PUSH);
-    node.run(rollback);
-    node.expect(rollback, 0, "runtime edits of banned.lst end; the list was saved as");
+    node.run("lb ctl set map roles.map ann owner; echo ann user > checkout/roles.map");
+    node.expect(PUSH, 0, ended);
+    node.expect("lb ctl visit", 0, "by user");
+
+    node.run("lb ctl set map roles.map ann admin");
+    node.expect(ROLLBACK, 0, ended);
+    node.expect("lb ctl visit", 0, "by guest");
 }
 
 #[test]
@@ -233,5 +290,6 @@ fn content_of_the_wrong_kind_is_refused_with_its_cause() {
     let certificate = openssl::x509::X509::from_pem(&fs::read(node.path("site.pem")).unwrap()).unwrap();
     fs::write(node.path("site.der"), certificate.to_der().unwrap()).unwrap();
     node.expect("lb cluster store site.pem site.der", 1, "site.pem is not in PEM format");
+    node.expect("lb cluster store site.pem site.der site.pem", 1, "site.der is not in PEM format");
     node.expect("lb cluster store banned.lst site.pem", 1, "banned.lst is a list or map");
 }

@@ -26,8 +26,12 @@ const LIMITED: &str = "\
 
 struct Upgrade {
     site: Lan,
-    /// The names of the steps so far. Each has left bans, counts and a pushed backend.
+    /// The names of the steps so far. Each has left bans and counts.
     steps: Vec<String>,
+    /// The names of the steps that have also pushed a backend.
+    pushed: Vec<String>,
+    /// Whether each host runs this build.
+    is_upgraded: [bool; 3],
 }
 
 #[test]
@@ -38,7 +42,7 @@ fn a_rolling_upgrade_keeps_traffic_bans_counts_pushes_and_failover() {
     let failover = Failover::SharedFile { long_timeouts: true, more: LIMITED };
     let Some(mut site) = Lan::start_with_binary("u", failover, &old) else { return };
     site.repeats_commands = true;
-    let mut upgrade = Upgrade { site, steps: Vec::new() };
+    let mut upgrade = Upgrade { site, steps: Vec::new(), pushed: Vec::new(), is_upgraded: [false; 3] };
     let [first, second, last] = [0, 1, 2];
 
     upgrade.without_failed_request(|upgrade| {
@@ -60,11 +64,11 @@ fn a_rolling_upgrade_keeps_traffic_bans_counts_pushes_and_failover() {
 
     upgrade.without_failed_request(|upgrade| {
         upgrade.change_through(last);
-        upgrade.push_and_roll_back(last, first);
-        upgrade.push_and_roll_back(first, last);
         upgrade.move_vip_to(last);
         upgrade.install(last, new);
         upgrade.change_through(last);
+        upgrade.push_and_roll_back(last, first);
+        upgrade.push_and_roll_back(first, last);
     });
 }
 
@@ -97,6 +101,7 @@ impl Upgrade {
 
     fn start(&mut self, host: usize, program: &Path) {
         self.site.program = program.to_owned();
+        self.is_upgraded[host] = program == Path::new(crate::lb());
         self.site.start_host(host);
         self.site.wait_until_following(host);
         self.await_all_changes();
@@ -132,13 +137,34 @@ impl Upgrade {
         for node in [0, 1, 2, 0, 1, 2] {
             status(&self.site, node, &format!("/{step}-count"));
         }
-        self.steps.push(step);
-        self.site.push_config(host, &self.config()).unwrap();
+        self.steps.push(step.clone());
+        self.push_backend(host, step);
         self.await_all_changes();
     }
 
+    /// Pushes a new backend through `host`, which must be refused while the versions are mixed.
+    fn push_backend(&mut self, host: usize, name: String) {
+        let config = format!("{}backend {name}\n", self.config());
+        let is_mixed = self.is_upgraded.contains(&true) && self.is_upgraded.contains(&false);
+        if is_mixed {
+            let refusal = self.site.push_config(host, &config).unwrap_err();
+            assert!(!self.is_upgraded[host] || refusal.contains("needs a newer version of lb"), "{refusal}");
+            return;
+        }
+
+        // The nodes may not have received the version of the last upgraded member yet.
+        self.site.wait_until("the push", || match self.site.push_config(host, &config) {
+            Ok(()) => true,
+            Err(refusal) => {
+                assert!(refusal.contains("needs a newer version of lb"), "{refusal}");
+                false
+            }
+        });
+        self.pushed.push(name);
+    }
+
     fn config(&self) -> String {
-        let backends: Vec<_> = self.steps.iter().map(|step| format!("backend {step}\n")).collect();
+        let backends: Vec<_> = self.pushed.iter().map(|step| format!("backend {step}\n")).collect();
         self.site.shared_config() + &backends.concat()
     }
 
@@ -165,7 +191,8 @@ impl Upgrade {
                 assert_eq!(status(site, host, &format!("/{step}-ban")), 403);
                 let list = format!("show acl {}", site.path(DENIED).display());
                 site.wait_for_output(host, &list, &format!(" /{step}\n"));
-                site.wait_for_output(host, "show backend", &format!("\n{step}\n"));
+                let has_backend = || site.command(host, "show backend").contains(&format!("\n{step}\n"));
+                site.wait_until("the pushed backends", || has_backend() == self.pushed.contains(step));
             }
 
             let request = format!("GET /{step}");

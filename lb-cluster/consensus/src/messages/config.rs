@@ -68,7 +68,7 @@ pub enum ConfigRequest {
     ///
     /// Response: `Noted`.
     Withdraw(PushId),
-    /// Downloads the configuration that has the given digest.
+    /// Downloads the content that has the given digest: the description of a version, or one of its files.
     ///
     /// Response: the `Piece` that starts at the given byte offset.
     Piece(Digest, usize),
@@ -101,11 +101,11 @@ pub enum ConfigRequest {
     ///
     /// Response: `Checked`.
     CheckLines(Vec<u8>),
-    /// Downloads the hashes of the receiver's ACL, map and PEM files.
+    /// A placeholder for a request that only 0.7 sends.
     ///
-    /// Response: the `Piece` that starts at the given byte offset.
+    /// Response: an empty `Piece`.
     Digests(usize),
-    /// Downloads the edits that other programs have made to the receiver's ACL, map and certificate files.
+    /// Downloads the digests of the files that were edited on the receiver.
     ///
     /// Response: the `Piece` that starts at the given byte offset.
     LocalEdits(usize),
@@ -192,8 +192,7 @@ pub struct CheckResult {
     pub warnings: String,
     /// Number of the configuration version currently installed on the node.
     pub version: u64,
-    /// Path of the node's configuration file, if that file was edited manually and the pushed configuration
-    /// would overwrite the edit.
+    /// The files in which the version would overwrite an edit on the node, one per line.
     pub edited: Option<String>,
 }
 

@@ -1,318 +1,381 @@
-//! Builds the content of a version, on the node that receives the change.
+//! Turns a change into the next version, on the node that receives it, with or without a cluster.
 //!
-//! A change is a *push* (a configuration with the operator's copies of its files), a *store* (single files, such as a
-//! renewed certificate) or a rollback. [`crate::merge`] has the rules for combining it with the running version.
-//!
-//! For example, the running version has a list with the lines A and B, of which fail2ban has stored B. The operator's
-//! checkout has only A. If the operator replaces that with C and pushes, the new version has C and B.
-//!
-//! A *list* is an ACL or map file. An *edit in place* is a change made directly to a file on a node's disk. A *foreign*
-//! change is one that the operator's checkout lacks, like B.
+//! The privileged process merges the files. This module supplies it with the history, the other nodes' edits and the
+//! runtime commands, and words the result for the operator.
 
-use super::abridge;
-use super::follow;
-use crate::disk::config_file::LocalEdits;
-use crate::disk::writer::Order;
-use crate::merge::version::{self, EditsByList, VersionFiles};
-use crate::merge::{Content, Difference, Lists, TlsFiles, notes};
-use crate::{Files, MAX_TEXT};
-use lb_engine::admin::management;
-use lb_proxy::change::deploy::DeployError::{Rejected, Unavailable};
-use lb_proxy::change::deploy::{
-    self, Bundle, DeployError, Deployment, MAX_FILES, ORIGINS, Selection, outside_path,
+use super::lists::MAX_COMMANDS_SIZE;
+use super::push::download_from_voters;
+use crate::disk::config_file::{
+    Action, Composed, Inventory, NodeCommands, Refusal, Request, Situation, Upload, VersionRef,
 };
+use crate::disk::writer::{Failure, Order, Report};
+use crate::history::{Entry, History};
+use crate::merge::CONFIG;
+use crate::merge::list::EntryCounts;
+use crate::messages::config::{ConfigRequest, Digest};
+use crate::register::{Register, Trial, Version};
+use crate::{Files, join_names};
+use lb_proxy::change::deploy::DeployError::{Conflict, Rejected};
+use lb_proxy::change::deploy::{self, ChangeKind, DeployError, Deployment, RevisionState};
 use std::collections::BTreeSet;
 
-/// The content of a new version, with messages for the operator.
-pub(crate) struct Composed {
-    /// The encoded bundle. It includes the files of all earlier pushes, for nodes that have missed those pushes.
-    pub(crate) text: Vec<u8>,
-    /// Notes on how the files differ from the pushed copies. They quote lines, so they are neither logged nor stored.
-    pub(crate) notes: String,
-    /// The part of the notes that names what `force` would discard.
-    pub(super) lost_with_force: String,
-    /// The names of the files that differ from the running version, starting with the configuration.
-    pub(crate) changed_files: Vec<String>,
+/// The message in the history for the edits that were in force on all nodes.
+const RECORDED_MESSAGE: &str = "Edited on the nodes";
+/// Maximum number of files that one kind of message names.
+const MAX_NAMED_FILES: usize = 20;
+
+#[derive(Clone)]
+pub(crate) enum Intent {
+    Push(Upload),
+    /// A configuration from the HTTP API, which comes from no checkout.
+    Replace(deploy::Files),
+    Store(Upload),
+    /// Returns to this version, or else undoes the last one.
+    RollBack(Option<u64>),
+    /// Undoes the store with this number.
+    Undo(u64),
 }
 
-impl From<version::Conflict> for DeployError {
-    fn from(conflict: version::Conflict) -> Self {
-        Self::Conflict(conflict.to_string())
+#[derive(Clone)]
+pub(crate) struct Change {
+    pub(crate) intent: Intent,
+    /// Its `config` and `files` are not used.
+    pub(crate) options: Deployment,
+}
+
+impl From<Deployment> for Change {
+    fn from(mut options: Deployment) -> Self {
+        let mut files = std::mem::take(&mut options.files);
+        let intent = match options.config.take() {
+            Some(config) => {
+                files.insert(CONFIG.to_owned(), Some(config));
+                Intent::Replace(files)
+            }
+            None => Intent::Store(Upload { files, ..Upload::default() }),
+        };
+        Self { intent, options }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum ChangeError {
+    /// Another change has its turn, so a later attempt may succeed.
+    Busy(String),
+    Failed(DeployError),
+}
+
+impl From<DeployError> for ChangeError {
+    fn from(error: DeployError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// A version that is ready to be validated.
+pub(crate) struct Prepared {
+    /// The register, with the versions that join the history just before this one.
+    pub(crate) register: Register,
+    pub(crate) trial: Trial,
+    pub(crate) is_unchanged: bool,
+    /// The report for the operator. It names files, and quotes no content.
+    pub(crate) notes: String,
+}
+
+impl Change {
+    pub(crate) fn is_store(&self) -> bool {
+        matches!(self.intent, Intent::Store(_))
+    }
+
+    /// Returns the error for a change that finds `running` on trial. A store waits for any trial, and everything waits
+    /// for that of a store, because hooks and pipelines do not retry by themselves.
+    pub(crate) fn refusal_during(&self, running: &Trial) -> ChangeError {
+        let text = format!(
+            "Nothing was changed: version {} is still on trial. Try again when the trial has finished.",
+            running.version.number
+        );
+        if self.is_store() || running.version.is_store() {
+            ChangeError::Busy(text)
+        } else {
+            Conflict(text).into()
+        }
+    }
+
+    /// Returns whether the change overwrites the configuration on the disk with another content.
+    pub(crate) fn replaces_config(&self) -> bool {
+        match &self.intent {
+            Intent::Push(upload) => !upload.scope.installed.contains(CONFIG),
+            Intent::Replace(_) | Intent::RollBack(_) => true,
+            Intent::Store(_) | Intent::Undo(_) => false,
+        }
+    }
+
+    fn request(&self, register: &Register) -> Result<Request, DeployError> {
+        let history = &register.history;
+        let action = match &self.intent {
+            Intent::Push(upload) => {
+                let record = upload.scope.record.map(|number| resolve_record(register, number)).transpose();
+                Action::Push {
+                    upload: upload.clone(),
+                    record: if self.options.force { record.unwrap_or(None) } else { record? },
+                }
+            }
+            Intent::Replace(files) => Action::Replace(files.clone()),
+            Intent::Store(upload) => Action::Store(upload.clone()),
+            Intent::RollBack(Some(number)) => match history.find(*number) {
+                Ok(entry) if entry.revision.state == RevisionState::RolledBack => {
+                    Action::Repeat(reference(history, entry))
+                }
+                _ => {
+                    resolve_record(register, *number)?;
+                    let pushes = history.pushes_after(*number).map(|push| reference(history, push));
+                    Action::RollBack { pushes: pushes.collect(), is_default: false }
+                }
+            },
+            Intent::RollBack(None) => {
+                let last = history.current().filter(|entry| !entry.is_store() && entry.revision.version > 0);
+                Action::RollBack {
+                    pushes: Vec::from_iter(last.map(|push| reference(history, push))),
+                    is_default: true,
+                }
+            }
+            Intent::Undo(number) if *number == register.next_number() => Action::Undo(None),
+            Intent::Undo(number) => match history.find(*number)? {
+                store if store.is_store() && store.is_accepted() => {
+                    Action::Undo(Some(reference(history, store)))
+                }
+                _ => {
+                    return Err(Rejected(format!(
+                        "Nothing was changed: version {number} is no accepted store."
+                    )));
+                }
+            },
+        };
+        Ok(Request { action, force: self.options.force })
+    }
+
+    /// Returns the version to which a rollback returns.
+    fn target(&self, history: &History) -> Option<u64> {
+        let Intent::RollBack(number) = self.intent else { return None };
+        number.or_else(|| Some(history.number_before(history.current()?.revision.version)))
+    }
+}
+
+fn reference(history: &History, entry: &Entry) -> VersionRef {
+    VersionRef { digest: entry.digest.clone(), previous: history.digest_before(entry) }
+}
+
+/// Returns the document of the last push up to version `number`, or `None` for version 0.
+fn resolve_record(register: &Register, number: u64) -> Result<Option<Digest>, DeployError> {
+    match register.history.last_push_up_to(number) {
+        Some(push) if number < register.next_number() => {
+            Ok((push.revision.version > 0).then(|| push.digest.clone()))
+        }
+        None if number == 0 && register.kept.is_none() => Ok(None),
+        _ => Err(Rejected(format!(
+            "Nothing was changed: the history has no version {number}; see 'lb cluster history'. For a push, name the \
+             last version that your copy contains with --base."
+        ))),
     }
 }
 
 impl Files {
-    /// Merges `change` with the running version. Moves the configuration and the files out of `change`.
-    pub(crate) async fn compose(&self, change: &mut Deployment) -> Result<Composed, DeployError> {
-        let Bundle { config, files } = self.running_bundle().await?;
-        let running = VersionFiles::from_files(files);
-        let own_edits = self.local_edits().await?;
-        let lists = self.classify_lists(own_edits.lists.clone());
-        let tls_files = self.loaded_tls_files().await?;
-        let cancelled_lines = version::decode_withdrawn(&change.files);
-        let in_place = version::decode_in_place_names(&change.files);
-        let sent = VersionFiles::from_files(std::mem::take(&mut change.files));
+    /// Returns whether `change` repeats the push that is on trial.
+    pub(crate) async fn repeats(&self, change: &Change, register: &Register, running: &Trial) -> bool {
+        let Ok(request) = change.request(register) else { return false };
+        let report = self.call_with_contents(Order::IsPushOf(running.version.digest.clone(), request)).await;
+        matches!(report, Ok(Report::Flag(true)))
+    }
 
-        let mut version = running.clone();
-        let mut lost_with_force = String::new();
-        let mut removal_notes = String::new();
-        let mut earlier_files = running.files.clone();
-        if change.restores.is_some() {
-            // A rollback: `build_rollback` has already merged the files.
-            version = sent;
-            version.withdrawn = cancelled_lines;
-        } else if change.config.is_none() {
-            // A store: the sent files replace the running ones, and count as foreign changes.
-            self.require_writable_paths(&sent.files).await?;
-            if !change.force {
-                self.require_valid_tls_files(&running, &sent.files, &tls_files).await?;
-            }
-            version.withdrawn = self.find_withdrawn_edits(&running, &sent, &lists, own_edits.lines).await;
-            self.apply_stored_files(&mut version, sent.files, &lists).await;
-        } else {
-            // A push: the operator's copies are merged with the foreign changes. Only a file that was sent from this
-            // node's own directory can withdraw an edit in place, because a checkout never had that edit.
-            let mut withdrawn = self.find_withdrawn_edits(&running, &sent, &lists, Vec::new()).await;
-            withdrawn.retain(|name, _| in_place.contains(name));
-            let mut copies = sent.files.clone();
-            copies.retain(|name, _| !in_place.contains(name));
-            earlier_files.append(&mut self.unversioned_files(&running, &copies).await);
-            self.apply_pushed_files(&mut version, sent.files, &in_place, change.force, &lists, &tls_files)
-                .await?;
-            if !change.force {
-                version.withdrawn = withdrawn;
-                self.add_renewals(&mut version, &running, own_edits, &tls_files).await;
-            }
-            lost_with_force = notes::kept(&version, &copies, &tls_files);
-            removal_notes = notes::removed(&running, &version, &lists.names);
-            removal_notes += &notes::unsent_cas(&self.unsent_cas(&version, &tls_files).await);
+    /// Merges `change` into the accepted version of `register`. `me` is this node's name, or empty without a cluster.
+    /// `edited_tls_files` are the runtime names of those that commands have replaced.
+    pub(crate) async fn prepare(
+        &self,
+        change: &Change,
+        mut register: Register,
+        me: &str,
+        edited_tls_files: &BTreeSet<String>,
+    ) -> Result<Prepared, DeployError> {
+        let order =
+            Order::Compose(change.request(&register)?, self.situation(&register, edited_tls_files).await?);
+        let composed = match self.call_with_contents(order).await.map_err(Failure::into_rejection)? {
+            Report::Composed(composed) => *composed,
+            Report::Refused(refusal) => return Err(self.explain(refusal, change, &register)),
+            _ => return Err(Failure::unexpected_response().into_unavailable()),
+        };
+        if !change.options.force {
+            self.require_valid_tls_files(&composed.tls_writes, change.is_store()).await?;
         }
 
-        // `shared-config restricted` forbids writing files outside the configuration's directory.
-        let node = self.fetch(Selection::None).await?;
-        if node.is_restricted {
-            version.files.retain(|name, _| outside_path(name).is_none());
+        let restores = change.target(&register.history);
+        let notes = undone_versions(change, &register.history, restores) + &describe(&composed, change);
+        if let Some(digest) = composed.original {
+            register =
+                register.with_original(&Version { digest, asked: me.to_owned(), ..Version::default() });
+        }
+        if let Some((digest, files)) = composed.recorded {
+            let edits_of = Some(register.accepted_number());
+            let mut recorded = Version { digest, edits_of, ..Version::new(register.next_number(), me, true) };
+            recorded.summarise(ChangeKind::Store, RECORDED_MESSAGE, &files);
+            register = register.with_accepted(recorded);
         }
 
-        let mut changed_files = Vec::new();
-        if change.config.as_ref().is_some_and(|new| *new != config) {
-            changed_files.extend(node.path.file_name().map(|name| name.to_string_lossy().into_owned()));
-        }
-        for (name, content) in &version.files {
-            if content.as_ref() != earlier_files.get(name).and_then(Option::as_ref) {
-                changed_files.push(outside_path(name).unwrap_or(name).to_owned());
-            }
-        }
+        let kind = match change.intent {
+            Intent::Push(_) | Intent::Replace(_) => ChangeKind::Push,
+            Intent::Store(_) => ChangeKind::Store,
+            Intent::RollBack(_) | Intent::Undo(_) => ChangeKind::Rollback,
+        };
+        let is_store = matches!(change.intent, Intent::Store(_) | Intent::Undo(_));
+        let mut version = Version {
+            digest: composed.digest,
+            length: composed.length,
+            // A store wins the conflicts in its own files anyway, and must touch no others.
+            force: change.options.force && !change.is_store(),
+            ..Version::new(register.next_number(), me, is_store)
+        };
+        let changed_files = Vec::from_iter(composed.changed.into_iter().map(|(name, _)| name));
+        version.summarise(kind, &change.options.message, &changed_files);
 
-        // A store uses the running configuration, because the file on disk may contain an unfinished edit.
-        let config = change.config.take().unwrap_or(config);
-        let text = self.encode(config, version, change.is_abridged).await?;
-        Ok(Composed {
-            text,
-            notes: format!("{lost_with_force}{removal_notes}"),
-            lost_with_force,
-            changed_files,
+        let mut options = change.options.clone();
+        self.apply_default_level(&mut options);
+        Ok(Prepared {
+            register,
+            trial: Trial::new(version, &options, restores),
+            is_unchanged: composed.is_unchanged,
+            notes,
         })
     }
 
-    /// Returns this node's copies of those `sent` files that the `running` version lacks, as far as it can read them.
-    async fn unversioned_files(&self, running: &VersionFiles, sent: &deploy::Files) -> deploy::Files {
-        let names = Vec::from_iter(sent.keys().filter(|name| !running.files.contains_key(*name)).cloned());
-        if names.is_empty() {
-            return deploy::Files::new();
-        }
-        self.fetch(Selection::Named(names)).await.unwrap_or_default().bundle.files
-    }
-
-    /// Fails if the version `text` changes a file that was also edited in place, and that cannot be merged.
-    pub(crate) async fn require_no_conflict(&self, text: &[u8]) -> Result<(), DeployError> {
-        let path = self.perform(Order::Conflicts(text.to_vec())).await?;
-        if path.is_empty() { Ok(()) } else { Err(version::Conflict(path).into()) }
-    }
-
-    pub(crate) async fn running_bundle(&self) -> Result<Bundle, DeployError> {
-        Bundle::decode(&self.request_text(Order::Running).await?).map_err(Unavailable)
-    }
-
-    pub(crate) async fn local_edits(&self) -> Result<LocalEdits, DeployError> {
-        Ok(postcard::from_bytes(&self.request_text(Order::LocalEdits).await?).unwrap_or_default())
-    }
-
-    pub(crate) async fn loaded_tls_files(&self) -> Result<TlsFiles, DeployError> {
-        postcard::from_bytes(&self.request_text(Order::TlsFiles).await?)
-            .map_err(|error| Unavailable(error.to_string()))
-    }
-
-    /// Returns the file `name` of the `running` version, or else as this node first loaded it.
-    pub(crate) async fn base(&self, running: &VersionFiles, name: &str) -> Content {
-        match running.files.get(name) {
-            Some(content) => content.clone(),
-            None => self.request_text(Order::Base(name.to_owned())).await.ok(),
-        }
-    }
-
-    /// Returns the edits in place that the sender has removed again, so that other nodes with the same edits drop them
-    /// too.
-    ///
-    /// For example, an address was added by hand on every node, and the sender now stores the list without it. No
-    /// version ever had that line, so comparing versions would not show its removal. The candidates are `edits` and
-    /// this node's unloaded edits. One counts as withdrawn if its key has the same value in `sent` as in `running`.
-    async fn find_withdrawn_edits(
+    async fn situation(
         &self,
-        running: &VersionFiles,
-        sent: &VersionFiles,
-        lists: &Lists,
-        mut edits: Vec<(String, Difference)>,
-    ) -> EditsByList {
-        let mut withdrawn = EditsByList::new();
-        // Without a cluster, no other node can have the edits.
-        if self.node().is_none() {
-            return withdrawn;
-        }
-
-        let unloaded = self.request_text(Order::UnloadedEdits).await.unwrap_or_default();
-        edits.extend(postcard::from_bytes::<EditsByList>(&unloaded).unwrap_or_default());
-        for (name, edit) in edits {
-            let Some(kind) = lists.kind(&name) else { continue };
-            let Some(text) = sent.text(&name) else { continue };
-            let base = self.base(running, &name).await.unwrap_or_default();
-            let edit = edit.without_keys_of(&Difference::between(&base, text), kind);
-            if !edit.is_empty() {
-                withdrawn.entry(name).or_default().append(edit);
-            }
-        }
-        withdrawn
+        register: &Register,
+        edited_tls_files: &BTreeSet<String>,
+    ) -> Result<Situation, DeployError> {
+        let inventory = self.inventory().await?;
+        let downloads = download_from_voters(self, ConfigRequest::LocalEdits).await;
+        let accepted = register.kept.as_ref().filter(|version| version.number > 0);
+        Ok(Situation {
+            accepted_number: register.accepted_number(),
+            accepted: accepted.map(|version| version.digest.clone()),
+            next_number: register.next_number(),
+            peers: downloads.iter().filter_map(|(_, download)| download.decode()).collect(),
+            commands: self.node_commands(&inventory, edited_tls_files, MAX_COMMANDS_SIZE),
+        })
     }
 
-    /// Returns the files that this node has in the CA directories of `version`, and that no push has sent.
-    async fn unsent_cas(&self, version: &VersionFiles, tls_files: &TlsFiles) -> Vec<String> {
-        let is_in_ca_directory = |name: &String| tls_files.ca_directory(name).is_some();
-        if !version.files.keys().any(is_in_ca_directory) {
-            return Vec::new();
-        }
-        let installed = self.fetch(Selection::Digests).await.unwrap_or_default().bundle.files;
-        installed
-            .into_keys()
-            .filter(|name| is_in_ca_directory(name) && !version.files.contains_key(name))
-            .collect()
-    }
-
-    /// Fails if the nodes would not write one of `files` where the configuration reads it.
-    async fn require_writable_paths(&self, files: &deploy::Files) -> Result<(), DeployError> {
-        let Some(path) = files.keys().find_map(|name| outside_path(name)) else { return Ok(()) };
-        if self.fetch(Selection::None).await?.is_restricted {
-            return Err(Rejected(format!(
-                "Nothing was changed: {path} is outside the configuration's directory, which needs 'shared-config on'."
-            )));
-        }
-        Ok(())
-    }
-
-    /// Applies the `files` of a store.
-    async fn apply_stored_files(&self, version: &mut VersionFiles, files: deploy::Files, lists: &Lists) {
-        for (name, content) in files {
-            // A foreign change is recorded as a difference from the previous content, so add that content first.
-            if !version.has_foreign_changes(&name) || !version.files.contains_key(&name) {
-                let base = self.request_text(Order::Base(name.clone())).await.ok();
-                version.files.insert(name.clone(), base);
-            }
-            version.apply_foreign_change(&name, content, lists.names.contains(&name));
-        }
-    }
-
-    /// Applies the `files` of a push.
-    async fn apply_pushed_files(
+    /// Returns the commands that are in force on this node. Those of lists are limited to `max_size` bytes.
+    pub(super) fn node_commands(
         &self,
-        version: &mut VersionFiles,
-        files: deploy::Files,
-        in_place: &BTreeSet<String>,
-        force: bool,
-        lists: &Lists,
-        tls_files: &TlsFiles,
-    ) -> Result<(), DeployError> {
-        // Start from the accepted version, even if this node has not installed it.
-        let mut on_disk = deploy::Files::new();
-        match self.fetch_missed_version().await {
-            Some(accepted) => *version = VersionFiles::from_files(accepted),
-            None => {
-                on_disk = self.fetch(Selection::Pushed).await?.bundle.files;
-                version.files.retain(|name, _| on_disk.contains_key(name));
-            }
+        inventory: &Inventory,
+        edited_tls_files: &BTreeSet<String>,
+        max_size: usize,
+    ) -> NodeCommands {
+        NodeCommands {
+            lists: self.live_commands(&inventory.lists, max_size),
+            tls_files: self.tls_commands(&inventory.tls_files, edited_tls_files),
         }
-
-        // To stay within the size limit, a version may omit files that all nodes have. Read those that the merge needs.
-        let left_out = files
-            .keys()
-            .filter(|name| version.has_foreign_changes(name) && !version.files.contains_key(*name));
-        let left_out: Vec<String> = left_out.cloned().collect();
-        if !left_out.is_empty() {
-            version.files.append(&mut self.fetch(Selection::Named(left_out)).await?.bundle.files);
-        }
-
-        // The files that the push does not include keep their content on this node's disk.
-        for (name, content) in on_disk.iter().filter(|(name, _)| !files.contains_key(*name)) {
-            version.apply_foreign_change(name, content.clone(), lists.names.contains(name));
-        }
-
-        for (name, content) in files {
-            if in_place.contains(&name) {
-                version.edit_in_place(&name, content, lists.kind(&name));
-            } else if force || on_disk.get(&name) == Some(&content) {
-                version.overwrite(&name, content);
-            } else {
-                version.apply_push(&name, content, lists.kind(&name), tls_files.role(&name))?;
-            }
-        }
-        Ok(())
     }
 
-    /// Returns the files of the accepted version, if this node has not installed it.
-    pub(super) async fn fetch_missed_version(&self) -> Option<deploy::Files> {
-        let kept = self.register().kept.filter(|kept| self.version() < kept.number)?;
-        let text = follow::fetch(&*self.node()?, self, None, &kept.digest, kept.length).await.ok()?;
-        Some(Bundle::decode(&text).ok()?.files)
-    }
-
-    /// Encodes a version as a bundle, and shrinks it if it exceeds the limits of a push.
-    async fn encode(
-        &self,
-        config: Vec<u8>,
-        version: VersionFiles,
-        is_abridged: bool,
-    ) -> Result<Vec<u8>, DeployError> {
-        let full_metadata = version.encode_metadata(true);
-        let short_metadata = version.encode_metadata(false);
-        let mut bundle = Bundle { config, files: version.files };
-        if bundle.files.len() >= MAX_FILES {
-            // A file without content stands for a deletion. To make room, drop the deletions of earlier pushes, which
-            // matter only to a node that has missed them.
-            let pushed = self.fetch(Selection::Pushed).await?.bundle.files;
-            bundle.files.retain(|name, content| content.is_some() || pushed.get(name) != Some(&None));
-        }
-        if is_abridged || !abridge::fits(&bundle) {
-            self.abridge(&mut bundle, is_abridged).await?;
-        }
-        if bundle.files.len() > MAX_FILES {
-            return Err(Rejected(format!("Nothing was changed: more than {MAX_FILES} files differ.")));
-        }
-
-        // Add the metadata about foreign changes. If the full form does not fit, try the form without the lists' lines.
-        for metadata in [full_metadata, short_metadata] {
-            let Some(metadata) = metadata else { continue };
-            bundle.files.insert(ORIGINS.to_owned(), Some(metadata));
-            if abridge::fits(&bundle) {
-                break;
+    fn explain(&self, refusal: Refusal, change: &Change, register: &Register) -> DeployError {
+        let history = &register.history;
+        let in_version = |name: &String, kind: Option<ChangeKind>| match history.last_change_of(name, kind) {
+            Some(revision) if revision.by.is_empty() => {
+                format!("{name}: changed in version {}", revision.version)
             }
-            bundle = bundle.without_origins();
+            Some(revision) => format!("{name}: changed in version {} by {}", revision.version, revision.by),
+            None => format!("{name}: changed in an earlier version"),
+        };
+        match refusal {
+            Refusal::Conflict { versioned, edited } => {
+                let place = if self.node_name().is_some() { "all nodes" } else { "this node" };
+                let versioned = versioned.iter().map(|name| in_version(name, None));
+                conflict_error(
+                    versioned.chain(edited.iter().map(|name| format!("{name}: edited on {place}"))),
+                )
+            }
+            Refusal::Stale(names) => Conflict(format!(
+                "Nothing was changed, because your copy lacks another push:\n{}Update your copy, and push again. 'lb cluster \
+                 history VERSION' prints a configuration. To undo that push instead, use --force.",
+                indented(names.iter().map(|name| in_version(name, Some(ChangeKind::Push))))
+            )),
+            Refusal::LastIsStore { is_recorded } => {
+                let number = if is_recorded { register.next_number() } else { register.accepted_number() };
+                if number == 0 {
+                    return Rejected("Nothing was changed. The history has no earlier version.".to_owned());
+                }
+                let mut text = format!("Nothing was changed: the last version, {number}, is a store.");
+                if is_recorded {
+                    text += " It records the edits that are in force on every node.";
+                }
+                text += &format!("\nTo undo it, run 'lb cluster rollback --only {number}'.");
+                if let Some(push) = history.last_push_up_to(number).filter(|push| push.revision.version > 0) {
+                    let target = history.number_before(push.revision.version);
+                    text += &format!("\nTo undo the last push, run 'lb cluster rollback {target}'.");
+                }
+                Conflict(text)
+            }
+            Refusal::NothingToUndo => Conflict(match change.intent {
+                Intent::Undo(number) => format!("Nothing was changed: the history has no version {number}."),
+                _ => format!(
+                    "Nothing was changed: no push has followed version {}. To undo a store, run 'lb cluster rollback --only \
+                     VERSION'.",
+                    change.target(history).unwrap_or_default()
+                ),
+            }),
         }
-
-        let encoded = management::run(async move { bundle.encode() }).await;
-        let text = encoded.map_err(|error| Unavailable(error.to_string()))?;
-        if text.len() > MAX_TEXT {
-            return Err(Rejected(format!(
-                "The file is larger than {MAX_TEXT} bytes, with its pushed files in base64; 'lb cluster push --prune' deletes unused ones."
-            )));
-        }
-        Ok(text)
     }
+}
+
+/// Returns the error for files that others have changed too. Each of the `lines` names a file, and who has changed it.
+pub(crate) fn conflict_error(lines: impl Iterator<Item = String>) -> DeployError {
+    Conflict(format!(
+        "Nothing was changed, because others have changed the same files:\n{}Copy their changes into your files, or undo \
+         them; see 'lb cluster history'. To overwrite them instead, use --force.",
+        indented(lines)
+    ))
+}
+
+/// Returns a line for each of the first `items`, and one that counts the rest.
+fn abbreviated(items: impl Iterator<Item = String>) -> Vec<String> {
+    let mut lines = Vec::from_iter(items);
+    if lines.len() > MAX_NAMED_FILES {
+        let rest = lines.split_off(MAX_NAMED_FILES).len();
+        lines.push(format!("... and {rest} more."));
+    }
+    lines
+}
+
+fn indented(items: impl Iterator<Item = String>) -> String {
+    abbreviated(items).iter().flat_map(|line| ["  ", line, "\n"]).collect()
+}
+
+fn undone_versions(change: &Change, history: &History, restores: Option<u64>) -> String {
+    let mut numbers = Vec::new();
+    if let Intent::Undo(number) = change.intent {
+        numbers.push(number.to_string());
+    } else if let Some(target) = restores
+        && history.find(target).is_ok_and(Entry::is_accepted)
+    {
+        numbers.extend(history.pushes_after(target).map(|push| push.revision.version.to_string()));
+    }
+    match numbers.len() {
+        0 => String::new(),
+        1 => format!("It undoes version {}.\n", join_names(&numbers)),
+        _ => format!("It undoes versions {}.\n", join_names(&numbers)),
+    }
+}
+
+fn describe(composed: &Composed, change: &Change) -> String {
+    let counts = composed.changed.iter().filter_map(|(name, counts)| {
+        let EntryCounts { added, removed, changed } = (*counts)?;
+        let entries = if added == 1 { "entry" } else { "entries" };
+        Some(format!("{name}: {added} {entries} added, {removed} removed, {changed} changed."))
+    });
+    let merged = composed
+        .merged
+        .iter()
+        .map(|name| format!("Note: {name} differs from your copy, because others have changed it too."));
+    let mut lines = [abbreviated(counts), abbreviated(merged)].concat();
+    if matches!(change.intent, Intent::Push(_)) {
+        lines.extend(abbreviated(composed.deleted.iter().map(|name| format!("The push deletes {name}."))));
+    }
+    lines.iter().flat_map(|line| [line, "\n"]).collect()
 }

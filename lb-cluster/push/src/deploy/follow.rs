@@ -6,20 +6,19 @@
 //! disk, downloads the right content from a peer, and has the privileged process load that. A node that was down
 //! catches up in the same way.
 
-use super::staging::{Candidate, RestoreNotes, Text};
+use super::staging::{Candidate, RestoreNotes};
 use super::step::{self, FileStatus, Step};
 use super::witness;
+use crate::Files;
+use crate::disk::config_file::{InstallOptions, Participation};
 use crate::disk::writer::{Failure, Order, Report};
-use crate::messages::config::{CheckResult, ConfigRequest, ConfigResponse, Digest};
-use crate::raft::{Line, Node, Replica, Role, View};
+use crate::messages::config::CheckResult;
+use crate::raft::{Node, Replica, Role, View};
 use crate::register::{Register, Trial, Version};
 use crate::runtime::{now, sleep, timeout};
-use crate::{Files, MAX_TEXT};
 use lb_proxy::base::operation;
-use lb_proxy::change::deploy::{Bundle, Selection};
 use lb_wire::backoff::Backoff;
 use lb_wire::process::Severity;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tracing::Instrument;
@@ -50,19 +49,6 @@ pub(super) enum CatchUpError {
     Lagging,
 }
 
-/// The reason why a configuration could not be downloaded.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum FetchError {
-    #[error("the file is too large ({0} bytes)")]
-    TooLarge(usize),
-    #[error("the source node is not a known member yet")]
-    UnknownSource,
-    #[error("the source node no longer has the file")]
-    Missing,
-    #[error(transparent)]
-    Transport(#[from] crate::transport::Error),
-}
-
 /// Validates, installs and rolls back configurations until the future is dropped.
 pub(crate) async fn follow(node: &Node, files: &Files, me: &str, view: watch::Receiver<Option<View>>) {
     let Some(replica) = files.replica() else { return };
@@ -76,7 +62,7 @@ pub(crate) async fn follow(node: &Node, files: &Files, me: &str, view: watch::Re
     loop {
         if let Some(candidate) = files.next_candidate() {
             files.start_baseline();
-            let checked = validate_candidate(node, files, &candidate).await;
+            let checked = validate_candidate(files, me, &candidate).await;
             files.staging().set_result(candidate.push, checked);
             continue;
         }
@@ -143,10 +129,7 @@ fn loaded_message(version: &Version) -> String {
 
 /// Performs [`rejoin_or_restore`] if version `number` is installed.
 async fn await_rejoin(node: &Node, files: &Files, mut view: watch::Receiver<Option<View>>, number: u64) {
-    let is_installed = async || {
-        inspect_file(files).await.is_ok_and(|file| file.installed_version() == number && !file.is_edited())
-    };
-    if !is_installed().await {
+    if !inspect_file(files).await.is_ok_and(|file| file.installed == number) {
         return;
     }
     files.report_inherited_notes(number).await;
@@ -155,10 +138,6 @@ async fn await_rejoin(node: &Node, files: &Files, mut view: watch::Receiver<Opti
     let rejoined =
         async { view.wait_for(|view| view.as_ref().is_some_and(|view| view.quorum)).await.is_ok() };
     if timeout(limit, rejoined).await.is_ok() {
-        return;
-    }
-    // The file may have been edited during the wait.
-    if !is_installed().await {
         return;
     }
 
@@ -210,7 +189,7 @@ impl Follower<'_> {
         let files = self.files;
         let accepted = register.accepted_number();
         // Lower this node's rank for holding VIPs at once, because reading the file's status can take a while.
-        if files.version() < accepted {
+        if register.is_ahead_of(files.version()) {
             files.set_lacks_version(true);
         }
 
@@ -224,7 +203,7 @@ impl Follower<'_> {
                 return Progress::RetryLater;
             }
         };
-        let installed = file_status.installed_version();
+        let installed = file_status.installed;
         files.record_installed(installed, register);
 
         // Skip the version that has failed to load, unless it is the accepted one and its retry is due.
@@ -233,13 +212,12 @@ impl Follower<'_> {
             Some((number, _)) if !(is_retry && number == accepted) => Some(number),
             _ => None,
         };
-        let step = if files.0.is_witness {
-            step::next_for_witness(register, self.me, &file_status, skipped)
-        } else {
-            step::next(register, self.me, &file_status, skipped)
-        };
+        // A witness validates nothing, but takes part in every trial.
+        let has_validated = |trial: &Trial| trial.nodes.iter().any(|name| name == self.me);
+        let takes_part = files.0.is_witness || register.trial.as_ref().is_some_and(has_validated);
+        let step = step::next(register, takes_part, installed, skipped);
         // A node also counts as outdated while it repeatedly fails to leave a rolled-back version.
-        files.set_lacks_version(installed < accepted || (is_retry && step == Step::Restore));
+        files.set_lacks_version(register.is_ahead_of(installed) || (is_retry && step == Step::Restore));
         if step == Step::Idle {
             return match failed {
                 Some((_, reason)) if installed < accepted => stuck(accepted, &reason),
@@ -261,40 +239,11 @@ impl Follower<'_> {
 
         match step {
             Step::Idle => Progress::Done,
-            Step::Edited(version) => {
-                let span = operation::push(version.number);
-                self.install_over_edit(&version, &file_status, accepted).instrument(span).await
-            }
             Step::Restore => self.restore(register, installed).instrument(operation::push(installed)).await,
             Step::Install(version) => {
-                self.install(&version).instrument(operation::push(version.number)).await
+                self.install(&version, register).instrument(operation::push(version.number)).await
             }
         }
-    }
-
-    /// Installs `version` only if it includes the manual edit of this node's configuration file.
-    async fn install_over_edit(
-        &mut self,
-        version: &Version,
-        file_status: &FileStatus,
-        accepted: u64,
-    ) -> Progress {
-        if let Some(text) = fetch_version(self.node, self.files, version).await
-            && includes_local_edits(self.files, text).await
-        {
-            return self.install(version).await;
-        }
-
-        let path = &file_status.path;
-        let text = format!(
-            "{path} was edited locally, so this node does not install the pushed configuration; push \
-             that file, or undo the edit and push again."
-        );
-        self.log_once(Severity::Warning, text);
-        if file_status.installed_version() < accepted {
-            return stuck(accepted, &format!("{path} was edited locally; push that file, or undo the edit."));
-        }
-        Progress::Done
     }
 
     /// Restores the previous configuration file, because the cluster has rolled back the installed `version`.
@@ -321,18 +270,18 @@ impl Follower<'_> {
     }
 
     /// Fetches `version`, writes it to this node's configuration file and loads it.
-    async fn install(&mut self, version: &Version) -> Progress {
+    async fn install(&mut self, version: &Version, register: &Register) -> Progress {
         let files = self.files;
         let number = version.number;
-        let is_accepted = files.register().kept.is_some_and(|kept| kept.number == number);
+        let is_accepted = register.accepted_number() == number;
 
-        // The content is `None` if no node can supply it, and an error if a witness cannot derive its own file from it.
-        let content = if files.0.is_witness {
-            witness::obtain(self.node, files, version).await
-        } else {
-            fetch_version(self.node, files, version).await.map(Ok)
-        };
-        let Some(content) = content else { return self.report_unavailable(number, is_accepted) };
+        let mut own_document = None;
+        if files.0.is_witness {
+            own_document = witness::obtain(self.node, files, version).await;
+            if own_document.is_none() {
+                return self.report_unavailable(number, is_accepted);
+            }
+        }
 
         let (baseline, observations) = match self.trial_of(number) {
             Some(trial) => super::push::gather_baseline(self.node, files, self.me, trial).await,
@@ -343,12 +292,14 @@ impl Follower<'_> {
 
         // If the version needs a new worker, this task ends before the response.
         files.begin_install(number, is_accepted);
-        let result = match content {
-            Ok(text) if files.0.is_witness => {
-                files.call_writer(Order::Install(number, text.to_vec())).await.map(drop)
+        let result = match own_document {
+            // A push replaces only a witness's shared lines, so it has no conflicts.
+            Some(Ok(digest)) => {
+                let options = InstallOptions { force: true, is_full: true, ..InstallOptions::default() };
+                files.call_writer(Order::Install(number, digest, options)).await.map(drop)
             }
-            Ok(text) => files.install(version, text.to_vec(), files.version()).await,
-            Err(error) => Err(Failure::from(error.to_string())),
+            Some(Err(failure)) => Err(failure),
+            None => files.install(version, register).await,
         };
         files.end_install(number, &result);
 
@@ -359,6 +310,7 @@ impl Follower<'_> {
                 }
                 self.log_once(Severity::Notice, loaded_message(version));
             }
+            Err(failure) if failure.is_missing => return self.report_unavailable(number, is_accepted),
             Err(failure) => {
                 let text = format!(
                     "cannot load the pushed configuration, keeping the running configuration: {}",
@@ -416,110 +368,30 @@ pub(super) async fn catch_up(node: &Node, replica: &Replica) -> Result<(), Catch
 
 pub(crate) async fn inspect_file(files: &Files) -> Result<FileStatus, Failure> {
     match files.call_writer(Order::Look).await? {
-        Report::Standing(file_status) => Ok(file_status),
+        Report::Status(file_status) => Ok(file_status),
         _ => Err(Failure::unexpected_response()),
     }
 }
 
-/// Fetches a pushed configuration and validates it on this node.
-async fn validate_candidate(node: &Node, files: &Files, candidate: &Candidate) -> CheckResult {
-    let refused = |reason: String| CheckResult { refused: Some(reason), ..CheckResult::default() };
-    let file_status = match inspect_file(files).await {
-        Ok(file_status) => file_status,
-        Err(failure) => return refused(failure.text),
-    };
-
-    let Candidate { digest, length, from, .. } = candidate;
+/// Fetches a version and validates it on this node.
+async fn validate_candidate(files: &Files, me: &str, candidate: &Candidate) -> CheckResult {
+    let Candidate { digest, from, .. } = candidate;
+    let participation = if from == me { Participation::Sender } else { Participation::Peer };
+    let order = Order::Check { digest: digest.clone(), participation };
     let deadline = now() + REQUEST_TIMEOUT;
-    let text = loop {
-        match fetch(node, files, Some(from), digest, *length).await {
-            Ok(text) => break text,
-            // Retry until the deadline: a node that has just joined may not have received the cluster
-            // membership yet, so it has no peer to fetch from.
-            Err(_) if now() < deadline => sleep(FETCH_RETRY_DELAY).await,
-            Err(reason) => return refused(format!("cannot fetch the configuration from {from}: {reason}")),
+    let refused = loop {
+        match files.call_with_contents_from(order.clone(), Some(from)).await {
+            Ok(Report::Checked { warnings, conflicts }) => {
+                let edited = (!conflicts.is_empty()).then(|| conflicts.join("\n"));
+                return CheckResult { refused: None, warnings, version: files.version(), edited };
+            }
+            Ok(_) => break Failure::unexpected_response().text,
+            // A node that has just joined may not have received the membership yet, and so has no peer to fetch from.
+            Err(failure) if failure.is_missing && now() < deadline => sleep(FETCH_RETRY_DELAY).await,
+            Err(failure) => break failure.text,
         }
     };
-
-    let version = file_status.installed_version();
-    let edited = find_lost_edit(files, candidate, &file_status, &text).await;
-    match files.call_writer(Order::Check(text.to_vec())).await {
-        Ok(Report::Done(warnings)) => CheckResult { refused: None, warnings, version, edited },
-        Ok(_) => refused(Failure::unexpected_response().text),
-        Err(failure) => refused(failure.text),
-    }
-}
-
-/// Returns the path of a file in which installing `text` would discard a local change.
-async fn find_lost_edit(
-    files: &Files,
-    candidate: &Candidate,
-    file_status: &FileStatus,
-    text: &Text,
-) -> Option<String> {
-    if file_status.loses(&candidate.digest) && !includes_local_edits(files, Arc::clone(text)).await {
-        return Some(file_status.path.clone());
-    }
-    if let Ok(Report::Done(path)) = files.call_writer(Order::Conflicts(text.to_vec())).await
-        && !path.is_empty()
-    {
-        return Some(path);
-    }
-    None
-}
-
-async fn fetch_version(node: &Node, files: &Files, version: &Version) -> Option<Text> {
-    fetch(node, files, None, &version.digest, version.length).await.ok()
-}
-
-/// Returns a configuration from the local cache or file, or downloads it from a peer. The error is
-/// that of the last peer tried.
-pub(super) async fn fetch(
-    node: &Node,
-    files: &Files,
-    from: Option<&str>,
-    digest: &Digest,
-    length: usize,
-) -> Result<Text, FetchError> {
-    if length > MAX_TEXT {
-        return Err(FetchError::TooLarge(length));
-    }
-    if let Some(text) = files.text(digest).await {
-        return Ok(text);
-    }
-
-    let status = node.status();
-    let mut others = status.seats;
-    others.retain(|seat| {
-        seat.node != status.node && !seat.member.witness && from.is_none_or(|from| seat.member.name == from)
-    });
-
-    let mut last_error = FetchError::UnknownSource;
-    for seat in others {
-        match download(node.line(seat.node, seat.member), digest, length).await {
-            Ok(bytes) if bytes.len() == length && Digest::of(&bytes) == *digest => {
-                let text = Arc::new(bytes);
-                files.staging().cache(digest.clone(), Arc::clone(&text));
-                return Ok(text);
-            }
-            Ok(_) => {}
-            Err(error) => last_error = error,
-        }
-    }
-    Err(last_error)
-}
-
-/// Requests chunks of a configuration from one peer until `length` bytes have arrived.
-async fn download(mut line: Line, digest: &Digest, length: usize) -> Result<Vec<u8>, FetchError> {
-    let mut bytes = Vec::new();
-    while bytes.len() < length {
-        let request = ConfigRequest::Piece(digest.clone(), bytes.len());
-        match line.send_config_request(request, REQUEST_TIMEOUT).await? {
-            ConfigResponse::Piece(Some(chunk)) if !chunk.is_empty() => bytes.extend_from_slice(&chunk),
-            _ => return Err(FetchError::Missing),
-        }
-    }
-    Ok(bytes)
+    CheckResult { refused: Some(refused), ..CheckResult::default() }
 }
 
 impl Files {
@@ -563,6 +435,8 @@ impl Files {
                 staging.version = number;
                 staging.results.failed.take_if(|(failed, _)| *failed == number);
             }
+            // Another node may supply the content soon.
+            Err(failure) if failure.is_missing => {}
             Err(failure) => {
                 staging.results.cause = Some(failure.cause.clone());
                 staging.results.failed = Some((number, failure.text.clone()));
@@ -575,11 +449,4 @@ impl Files {
         results.retry_delay = RETRY_DELAYS.after(results.retry_delay);
         results.retry_delay
     }
-}
-
-/// Returns whether the configuration in the encoded version `text` equals the configuration file on this node's disk.
-async fn includes_local_edits(files: &Files, text: Text) -> bool {
-    let Ok(own) = files.fetch(Selection::None).await else { return false };
-    let compare = async move { Bundle::decode(&text).is_ok_and(|pushed| pushed.config == own.bundle.config) };
-    lb_engine::admin::management::run(compare).await.unwrap_or(false)
 }

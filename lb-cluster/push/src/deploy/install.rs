@@ -1,164 +1,83 @@
 //! Installs a version, or restores the predecessor of one that has failed. The privileged process writes and loads the
-//! files; this module supplies it with the runtime edits of lists ("commands"), which must survive the load.
-//!
-//! A *list* is an ACL or map file. A version that changes a key *ends* the command for that key: after `set map` has
-//! made bob an admin, pushing the line `bob guest` overrides that. A rollback of that version *reinstates* the command.
+//! files. This module handles the runtime edits ("commands"), which survive the load unless the version writes their keys.
 
-use crate::deploy::lists::VersionLoad;
-use crate::deploy::tls_edits::pem_in_force;
-use crate::disk::config_file::InstallOptions;
+use crate::Files;
+use crate::deploy::lists::{MAX_COMMANDS_SIZE, VersionLoad};
+use crate::disk::config_file::{InstallOptions, Participation};
 use crate::disk::writer::{Failure, Order, Report};
-use crate::merge::commands::CommandUndo;
-use crate::merge::tls_files::TlsFile;
-use crate::merge::version::{self, EditsByList};
-use crate::merge::{TlsRole, pem};
-use crate::register::Version;
-use crate::{Files, MAX_TEXT};
+use crate::merge::commands::CommandChanges;
+use crate::register::{Register, Version};
 use lb_proxy::base::operation;
-use lb_proxy::change::deploy::Bundle;
 use lb_wire::process::{self, Severity};
-use std::collections::{BTreeMap, BTreeSet};
-
-/// Maximum combined size in bytes of a version and the runtime edits in one request to the privileged process.
-const MAX_INSTALL_SIZE: usize = MAX_TEXT + (128 << 10);
 
 impl Files {
-    /// Writes and loads `version`, whose content is `text`, on a node that has version `installed`.
-    pub(crate) async fn install(
-        &self,
-        version: &Version,
-        text: Vec<u8>,
-        installed: u64,
-    ) -> Result<(), Failure> {
-        let list_names = self.local_edits().await.map_err(|error| error.to_string())?.lists;
-        let files = Bundle::decode(&text)?.files;
-        self.staging().results.lists =
-            list_names.iter().filter(|name| files.contains_key(*name)).cloned().collect();
-        let committed = self.committed_tls_files().await;
-        let used_size = text.len() + committed.iter().map(|name| name.len() + 2).sum::<usize>();
-        let max_size = MAX_INSTALL_SIZE.saturating_sub(used_size);
-        let options =
-            InstallOptions { committed, ..self.install_options(version, installed, list_names, max_size) };
+    /// Writes and loads `version`, which is the accepted one of `register` or the one on trial.
+    pub(crate) async fn install(&self, version: &Version, register: &Register) -> Result<(), Failure> {
+        let lists = self.inventory().await.map_err(|error| error.to_string())?.lists;
+        let is_on_trial = version.number != register.accepted_number();
+        let participation = if !is_on_trial {
+            Participation::Late
+        } else if self.node_name().is_none_or(|me| me == version.asked) {
+            Participation::Sender
+        } else {
+            Participation::Peer
+        };
+        let options = InstallOptions {
+            // An edit that no validation has reported is never overwritten.
+            force: version.force && is_on_trial,
+            participation,
+            is_full: is_on_trial && !version.is_store(),
+            commands: self.live_commands(&lists, MAX_COMMANDS_SIZE),
+            history: register.history.digests(),
+        };
 
+        let order = Order::Prepare(version.digest.clone(), options.clone());
+        let Report::Prepared { ended_commands, tls_files, versioned } =
+            self.call_with_contents_from(order, Some(&version.asked)).await?
+        else {
+            return Err(Failure::unexpected_response());
+        };
+        self.staging().results.lists = lists.intersection(&versioned).cloned().collect();
+
+        let ended = ended_commands
+            .into_iter()
+            .map(|(name, ended)| (name, CommandChanges { ended, ..CommandChanges::default() }));
         let mut load = VersionLoad {
-            is_rollback: options.is_rollback(),
             log_index: version.log_index,
-            reset_tls_files: self.reset_tls_files(&options).await,
+            commands: ended.collect(),
+            reset_tls_files: tls_files,
             ..VersionLoad::default()
         };
         // This node has not seen which commands the missed versions have ended, so it needs its peers' records of that.
-        if options.has_missed_trial {
+        if self.node_name().is_some() && register.is_ahead_of(self.version()) {
             load.peer_histories = self.peer_list_histories(version.number).await;
         }
-        if options.is_rollback() {
-            load.commands = self.command_undo_for(&version.reverts, &version::decode_withdrawn(&files)).await;
-        }
 
-        let report = self.send_load_order(Order::InstallWith(version.number, text, options), load).await?;
+        let report = self
+            .send_load_order(Order::Install(version.number, version.digest.clone(), options), load)
+            .await?;
         if let Report::Installed(notes) = report {
             self.report_notes(version.number, notes);
         }
         Ok(())
     }
 
-    /// Returns [`InstallOptions::committed`].
-    async fn committed_tls_files(&self) -> BTreeSet<String> {
-        let encoded = self.request_text(Order::UnloadedTlsFiles).await.unwrap_or_default();
-        let unloaded: Vec<(TlsFile, u64)> = postcard::from_bytes(&encoded).unwrap_or_default();
-        let Some(plan) = self.running_plan() else { return BTreeSet::new() };
-
-        let mut committed = BTreeSet::new();
-        for (file, on_disk) in unloaded {
-            if pem_in_force(&plan, &file).is_some_and(|content| pem::fingerprint(&content) == on_disk) {
-                committed.insert(file.runtime_name);
-            }
-        }
-        committed
-    }
-
-    /// Returns [`VersionLoad::reset_tls_files`]. A store names the files whose content is to be in force. A push takes
-    /// over the files that were both edited in place and committed.
-    async fn reset_tls_files(&self, options: &InstallOptions) -> BTreeSet<String> {
-        if !options.keeps_config {
-            return options.committed.clone();
-        }
-        let tls_files = self.loaded_tls_files().await.unwrap_or_default();
-        let stored = options.stored.iter().filter_map(|name| tls_files.get(name));
-        stored.filter(|file| file.role != TlsRole::Companion).map(|file| file.runtime_name.clone()).collect()
-    }
-
-    /// Returns the options for installing `version`, with up to `max_size` bytes of the runtime edits of the lists
-    /// `list_names`.
-    fn install_options(
-        &self,
-        version: &Version,
-        installed: u64,
-        list_names: BTreeSet<String>,
-        mut max_size: usize,
-    ) -> InstallOptions {
-        let lists = self.classify_lists(list_names);
-        let register = self.register();
-        // `storage` is set for `lb cluster store`. The node that received that command overwrites the stored files,
-        // while the other nodes merge them with their local edits.
-        let is_initiator = self.node_name().is_none_or(|me| me == version.asked);
-        let mut options = InstallOptions {
-            force: version.force && version.storage.is_none(),
-            stored: version.storage.as_ref().map(|storage| storage.names.clone()).unwrap_or_default(),
-            merges_stored: !is_initiator && version.storage.as_ref().is_some_and(|storage| storage.merges),
-            keeps_config: version.keeps_config(installed),
-            reverts: version.reverts.clone(),
-            has_missed_trial: installed < register.accepted_number(),
-            skips_versions: installed < register.history.number_before(version.number),
-            maps: lists.maps,
-            ..InstallOptions::default()
-        };
-
-        for (name, commands) in self.live_commands(&lists.names) {
-            let size = commands.size();
-            if size <= max_size {
-                max_size -= size;
-                options.commands.insert(name, Some(commands));
-            } else {
-                // `None` means that the list has commands, but that they do not fit in the request.
-                options.commands.insert(name, None);
-            }
-        }
-        options
-    }
-
-    /// Returns the commands that a rollback of the versions `numbers` reinstates or ends. An empty `numbers` selects
-    /// the installed version. Omits the keys in `preserved`, and the keys that have a more recent command.
-    async fn command_undo_for(
-        &self,
-        numbers: &[u64],
-        preserved: &EditsByList,
-    ) -> BTreeMap<String, CommandUndo> {
-        let encoded = self.request_text(Order::DisplacedCommands(numbers.to_vec())).await.unwrap_or_default();
-        let mut undo_by_list: BTreeMap<String, CommandUndo> =
-            postcard::from_bytes(&encoded).unwrap_or_default();
-        let lists = self.classify_lists(self.local_edits().await.unwrap_or_default().lists);
-        let mut live = self.live_commands(&lists.names);
-
-        for (name, commands) in &mut undo_by_list {
-            let live_commands = live.remove(name).unwrap_or_default();
-            commands.drop_superseded_by(&live_commands);
-            if let Some(preserved) = preserved.get(name)
-                && let Some(kind) = lists.kind(name)
-            {
-                commands.reinstated.remove_keys_of(preserved, kind);
-                commands.ended.remove_keys_of(preserved, kind);
-            }
-        }
-        undo_by_list.retain(|_, commands| !commands.is_empty());
-        undo_by_list
-    }
-
-    /// Restores and loads the predecessor of the installed version. Returns messages about discarded edits, one per
-    /// line.
+    /// Restores and loads the predecessor of the installed version, with the commands that it has ended. Returns messages
+    /// about discarded edits, one per line.
     pub(crate) async fn restore(&self) -> Result<String, Failure> {
-        let commands = self.command_undo_for(&[], &EditsByList::new()).await;
-        let load = VersionLoad { is_rollback: true, commands, ..VersionLoad::default() };
-        let notes: String = match self.send_load_order(Order::RestoreWithNotes, load).await? {
+        let mut load = VersionLoad { is_rollback: true, ..VersionLoad::default() };
+        if let Ok(Report::Commands(displaced)) = self.call_writer(Order::DisplacedCommands).await {
+            let live = self.live_commands(&displaced.keys().cloned().collect(), MAX_COMMANDS_SIZE);
+            for (name, mut reinstated) in displaced {
+                // A command from the time of the trial is more recent.
+                reinstated
+                    .by_key
+                    .retain(|key, _| live.get(&name).is_none_or(|live| !live.by_key.contains_key(key)));
+                load.commands.insert(name, CommandChanges { reinstated, ..CommandChanges::default() });
+            }
+        }
+
+        let notes: String = match self.send_load_order(Order::Restore, load).await? {
             Report::Installed(notes) => notes.iter().map(|note| format!("Note: {note}\n")).collect(),
             _ => String::new(),
         };
@@ -186,7 +105,7 @@ impl Files {
         let announced = self.announce_load(Some(load.clone())).await;
         // A rollback proceeds even without that record, because a full disk must not keep a failed version in force.
         if let Err(error) = announced
-            && !matches!(order, Order::RestoreWithNotes)
+            && !matches!(order, Order::Restore)
         {
             // The first error is the one to report.
             let _ = self.announce_load(None).await;

@@ -1,8 +1,8 @@
 //! Keeps the runtime edits ("commands") of the running proxy's ACL and map lists in force when a version is loaded.
 //!
 //! A command such as `add acl` changes only the list in memory. A plain reload discards the commands of a file that was
-//! rewritten. A pushed version instead applies them to the new content, and *ends* only those whose keys it changes.
-//! Its rollback puts those back.
+//! rewritten. A pushed version instead applies them to the new content, and *ends* only those whose keys it writes.
+//! If its trial fails, those are put back.
 //!
 //! A cluster also replays commands from the Raft log after a restart, so each node stores which of them are still in
 //! force. That record, the *list history*, belongs to lb-cluster. This module notifies it of loads, and passes it
@@ -10,8 +10,7 @@
 
 use crate::deploy::push::{POLL_INTERVAL, download_from_voters};
 use crate::disk::writer::Order;
-use crate::merge::Lists;
-use crate::merge::commands::{CommandUndo, Commands};
+use crate::merge::commands::{CommandChanges, CommandsByList};
 use crate::merge::tls_commands::{FileChange, TlsCommandState};
 use crate::messages::config::ConfigRequest;
 use crate::names::NameIndex;
@@ -34,6 +33,10 @@ use tokio::sync::{mpsc, oneshot};
 /// Maximum wait for a peer to load the version that is on trial.
 const PEER_LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Maximum size of the commands that a request to the privileged process carries. A failed trial cannot put back those of
+/// further lists.
+pub(super) const MAX_COMMANDS_SIZE: usize = 2 * MAX_TEXT;
+
 /// Notice that a version is about to write this node's files, or that its load is over.
 pub struct LoadNotice {
     /// `None` once the load is over.
@@ -48,16 +51,15 @@ pub struct LoadNotice {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VersionLoad {
-    /// Whether the load is a rollback. Unlike a push, a rollback keeps a command even if it changes that key in the
-    /// file.
+    /// Whether the load undoes a failed trial. It then keeps a command even if it changes that key in the file.
     pub is_rollback: bool,
     /// The Raft log index after which commands are more recent than the version.
     pub log_index: Option<u64>,
     /// The peers' list histories. They are fetched only if this node has missed the version or an earlier one.
     #[serde(rename = "peer_ages")]
     pub peer_histories: Vec<String>,
-    /// The commands that a rollback puts back or ends, by list.
-    pub(super) commands: BTreeMap<String, CommandUndo>,
+    /// The commands that the load puts back or ends, by list.
+    pub(super) commands: BTreeMap<String, CommandChanges>,
     /// The hashes of the TLS files that were loaded before the version.
     pub(super) tls_hashes: Option<HashMap<String, u64>>,
     /// The runtime names of the TLS files whose commands end even if the version has the content that was loaded.
@@ -90,7 +92,7 @@ impl VersionLoad {
         change.apply(&mut edit.base, state);
     }
 
-    /// Returns the keys of the list `file` whose commands a rollback puts back or ends.
+    /// Returns the keys of the list `file` whose commands the load puts back or ends.
     pub fn undone_keys(&self, file: &str) -> ChangedKeys {
         let names = NameIndex::new(self.commands.keys());
         let undo = names.find(file).and_then(|name| self.commands.get(name));
@@ -117,7 +119,7 @@ impl VersionLoad {
 }
 
 /// Returns the edits that carry out `undo` on the newly loaded `list`.
-fn edits_for_undo(list: &Reference, undo: &CommandUndo) -> Vec<PatternEdit> {
+fn edits_for_undo(list: &Reference, undo: &CommandChanges) -> Vec<PatternEdit> {
     // The key of an ended command gets the file's values.
     let mut values_by_key: BTreeMap<String, Vec<Option<String>>> =
         undo.ended.by_key.keys().map(|key| (key.clone(), Vec::new())).collect();
@@ -131,7 +133,7 @@ fn edits_for_undo(list: &Reference, undo: &CommandUndo) -> Vec<PatternEdit> {
     values_by_key.iter().flat_map(|(key, values)| assign(key, values)).collect()
 }
 
-fn keys_of_undo(undo: &CommandUndo) -> ChangedKeys {
+fn keys_of_undo(undo: &CommandChanges) -> ChangedKeys {
     let reinstated = undo.reinstated.by_key.iter().map(|(key, values)| (key.clone(), Some(values.clone())));
     let ended = undo.ended.by_key.keys().map(|key| (key.clone(), None));
     reinstated.chain(ended).collect()
@@ -270,28 +272,25 @@ impl Files {
         }
     }
 
-    /// Finds the maps among the lists `names`.
-    pub(crate) fn classify_lists(&self, names: BTreeSet<String>) -> Lists {
-        let index = NameIndex::new(&names);
-        let mut maps = BTreeSet::new();
-        if let Some(plan) = self.running_plan() {
-            let files = plan.references.iter().filter(|list| list.is_map());
-            maps.extend(files.filter_map(|list| index.find(list.file.as_deref()?).cloned()));
-        }
-        Lists { names, maps }
-    }
-
-    /// Returns the runtime edits of those lists among `names` that have any.
-    pub(crate) fn live_commands(&self, names: &BTreeSet<String>) -> BTreeMap<String, Commands> {
-        let Some(plan) = self.running_plan() else { return BTreeMap::new() };
+    /// Returns the runtime edits of those lists among `names` that have any, and that fit into `max_size` bytes.
+    pub(crate) fn live_commands(&self, names: &BTreeSet<String>, max_size: usize) -> CommandsByList {
+        let Some(plan) = self.running_plan() else { return CommandsByList::new() };
         let index = NameIndex::new(names);
-        let mut by_list: BTreeMap<String, Commands> = BTreeMap::new();
+        let mut by_list = CommandsByList::new();
         for list in plan.references.iter() {
             if let Some(name) = list.file.as_deref().and_then(|file| index.find(file)) {
                 by_list.entry(name.clone()).or_default().by_key.extend(list.runtime_edits());
             }
         }
-        by_list.retain(|_, commands| !commands.by_key.is_empty());
+
+        let mut room = max_size;
+        by_list.retain(|_, commands| match room.checked_sub(commands.size()) {
+            Some(rest) if !commands.by_key.is_empty() => {
+                room = rest;
+                true
+            }
+            _ => false,
+        });
         by_list
     }
 }

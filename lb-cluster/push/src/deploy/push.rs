@@ -13,22 +13,24 @@ mod supervisor;
 mod traffic;
 mod validation;
 
-pub(crate) use endpoint::{Download, chunk_response, download_from_voters};
+pub(crate) use endpoint::{chunk_response, download_from_voters};
 use endpoint::{send_request, voter_endpoints};
 pub(crate) use supervisor::supervise_trials;
 pub(crate) use traffic::gather_baseline;
 
-use super::compose::Composed;
-use super::staging::{RestoreNotes, Text};
-use crate::messages::config::{ConfigRequest, ConfigResponse, Digest, PushId};
+use super::compose::{Change, ChangeError, Prepared, conflict_error};
+use super::config_store::Deployer;
+use super::staging::RestoreNotes;
+use crate::messages::config::{ConfigRequest, ConfigResponse, PushId};
 use crate::raft::{Node, Undecided};
-use crate::register::{Register, Trial, Version};
+use crate::register::{Register, Trial};
 use crate::runtime::{Tasks, incarnation_id, now, since, sleep};
+use crate::state::FeatureLevel;
 use crate::{Files, join_names};
 use endpoint::{Endpoints, witness_endpoints};
 use futures_util::future::join_all;
 use lb_proxy::change::deploy::DeployError::{Conflict, Interrupted, Rejected, Unavailable};
-use lb_proxy::change::deploy::{Accepted, DeployError, Deployment, RollbackOn};
+use lb_proxy::change::deploy::{Accepted, DeployError, RollbackOn};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
@@ -36,6 +38,8 @@ use validation::{Validation, format_objections, format_warnings, validate_on_all
 
 /// Default time for which servers are monitored before a pushed configuration is accepted, in seconds.
 pub const WATCH: u64 = 60;
+/// Replaces [`WATCH`] for a store.
+pub const STORE_WATCH: u64 = 3;
 /// Start of the response of a node that stops during a push. The number of the version follows, if it has one.
 pub(crate) const INTERRUPTED: &str = "This node is stopping; a committed push continues";
 /// Error message of a node that does not accept pushes.
@@ -61,8 +65,8 @@ const UNREACHABLE_ROLLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A request to push a configuration.
 pub(crate) struct PushRequest {
-    pub(super) change: Deployment,
-    pub(super) reply: oneshot::Sender<Result<Accepted, DeployError>>,
+    pub(super) change: Change,
+    pub(super) reply: oneshot::Sender<Result<Accepted, ChangeError>>,
 }
 
 /// Executes push requests until the future is dropped.
@@ -94,57 +98,36 @@ pub(crate) async fn serve(
 }
 
 /// Builds the version for `change`, starts its trial and waits for the outcome.
-async fn push(node: &Node, files: &Files, me: &str, mut change: Deployment) -> Result<Accepted, DeployError> {
+async fn push(node: &Node, files: &Files, me: &str, change: Change) -> Result<Accepted, ChangeError> {
     // A follower may not have applied the outcome of the previous push yet. An error is ignored here, because the
     // validation names the nodes that do not respond. `start_trial` tries again.
     let _ = catch_up(node, files).await;
-    let mut register = files.register();
-    let accepted = register.accepted_number();
-    super::store::check_base(&change, accepted)?;
-    // A change without a configuration (`lb cluster store`) reuses this node's, which must therefore be current.
-    if change.config.is_none() && files.version() != accepted {
-        return Err(Conflict(format!(
-            "Nothing was changed: this node does not run version {accepted} at the moment."
-        )));
+    let register = files.register();
+    super::config_store::check_base(&change.options, register.accepted_number())?;
+    if let Some(name) = files.replica().and_then(|replica| replica.member_below(FeatureLevel::V0_8)) {
+        let text =
+            format!("Nothing was changed: {name} needs a newer version of lb. Upgrade it, or remove it.");
+        return Err(Unavailable(text).into());
     }
-
-    let mut version = Version::for_change(&change, register.kept.as_ref());
-    let Composed { text, notes, lost_with_force, changed_files } = files.compose(&mut change).await?;
-    version.summarise(&change, &changed_files);
-    version.digest = Digest::of(&text);
-    version.length = text.len();
-    version.asked = me.to_owned();
-
     if let Some(running) = &register.trial {
-        let number = running.version.number;
         // A repeated push waits for the outcome of the first.
-        if running.version.digest == version.digest {
-            return await_outcome(node, files, me, running).await;
+        if files.repeats(&change, &register, running).await {
+            return Ok(await_outcome(node, files, me, running).await?);
         }
-        return Err(Conflict(format!(
-            "Nothing was changed: version {number} is still on trial. Push again when the trial has \
-             finished."
-        )));
+        return Err(change.refusal_during(running));
     }
 
-    // Before the first push, add the running configuration to the history, so that a rollback can return to it.
-    if accepted == 0
-        && let Ok(original) = files.running_version().await
-    {
-        register = register.with_original(&Version { asked: me.to_owned(), ..original });
-    }
-
-    files.apply_default_level(&mut change);
-    let trial = Trial::new(version, &change);
-    let (start, warnings) = match validate_and_start(node, files, me, &register, trial, Text::new(text)).await
-    {
-        Ok(started) => started,
-        // The objection may suggest `force`, so list what that would discard.
-        Err(Conflict(reason)) => {
-            return Err(Conflict(format!("{reason}\n{lost_with_force}").trim_end().to_owned()));
+    let turn = register.turn();
+    let prepared = match files.prepare(&change, register, me, &files.replaced_tls_files()).await {
+        Ok(prepared) => prepared,
+        // The refusal may stem from the files of a concurrent change.
+        Err(_) if files.register().turn() != turn => {
+            return Err(ChangeError::Busy(SUPERSEDED_MESSAGE.to_owned()));
         }
-        Err(error) => return Err(error),
+        Err(error) => return Err(error.into()),
     };
+    let notes = prepared.notes.clone();
+    let (start, warnings) = validate_and_start(node, files, me, prepared, change.is_store()).await?;
     let result = match start {
         PushStart::Trial(trial) => await_outcome(node, files, me, &trial).await?,
         PushStart::Unchanged(result) => result,
@@ -152,34 +135,37 @@ async fn push(node: &Node, files: &Files, me: &str, mut change: Deployment) -> R
     Ok(result.with_warnings(&(notes + &warnings)))
 }
 
-/// Validates `text` on all nodes, and starts `trial` if none objects. Also returns the nodes' warnings.
+/// Validates a version on all nodes, and starts its trial if none objects. Also returns the nodes' warnings.
 async fn validate_and_start(
     node: &Node,
     files: &Files,
     me: &str,
-    register: &Register,
-    trial: Trial,
-    text: Text,
-) -> Result<(PushStart, String), DeployError> {
-    let digest = trial.version.digest.clone();
-    files.staging().cache(digest.clone(), Arc::clone(&text));
+    prepared: Prepared,
+    is_store: bool,
+) -> Result<(PushStart, String), ChangeError> {
+    let version = prepared.trial.version.clone();
     let id: PushId = (node.status().node, incarnation_id());
     let mut endpoints = voter_endpoints(node, me);
     if endpoints.iter().all(|(name, _)| name != me) {
-        return Err(Unavailable(NOT_JOINED_MESSAGE.to_owned()));
+        return Err(Unavailable(NOT_JOINED_MESSAGE.to_owned()).into());
     }
 
     // This request also reserves the nodes for this push.
-    let request = ConfigRequest::Check { push: id, digest, length: text.len() };
-    let (validations, sampling_start) = validate_on_all(files, me, &mut endpoints, &request).await;
-    let force = trial.version.ignores_local_edits();
-    let mut witnesses = Vec::new();
-    if format_objections(&validations, force).is_none() {
-        witnesses = validate_on_witnesses(files, me, witness_endpoints(node, me), &text).await;
+    let request = ConfigRequest::Check { push: id, digest: version.digest.clone(), length: version.length };
+    let (mut validations, sampling_start) = validate_on_all(files, me, &mut endpoints, &request).await;
+    let mut warnings = String::new();
+    if is_store {
+        warnings = leave_out_outdated(&mut validations);
     }
-    let start = match format_objections(&witnesses, force) {
-        None => start_trial(node, files, register, trial, &validations, sampling_start).await,
-        Some(objections) => Err(Rejected(objections)),
+    let mut witnesses = Vec::new();
+    let mut verdict = judge(&validations, version.force);
+    if verdict.is_ok() {
+        witnesses = validate_on_witnesses(files, me, witness_endpoints(node, me), &version.digest).await;
+        verdict = judge(&witnesses, version.force);
+    }
+    let start = match verdict {
+        Ok(()) => start_trial(node, files, prepared, &validations, sampling_start).await,
+        Err(error) => Err(error),
     };
 
     // Release the nodes whatever the result. If a request is lost, that node's reservation expires.
@@ -187,7 +173,38 @@ async fn validate_and_start(
         .iter_mut()
         .map(async |(_, endpoint)| send_request(files, me, endpoint, ConfigRequest::Withdraw(id)).await);
     join_all(withdrawals).await;
-    Ok((start?, format_warnings(&validations) + &format_warnings(&witnesses)))
+    Ok((start?, warnings + &format_warnings(&validations) + &format_warnings(&witnesses)))
+}
+
+/// Removes the nodes that a conflict keeps at an earlier version, because they must not hold up a store. Returns a warning
+/// for each. If that concerns all nodes, they stay.
+fn leave_out_outdated(validations: &mut Vec<(String, Validation)>) -> String {
+    let is_outdated = |validation: &Validation| validation.conflicts().next().is_some();
+    let is_ready = |(_, validation): &(String, Validation)| {
+        matches!(validation, Validation::Checked(_)) && !is_outdated(validation)
+    };
+    if !validations.iter().any(is_ready) {
+        return String::new();
+    }
+    let outdated = validations.extract_if(.., |(_, validation)| is_outdated(validation));
+    let warnings = outdated
+        .map(|(name, _)| format!("Warning: {name} stays at an earlier version, because of its own edits.\n"));
+    warnings.collect()
+}
+
+/// Fails if one of the nodes objects to a version.
+fn judge(validations: &[(String, Validation)], force: bool) -> Result<(), ChangeError> {
+    if let Some((name, _)) = validations.iter().find(|(_, validation)| *validation == Validation::Busy) {
+        return Err(ChangeError::Busy(format!("Nothing was changed: {name} is busy with another push.")));
+    }
+    if let Some(objections) = format_objections(validations) {
+        return Err(Rejected(objections).into());
+    }
+    let conflicts = validations.iter().flat_map(|(node, validation)| {
+        validation.conflicts().map(move |file| format!("{file}: edited on {node}"))
+    });
+    let mut conflicts = conflicts.peekable();
+    if conflicts.peek().is_some() && !force { Err(conflict_error(conflicts).into()) } else { Ok(()) }
 }
 
 /// Waits until this node has applied all committed entries.
@@ -208,46 +225,27 @@ enum PushStart {
     Unchanged(Accepted),
 }
 
-/// Starts the trial period of a pushed configuration by committing it to the Raft log. Fails if
-/// `validations` shows that a node objects to the configuration, or if `register` may be outdated. The nodes have been
+/// Starts the trial of a version that has passed its `validations`, by committing it to the Raft log. The nodes have been
 /// sampling their traffic since `sampling_start`.
 async fn start_trial(
     node: &Node,
     files: &Files,
-    register: &Register,
-    mut trial: Trial,
+    prepared: Prepared,
     validations: &[(String, Validation)],
     sampling_start: Instant,
-) -> Result<PushStart, DeployError> {
-    let force = trial.version.ignores_local_edits();
-    if let Some(objections) = format_objections(validations, force) {
-        let is_conflict = validations.iter().any(|(_, validation)| validation.is_conflict());
-        return Err(if is_conflict { Conflict(objections) } else { Rejected(objections) });
-    }
+) -> Result<PushStart, ChangeError> {
+    let Prepared { register, mut trial, is_unchanged, .. } = prepared;
+    let register = &register;
     require_latest(node, files, register).await?;
 
-    let mut nodes = Vec::new();
-    let mut results = Vec::new();
-    for (name, validation) in validations {
-        if let Validation::Checked(result) = validation {
-            nodes.push(name.clone());
-            results.push(result);
-        }
+    let checked = validations.iter().filter(|(_, validation)| matches!(validation, Validation::Checked(_)));
+    trial.nodes = checked.map(|(name, _)| name.clone()).collect();
+    if is_unchanged {
+        let version = register.accepted_number();
+        let report = format!("Version {version} runs on {} already.\n", join_names(&trial.nodes));
+        return Ok(PushStart::Unchanged(Accepted { version, report }));
     }
 
-    // No trial is needed if every node already runs this content unedited.
-    if let Some(kept) = &register.kept
-        && kept.digest == trial.version.digest
-        && !force
-        && trial.version.reverts.is_empty()
-        && results.iter().all(|result| result.version == kept.number && result.edited.is_none())
-    {
-        let report = format!("Version {} runs on {} already.\n", kept.number, join_names(&nodes));
-        return Ok(PushStart::Unchanged(Accepted { version: kept.number, report }));
-    }
-
-    trial.nodes = nodes;
-    trial.version.number = register.next_number();
     // The trial compares the traffic with a sample from before the change, so wait until that sample is large enough.
     if trial.rollback_on() != RollbackOn::None {
         traffic::await_baseline(node, files, &trial.version.asked, &trial, sampling_start).await;
@@ -260,12 +258,12 @@ async fn start_trial(
 
 /// Fails if a concurrent push has changed the register. The commit is unconditional, so this must be checked while the
 /// nodes are reserved for this push.
-async fn require_latest(node: &Node, files: &Files, register: &Register) -> Result<(), DeployError> {
+async fn require_latest(node: &Node, files: &Files, register: &Register) -> Result<(), ChangeError> {
     catch_up(node, files).await?;
     if files.register().turn() == register.turn() {
         Ok(())
     } else {
-        Err(Conflict(SUPERSEDED_MESSAGE.to_owned()))
+        Err(ChangeError::Busy(SUPERSEDED_MESSAGE.to_owned()))
     }
 }
 
@@ -306,6 +304,14 @@ async fn await_outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> R
             let notes = &register.notes;
             let report = format!("Version {number} runs on {}.\n{notes}", join_names(&trial.nodes));
             return Ok(Accepted { version: number, report });
+        }
+
+        // A waiting change may have followed since the last poll.
+        if register.history.has_accepted(&trial.version) {
+            return Ok(Accepted {
+                version: number,
+                report: format!("Version {number} runs on {}.\n", join_names(&trial.nodes)),
+            });
         }
 
         let Some(undone) = register.undone.filter(|undone| undone.number == number) else {

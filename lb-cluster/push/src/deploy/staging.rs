@@ -16,10 +16,10 @@ use tokio::sync::mpsc;
 
 /// Time without a request from the initiating node after which its push is considered abandoned.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(20);
-/// Number of configurations cached in memory: the running one and the next.
+/// Number of contents that are cached in memory while peers download them in chunks.
 const MAX_CACHED_CONFIGS: usize = 2;
 
-/// Content of a configuration file, shared between the tasks that send and validate it.
+/// A content that peers download.
 pub type Text = Arc<Vec<u8>>;
 
 /// Configuration submitted to this node for validation.
@@ -29,7 +29,6 @@ pub(crate) struct Candidate {
     /// Name of the node from which to fetch the configuration file's content.
     pub(crate) from: String,
     pub(crate) digest: Digest,
-    pub(crate) length: usize,
 }
 
 /// The push that currently occupies the staging area.
@@ -183,7 +182,7 @@ mod tests {
 
     fn candidate(number: u64) -> Candidate {
         let digest = Digest::of(&number.to_le_bytes());
-        Candidate { push: (NodeId(1), number), from: "lb1".into(), digest, length: 8 }
+        Candidate { push: (NodeId(1), number), from: "lb1".into(), digest }
     }
 
     #[test]

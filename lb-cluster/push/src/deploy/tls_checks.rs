@@ -1,42 +1,54 @@
-//! Checks the certificates and CRLs that `lb cluster store` is about to install. The trial of a store is too short to
-//! show that clients are rejected, and no trial shows that a revoked one is admitted.
+//! Checks the certificates and CRLs that a change is about to install. The trial of a store is too short to show that
+//! clients are rejected, and no trial shows that a revoked one is admitted.
 
 use crate::Files;
 use crate::deploy::tls_edits::pem_in_force;
+use crate::disk::config_file::TlsWrite;
+use crate::disk::writer::Order;
 use crate::merge::crl::Flaw;
-use crate::merge::version::VersionFiles;
 use crate::merge::{TlsFiles, TlsRole, crl};
-use lb_proxy::change::deploy::{self, DeployError};
+use lb_proxy::change::deploy::DeployError;
 
 impl Files {
-    /// Fails if one of `files` is a certificate that clients would reject, or has CRLs with a [`Flaw`].
+    /// Fails if one of `writes` has an older CRL than the one in force. In a store, also fails for a certificate that
+    /// clients would reject, and for a CRL with any other [`Flaw`].
     pub(super) async fn require_valid_tls_files(
         &self,
-        running: &VersionFiles,
-        files: &deploy::Files,
-        tls_files: &TlsFiles,
+        writes: &[TlsWrite],
+        is_store: bool,
     ) -> Result<(), DeployError> {
-        for (name, content) in files {
-            let Some(new) = content.as_deref().filter(|new| deploy::is_pem(new)) else { continue };
-            let base = self.base(running, name).await.unwrap_or_default();
-            let in_force = self
+        if writes.is_empty() {
+            return Ok(());
+        }
+        let tls_files = self.inventory().await?.tls_files;
+        for TlsWrite { name, content, loaded } in writes {
+            let new = self.request_text(Order::Content(content.clone())).await?;
+            let by_command = self
                 .running_plan()
                 .zip(tls_files.get(name))
                 .and_then(|(plan, file)| pem_in_force(&plan, file));
-
-            let mut in_force = in_force.unwrap_or_else(|| base.clone());
-            if crl::has_any(&in_force) {
-                for (_, renewed) in self.renewals_on_peers().await.iter().filter(|(file, _)| file == name) {
-                    in_force = crl::with_newer(&in_force, renewed);
-                }
+            let mut contents = Vec::new();
+            for digest in loaded {
+                contents.push(self.request_text(Order::Content(digest.clone())).await?);
             }
+            let Some((own, others)) = contents.split_first() else { continue };
+            let in_force = others
+                .iter()
+                .fold(by_command.unwrap_or_else(|| own.clone()), |file, other| crl::with_newer(&file, other));
 
-            let objection = object_to_certificate(name, new, &base)
-                .or_else(|| object_to_names(name, new, &in_force, tls_files))
-                .or_else(|| object_to_crls(name, new, &in_force));
+            let objection = if is_store {
+                object_to_certificate(name, &new, own)
+                    .or_else(|| object_to_names(name, &new, &in_force, &tls_files))
+                    .or_else(|| {
+                        Some(describe(name, crl::find_flaw(&new, &in_force, lb_wire::clock::unix_seconds())?))
+                    })
+            } else {
+                crl::superseded_issuer(&new, &in_force)
+                    .map(|issuer| describe(name, (Flaw::Superseded, issuer)))
+            };
             if let Some(objection) = objection {
                 return Err(DeployError::Rejected(format!(
-                    "Nothing was changed, because {objection} Use 'force' to store it anyway."
+                    "Nothing was changed, because {objection} Use --force to install it anyway."
                 )));
             }
         }
@@ -58,15 +70,14 @@ fn object_to_names(name: &str, new: &[u8], in_force: &[u8], tls_files: &TlsFiles
     Some(format!("clients of {host} would reject the certificate. The new {name} lacks that name."))
 }
 
-fn object_to_crls(name: &str, new: &[u8], in_force: &[u8]) -> Option<String> {
+fn describe(name: &str, (flaw, issuer): (Flaw, String)) -> String {
     const REJECTS: &str = "valid certificates would be rejected.";
-    let (flaw, issuer) = crl::find_flaw(new, in_force, lb_wire::clock::unix_seconds())?;
-    Some(match flaw {
+    match flaw {
         Flaw::Expired => format!("{REJECTS} The CRL of '{issuer}' in {name} has expired."),
         Flaw::NotYetValid => format!("{REJECTS} The CRL of '{issuer}' in {name} is not valid yet."),
         Flaw::Missing => format!("{REJECTS} The new {name} lacks the CRL of '{issuer}'."),
         Flaw::Superseded => format!(
             "revoked certificates could be accepted. The CRL of '{issuer}' in {name} is older than the one in force."
         ),
-    })
+    }
 }

@@ -11,12 +11,12 @@ use crate::deploy::lists::VersionLoad;
 use crate::disk::tls_paths::CertificateIndex;
 use crate::merge::tls_commands::{NO_BASE, TlsCommandState};
 use crate::merge::tls_files::TlsFile;
-use crate::merge::{TlsRole, crl};
+use crate::merge::{TlsFiles, TlsRole, crl, pem};
 use lb_proxy::compile::Plan;
 use lb_tls::{Content, Edit, FileCopy, Kind, Secret};
 use lb_wire::process::{self, Severity};
 use serde::{Deserialize, Serialize};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// A runtime API edit, such as `commit ssl cert`. A new worker inherits this type as JSON, so rename no field.
 #[derive(Clone, Serialize, Deserialize)]
@@ -134,6 +134,21 @@ impl Files {
         if lacks_edit(plan, edit) && (has_ended || is_running()) {
             self.report_discarded(plan, edit);
         }
+    }
+
+    /// Returns the fingerprint of each of the `tls_files` whose runtime name is in `edited`, by that name.
+    pub(crate) fn tls_commands(
+        &self,
+        tls_files: &TlsFiles,
+        edited: &BTreeSet<String>,
+    ) -> BTreeMap<String, u64> {
+        let Some(plan) = self.running_plan() else { return BTreeMap::new() };
+        let files = tls_files.iter().filter(|file| edited.contains(&file.runtime_name));
+        files
+            .filter_map(|file| {
+                Some((file.runtime_name.clone(), pem::fingerprint(&pem_in_force(&plan, file)?)))
+            })
+            .collect()
     }
 
     fn report_discarded(&self, plan: &Plan, edit: &FileCopy) {

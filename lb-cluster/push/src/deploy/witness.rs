@@ -3,13 +3,11 @@
 //! A witness receives only the lines of the `cluster` section that a restricted push may change, and merges them into
 //! its own file. It follows each version, but takes no part in the verdict on a trial.
 
-use super::staging::Text;
 use crate::Files;
-use crate::disk::writer::Order;
-use crate::messages::config::{CheckResult, ConfigRequest, ConfigResponse};
+use crate::disk::writer::{Failure, Order, Report};
+use crate::messages::config::{CheckResult, ConfigRequest, ConfigResponse, Digest};
 use crate::raft::Node;
 use crate::register::Version;
-use lb_proxy::change::deploy::DeployError;
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,11 +21,19 @@ impl Files {
         ConfigResponse::Piece(self.request_text(Order::SharedLines).await.ok())
     }
 
+    /// Returns the document of this witness's version with the shared `lines`.
+    async fn merge_lines(&self, lines: Vec<u8>) -> Result<Digest, Failure> {
+        match self.call_writer(Order::MergeLines(lines)).await? {
+            Report::Document(digest) => Ok(digest),
+            _ => Err(Failure::unexpected_response()),
+        }
+    }
+
     /// Handles [`ConfigRequest::CheckLines`].
     pub(crate) async fn check_lines(&self, lines: Vec<u8>) -> ConfigResponse {
-        let checked = match self.request_text(Order::MergeLines(lines)).await {
-            Ok(text) => self.perform(Order::Check(text)).await,
-            Err(error) => Err(error),
+        let checked = match self.merge_lines(lines).await {
+            Ok(digest) => self.check_here(&digest, true).await,
+            Err(failure) => Err(failure.into_rejection()),
         };
         ConfigResponse::Checked(match checked {
             Ok(warnings) => CheckResult { warnings, ..CheckResult::default() },
@@ -36,19 +42,14 @@ impl Files {
     }
 }
 
-/// Returns this witness's files with the lines of `version`, or `None` if no reachable node runs that version.
-pub(super) async fn obtain(
-    node: &Node,
-    files: &Files,
-    version: &Version,
-) -> Option<Result<Text, DeployError>> {
+/// Returns this witness's document with the lines of `version`, or `None` if no reachable node runs that version.
+pub(super) async fn obtain(node: &Node, files: &Files, version: &Version) -> Option<Result<Digest, Failure>> {
     for (peer, member) in node.status().proxy_peers() {
         let mut line = node.line(peer, member);
         let response =
             line.send_config_request(ConfigRequest::SharedLines(version.number), REQUEST_TIMEOUT).await;
         if let Ok(ConfigResponse::Piece(Some(lines))) = response {
-            let merged = files.request_text(Order::MergeLines(lines)).await;
-            return Some(merged.map(Text::new));
+            return Some(files.merge_lines(lines).await);
         }
     }
     None

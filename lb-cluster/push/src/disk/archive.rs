@@ -1,85 +1,231 @@
-//! The archive of earlier configuration versions on a node's disk, from which `lb cluster rollback` restores them.
+//! The directory `config.history`, which has the contents of the recent versions.
 //!
-//! A version is stored as an encoded bundle of the configuration and its files, named after its digest. It comes from a
-//! push, or from `lb cluster store`, which replaces only single files. The archive also has each push's undo record,
-//! and copies of the local edits that a push has overwritten. Only the privileged process can read it, because it may
+//! Each content and each [`Document`] is a file that is named after its digest. Version 0 is a single file. The archive
+//! also has copies of the edits that a version has overwritten. Only the privileged process can read it, because it may
 //! contain private keys.
 
+use super::import;
 use super::tree::{path_error, read, write_private};
-use crate::history::{MAX_ACCEPTED, MAX_ROLLED_BACK, MAX_STORED};
+use crate::MAX_TEXT;
+use crate::change::Push;
+use crate::document::{Document, Manifest};
+use crate::merge::{Blob, FileTree, Write, Writes, set};
 use crate::messages::config::Digest;
-use lb_proxy::change::deploy::{Bundle, Files};
-use std::fs::{self, DirBuilder};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
-/// Directory of the installed versions.
-const INSTALLED_DIR: &str = "installed";
-/// Rolled-back versions have their own directory, so that they cannot displace the ones that worked.
-const ROLLED_BACK_DIR: &str = "rolled-back";
-/// Directory of the versions that only store files (`lb cluster store`), which must not displace pushes either.
-const STORED_DIR: &str = "stored";
-/// Directory of the undo records, named by version number. Each lists what a push has changed in this node's files.
-const UNDO_RECORDS_DIR: &str = "changes";
-/// Directory with copies of the files whose manual or runtime API edits a version or a reload has discarded.
+const CONTENTS_DIR: &str = "contents";
+/// The files as they were at the first start with `shared-config`.
+const ORIGINAL_FILE: &str = "version-0";
+/// Directory with copies of the edits that a version or a reload has discarded.
 const DISCARDED_DIR: &str = "replaced";
 const MAX_DISCARDED: usize = 100;
-/// Bundle with the content that each file had just before it was first pushed.
-const ORIGINALS_FILE: &str = "originals";
-/// Bundle with the content that each pushed ACL or map file had when lb first loaded it, before any manual edits.
-const INITIAL_LISTS_FILE: &str = "initial-lists";
-/// Allowance for the version on trial and for local edits, which the history does not list.
-const SPARE_ENTRIES: usize = 4;
+/// Time for which a content is kept although no version names it. A change that is being validated may need it.
+const UNUSED_LIFETIME: Duration = Duration::from_secs(150);
 
-/// The directory `config.history` in the data directory.
+#[derive(Debug, thiserror::Error)]
+pub enum ArchiveError {
+    /// Another node may have these contents.
+    #[error("the history lacks {} of the version's files", .0.len())]
+    Missing(Vec<Digest>),
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<String> for ArchiveError {
+    fn from(text: String) -> Self {
+        Self::Failed(text)
+    }
+}
+
 #[derive(Debug)]
-pub struct Archive(PathBuf);
+pub struct Archive {
+    pub(super) directory: PathBuf,
+    /// Version 0, once it has been read.
+    original: RefCell<Option<FileTree>>,
+    /// The contents that the current operation has used, and those of version 0.
+    cache: RefCell<BTreeMap<Digest, Blob>>,
+}
 
 impl Archive {
     pub(super) fn new(data_dir: &Path) -> Self {
-        Self(data_dir.join("config.history"))
+        Self {
+            directory: data_dir.join("config.history"),
+            original: RefCell::default(),
+            cache: RefCell::default(),
+        }
     }
 
-    pub fn get(&self, digest: &Digest) -> Option<Vec<u8>> {
+    pub(super) fn has_original(&self) -> bool {
+        self.directory.join(ORIGINAL_FILE).exists()
+    }
+
+    /// Makes `tree` version 0. It is used even if it cannot be saved.
+    pub(super) fn save_original(&self, tree: FileTree) -> Result<(), String> {
+        let files: BTreeMap<&String, &[u8]> = tree.iter().map(|(name, content)| (name, &**content)).collect();
+        let encoded = postcard::to_allocvec(&files).unwrap_or_default();
+        self.original.replace(Some(tree));
+        write_private(&self.create("")?.join(ORIGINAL_FILE), &encoded)
+    }
+
+    pub(super) fn original(&self) -> Result<FileTree, String> {
+        if let Some(tree) = &*self.original.borrow() {
+            return Ok(tree.clone());
+        }
+        let path = self.directory.join(ORIGINAL_FILE);
+        let encoded = fs::read(&path).map_err(|error| path_error(&path, &error))?;
+        let files: BTreeMap<String, &[u8]> =
+            postcard::from_bytes(&encoded).map_err(|error| format!("{}: {error}", path.display()))?;
+        let tree: FileTree =
+            files.into_iter().map(|(name, content)| (name, content.to_vec().into())).collect();
+        self.original.replace(Some(tree.clone()));
+        Ok(tree)
+    }
+
+    /// Frees the contents that the last operation has read.
+    pub fn release(&self) {
+        self.cache.borrow_mut().clear();
+    }
+
+    pub fn get(&self, digest: &Digest) -> Option<Blob> {
+        if self.cache.borrow().is_empty() {
+            let original = self.original().unwrap_or_default();
+            self.cache
+                .replace(original.into_values().map(|content| (content.digest().clone(), content)).collect());
+        }
+        if let Some(content) = self.cache.borrow().get(digest) {
+            return Some(content.clone());
+        }
+
         let name = digest.hex()?;
-        for directory in [INSTALLED_DIR, STORED_DIR, ROLLED_BACK_DIR] {
-            if let Ok(encoded) = read(&self.0.join(directory).join(name))
-                && Digest::of(&encoded) == *digest
-            {
-                return Some(encoded);
+        let paths = self.directories_of_contents().map(|directory| directory.join(name));
+        let content = paths
+            .filter_map(|path| read(&path).ok())
+            .map(Blob::from)
+            .find(|found| found.digest() == digest)?;
+        self.cache.borrow_mut().insert(digest.clone(), content.clone());
+        Some(content)
+    }
+
+    fn directories_of_contents(&self) -> impl Iterator<Item = PathBuf> {
+        [CONTENTS_DIR].into_iter().chain(import::BUNDLE_DIRECTORIES).map(|name| self.directory.join(name))
+    }
+
+    pub fn add(&self, content: &Blob) -> Result<(), String> {
+        if content.len() > MAX_TEXT {
+            return Err(format!("a file is larger than {MAX_TEXT} bytes; copy it to the nodes, and reload"));
+        }
+        let path = self.create(CONTENTS_DIR)?.join(content.digest().hex().unwrap_or_default());
+        if self.get(content.digest()).is_none() {
+            write_private(&path, content)?;
+            self.cache.borrow_mut().insert(content.digest().clone(), content.clone());
+        } else if let Ok(file) = File::open(&path) {
+            file.set_modified(SystemTime::now()).map_err(|error| path_error(&path, &error))?;
+        }
+        Ok(())
+    }
+
+    /// Adds the files `names` of `tree`, and returns their manifest.
+    pub(super) fn add_files<'a>(
+        &self,
+        tree: &FileTree,
+        names: impl IntoIterator<Item = &'a String>,
+    ) -> Result<Manifest, String> {
+        let manifest = crate::document::manifest(tree, names);
+        for (name, content) in manifest.keys().filter_map(|name| tree.get_key_value(name)) {
+            self.add(content).map_err(|error| format!("{name}: {error}"))?;
+        }
+        Ok(manifest)
+    }
+
+    pub(super) fn add_document(&self, document: &Document) -> Result<Digest, String> {
+        let encoded = Blob::from(document.encode());
+        if encoded.len() > MAX_TEXT {
+            return Err("the version has too many files".to_owned());
+        }
+        self.add(&encoded)?;
+        Ok(encoded.digest().clone())
+    }
+
+    pub(super) fn require<'a>(
+        &self,
+        digests: impl IntoIterator<Item = &'a Digest>,
+    ) -> Result<(), ArchiveError> {
+        let missing =
+            Vec::from_iter(digests.into_iter().filter(|digest| self.get(digest).is_none()).cloned());
+        if missing.is_empty() { Ok(()) } else { Err(ArchiveError::Missing(missing)) }
+    }
+
+    pub(super) fn content(&self, digest: &Digest) -> Result<Blob, ArchiveError> {
+        self.get(digest).ok_or_else(|| ArchiveError::Missing(vec![digest.clone()]))
+    }
+
+    pub(super) fn document(&self, digest: &Digest) -> Result<Document, ArchiveError> {
+        let encoded = self.content(digest)?;
+        if !Document::is_encoded(&encoded) {
+            return Ok(import::document(self, &encoded)?);
+        }
+        Document::decode(&encoded).ok_or_else(|| "the version's description is malformed".to_owned().into())
+    }
+
+    /// Returns `tree` with the files of `manifest`.
+    pub(super) fn overlay(&self, mut tree: FileTree, manifest: &Manifest) -> Result<FileTree, ArchiveError> {
+        self.require(manifest.values().flatten())?;
+        for (name, digest) in manifest {
+            set(&mut tree, name, digest.as_ref().and_then(|digest| self.get(digest)));
+        }
+        Ok(tree)
+    }
+
+    /// Returns the complete tree of a version that has the files of `manifest`.
+    pub(super) fn tree(&self, manifest: &Manifest) -> Result<FileTree, ArchiveError> {
+        self.overlay(self.original()?, manifest)
+    }
+
+    pub(super) fn push(&self, push: &Push<Manifest>) -> Result<Push<FileTree>, ArchiveError> {
+        Ok(Push { id: push.id, ancestors: push.ancestors.clone(), files: self.tree(&push.files)? })
+    }
+
+    pub(super) fn writes(&self, document: &Document) -> Result<Writes, ArchiveError> {
+        let content =
+            |digest: &Option<Digest>| digest.as_ref().map(|digest| self.content(digest)).transpose();
+        let mut writes = Writes::new();
+        for (name, write) in &document.written {
+            let write = match write {
+                Write::Whole => Write::Whole,
+                Write::Difference { from, to } => {
+                    Write::Difference { from: content(from)?, to: content(to)? }
+                }
+            };
+            writes.insert(name.clone(), write);
+        }
+        Ok(writes)
+    }
+
+    /// Deletes all but the `documents`, their contents, and the `other` contents.
+    pub(super) fn prune<'a>(&self, documents: impl IntoIterator<Item = &'a Digest>, other: BTreeSet<Digest>) {
+        let mut used = other;
+        for digest in documents {
+            used.insert(digest.clone());
+            // A bundle of an earlier release has its contents within itself.
+            if let Some(document) = self.get(digest).and_then(|encoded| Document::decode(&encoded)) {
+                used.extend(document.contents().into_iter().chain(document.companions()).cloned());
             }
         }
-        None
-    }
 
-    /// Returns the encoded bundle of the files' contents before their first push.
-    pub fn originals(&self) -> Vec<u8> {
-        read(&self.0.join(ORIGINALS_FILE)).unwrap_or_default()
-    }
-
-    /// Returns the encoded bundle of the pushed lists as lb first loaded them.
-    pub fn initial_lists(&self) -> Vec<u8> {
-        read(&self.0.join(INITIAL_LISTS_FILE)).unwrap_or_default()
-    }
-
-    pub(super) fn add(&self, encoded: &[u8]) -> Result<(), String> {
-        let name = Digest::of(encoded).hex().unwrap_or_default().to_owned();
-        // The limit is doubled because each installation also archives the configuration that it replaces.
-        self.write(INSTALLED_DIR, &name, encoded, 2 * MAX_ACCEPTED + SPARE_ENTRIES).map(drop)
-    }
-
-    /// Adds a version that only stores files.
-    pub(super) fn add_stored(&self, encoded: &[u8]) -> Result<(), String> {
-        let name = Digest::of(encoded).hex().unwrap_or_default().to_owned();
-        self.write(STORED_DIR, &name, encoded, MAX_STORED + SPARE_ENTRIES).map(drop)
-    }
-
-    pub(super) fn add_undo_record(&self, number: u64, record: &[u8]) -> Result<(), String> {
-        self.write(UNDO_RECORDS_DIR, &number.to_string(), record, MAX_ACCEPTED + MAX_ROLLED_BACK).map(drop)
-    }
-
-    pub(super) fn undo_record(&self, number: u64) -> Option<Vec<u8>> {
-        fs::read(self.0.join(UNDO_RECORDS_DIR).join(number.to_string())).ok()
+        let used: BTreeSet<&str> = used.iter().filter_map(Digest::hex).collect();
+        for (modified, path) in self.directories_of_contents().flat_map(|directory| list(&directory)) {
+            let is_used =
+                path.file_name().and_then(|name| name.to_str()).is_some_and(|name| used.contains(name));
+            if !is_used && modified.elapsed().is_ok_and(|age| age > UNUSED_LIFETIME) {
+                // After a failure, the next call tries again.
+                _ = fs::remove_file(path);
+            }
+        }
     }
 
     /// Keeps a copy of the file `name`, and returns its path.
@@ -87,48 +233,21 @@ impl Archive {
         let digest = Digest::of(content);
         let suffix = digest.hex().and_then(|hex| hex.get(..8)).unwrap_or_default();
         let base_name = name.rsplit('/').next().unwrap_or(name);
-        self.write(DISCARDED_DIR, &format!("{base_name}.{suffix}"), content, MAX_DISCARDED)
-    }
+        let directory = self.create(DISCARDED_DIR)?;
+        let path = directory.join(format!("{base_name}.{suffix}"));
+        write_private(&path, content)?;
 
-    /// Writes the file `name`, and keeps only the newest `limit` files in its `subdirectory`.
-    fn write(&self, subdirectory: &str, name: &str, content: &[u8], limit: usize) -> Result<PathBuf, String> {
-        let directory = self.directory(subdirectory)?;
-        write_private(&directory.join(name), content)?;
-        prune(&directory, limit);
-        Ok(directory.join(name))
-    }
-
-    pub(super) fn add_originals(&self, originals: &Files, pushed: &Files) -> Result<(), String> {
-        self.extend_bundle(ORIGINALS_FILE, originals, pushed)
-    }
-
-    pub(super) fn add_initial_lists(&self, lists: &Files, pushed: &Files) -> Result<(), String> {
-        self.extend_bundle(INITIAL_LISTS_FILE, lists, pushed)
-    }
-
-    /// Adds `files` to the bundle `bundle_name`, and drops its entries that are not among the `pushed` files.
-    fn extend_bundle(&self, bundle_name: &str, files: &Files, pushed: &Files) -> Result<(), String> {
-        if files.is_empty() {
-            return Ok(());
+        let mut copies = list(&directory);
+        copies.sort();
+        for (_, old) in copies.iter().rev().skip(MAX_DISCARDED) {
+            // After a failure, the next call tries again.
+            _ = fs::remove_file(old);
         }
-        let path = self.0.join(bundle_name);
-        let mut bundle = Bundle::decode(&read(&path).unwrap_or_default()).unwrap_or_default();
-        bundle.files.extend(files.clone());
-        bundle.files.retain(|name, _| pushed.contains_key(name));
-        write_private(&path, &bundle.encode())
+        Ok(path)
     }
 
-    /// Moves a version to the rolled-back ones.
-    pub(super) fn mark_rolled_back(&self, digest: &Digest) {
-        // Errors are ignored, because they must not stop a rollback.
-        let Ok(directory) = self.directory(ROLLED_BACK_DIR) else { return };
-        let Some(name) = digest.hex() else { return };
-        _ = fs::rename(self.0.join(INSTALLED_DIR).join(name), directory.join(name));
-        prune(&directory, MAX_ROLLED_BACK);
-    }
-
-    fn directory(&self, name: &str) -> Result<PathBuf, String> {
-        let path = self.0.join(name);
+    fn create(&self, subdirectory: &str) -> Result<PathBuf, String> {
+        let path = self.directory.join(subdirectory);
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
@@ -138,19 +257,8 @@ impl Archive {
     }
 }
 
-/// Removes all but the newest `limit` files.
-fn prune(directory: &Path, limit: usize) {
-    let Ok(entries) = fs::read_dir(directory) else { return };
-    let mut files = Vec::new();
-    for entry in entries.flatten() {
-        if let Ok(modified) = entry.metadata().and_then(|metadata| metadata.modified()) {
-            files.push((modified, entry.path()));
-        }
-    }
-
-    files.sort();
-    for (_, path) in files.iter().rev().skip(limit) {
-        // After a failure, the next call tries again.
-        _ = fs::remove_file(path);
-    }
+/// Lists the files in `directory`, each after its modification time.
+pub(super) fn list(directory: &Path) -> Vec<(SystemTime, PathBuf)> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.filter_map(|entry| Some((entry.metadata().ok()?.modified().ok()?, entry.path()))).collect()
 }

@@ -371,6 +371,15 @@ pub fn write_private(path: &Path, content: &[u8]) -> Result<(), String> {
     write_owner_only(path, content).map_err(|error| error.to_string())
 }
 
+/// Atomically writes a file that everybody can read.
+pub(super) fn write_readable(path: &Path, content: &[u8]) -> Result<(), String> {
+    StagedFile::new(AT_FDCWD, path, &hidden(path, "new"))
+        .and_then(|file| {
+            file.write(content, |file| file.set_permissions(Permissions::from_mode(0o644)))?.commit()
+        })
+        .map_err(|error| path_error(path, &error))
+}
+
 fn write_owner_only(path: &Path, content: &[u8]) -> Result<(), FileError> {
     StagedFile::new(AT_FDCWD, path, &hidden(path, "new"))
         .and_then(|file| file.write(content, |_| Ok(()))?.commit())

@@ -10,51 +10,68 @@
 //! - A *local edit* is a change that an operator or another program has made to a file on this node only.
 //! - A *witness* is a node that only votes. Pushes change only the *shared lines* of its `cluster` section.
 
-use crate::MAX_TEXT;
+use super::config_file::{
+    Composed, Edits, InstallOptions, Inventory, Participation, Refusal, Request, Situation,
+};
 use crate::deploy::step::FileStatus;
-use lb_proxy::change::deploy::{DeployError, Selection, Stored};
+use crate::merge::commands::CommandsByList;
+use crate::{Digest, MAX_TEXT};
+use lb_proxy::change::deploy::{Bundle, DeployError, Selection, Stored};
 use lb_wire::channel::{Channel, Message};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-/// Maximum request size in bytes: a configuration plus diagnostics.
-const MAX_MESSAGE_SIZE: usize = MAX_TEXT + (256 << 10);
+/// Maximum request size in bytes: the files of a change, the runtime commands, and the other nodes' edits.
+const MAX_MESSAGE_SIZE: usize = 4 * MAX_TEXT;
 /// Timeout for a response. Loading a large configuration can take minutes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(330);
 /// Timeout for the remainder of a partly transferred message.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Request from the node to the config writer.
-#[derive(Debug, Serialize, Deserialize)]
+/// Request from the node to the config writer. One that needs contents which the archive lacks is answered with
+/// [`Report::Missing`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Order {
-    /// Requests the configuration file's digest, and which pushed configuration version this node installed
-    /// last.
+    /// Answered with `Status`.
     Look,
-    /// Returns the file's content.
-    Read,
-    /// Validates this configuration without changing anything.
-    Check(Vec<u8>),
-    /// Writes the given content to the configuration file as the given version number, and reloads.
-    Install(u64, Vec<u8>),
-    /// Restores and loads the previous configuration.
-    Restore,
-    /// Returns the configuration and the selected files, as `Report::Stored`.
+    /// Answered with `Inventory`.
+    Inventory,
+    /// Returns the configuration and the selected files, as `Stored`.
     Fetch(Selection),
-    /// Returns the configuration that is running, which differs from the file after an edit.
-    Running,
-    /// Returns the content of the earlier version with this digest.
-    Archived(crate::Digest),
-    /// Returns the pushed files as they were before their first push.
-    Originals,
+    /// Returns the content with this digest, from the archive or from the last `Edits`.
+    Content(Digest),
+    /// Adds another node's content to the archive.
+    AddContent(Vec<u8>),
+    /// Returns the files of the version with this document, as `Version`.
+    Version(Digest),
+    /// Answered with `Edits`.
+    Edits,
+    /// Builds the next version. Answered with `Composed` or `Refused`.
+    Compose(Request, Situation),
+    /// Answered with `Flag`: whether the version with this document is a push of the same files.
+    IsPushOf(Digest, Request),
+    /// Validates a version without changing anything. Answered with `Checked`.
+    Check { digest: Digest, participation: Participation },
+    /// Determines what `Install` would do to the runtime commands. Answered with `Prepared`.
+    Prepare(Digest, InstallOptions),
+    /// Writes and loads a version under this number. Answered with `Installed`.
+    Install(u64, Digest, InstallOptions),
+    /// Repeats the response to the last `Install`.
+    Notes,
+    /// Returns the commands that the last `Install` has ended, as `Commands`.
+    DisplacedCommands,
+    /// Restores and loads the previous files. Answered with `Installed`.
+    Restore,
     /// Returns the push state that a node without a cluster keeps on disk in place of the Raft log.
     LoadState,
     /// Stores the state that `LoadState` returns.
     SaveState(Vec<u8>),
-    /// Starts a dry run of requests (`lb explain` or `lb diff`), given its task as JSON and any proposed configuration.
-    Rehearse(String, Option<Vec<u8>>),
+    /// Starts a dry run of requests (`lb explain` or `lb diff`), given its task as JSON and any proposed version.
+    Rehearse(String, Option<Digest>),
     /// Answered with `Text` once the rehearsal has ended.
     RehearsalResult,
     /// Returns the record with which a node detects that its files are older than a peer's.
@@ -63,64 +80,49 @@ pub enum Order {
     SaveLedger(Vec<u8>),
     /// Returns the lines of the running `cluster` section that a push passes on to a witness.
     SharedLines,
-    /// If this configuration changes the VIP groups, returns the lines of it that a witness needs.
-    Regrouping(Vec<u8>),
-    /// Returns a witness's configuration with these shared lines in place of its own.
+    /// If this version changes the VIP groups, returns the lines of it that a witness needs.
+    Regrouping(Digest),
+    /// Builds a witness's version with these shared lines in place of its own. Answered with `Document`.
     MergeLines(Vec<u8>),
-    /// Like `Install`, with options for how to install the version. Answered with `Installed`.
-    InstallWith(u64, Vec<u8>, super::config_file::InstallOptions),
-    /// Returns the edits of lists that the running configuration has not loaded.
-    UnloadedEdits,
-    /// Answered with `Done` and the first file in which this configuration conflicts with a local edit, if any.
-    Conflicts(Vec<u8>),
-    /// Answered with `Flag`: whether this version has put a change to one of the node's files into force.
-    HasChanges(u64),
-    /// Returns the local edits of the lists and certificates since they were pushed.
-    LocalEdits,
-    /// Returns the named file without its local edits, as the base of a merge. Fails if it was never pushed or loaded.
-    Base(String),
     /// Returns the names and modification times of the pattern files.
     ListStamps,
     /// Validates the files on the disk. Answered with `Text`, which holds a `FilesVerdict` as JSON.
     CheckInstalled,
-    /// Returns the runtime API commands that these versions have overridden, and that a rollback must apply again. An
-    /// empty vector selects the installed version.
-    DisplacedCommands(Vec<u64>),
-    /// Repeats the response to the last `InstallWith`.
-    Notes,
-    /// Like `Restore`, but answered with `Installed`.
-    RestoreWithNotes,
-    /// Returns a map or ACL list as it was loaded.
-    LoadedList(String),
-    /// Returns the pushed lists as lb first loaded them.
-    InitialLists,
     /// Keeps a copy of a list whose runtime edits have ended. Answered with `Done` and the copy's path.
     SaveList { name: String, content: Vec<u8> },
-    /// Returns the purposes for which the running configuration reads its TLS files.
-    TlsFiles,
-    /// Returns the TLS files whose content on the disk the running configuration has not loaded.
-    UnloadedTlsFiles,
 }
 
 /// Response from the config writer.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Report {
-    /// The configuration file's digest, and which pushed configuration version this node installed last.
-    Standing(FileStatus),
-    /// The file's content.
+    Status(FileStatus),
+    Inventory(Inventory),
+    Stored(Stored),
     Text(Vec<u8>),
+    Version(Bundle),
+    Document(Digest),
+    Edits(Edits),
+    Composed(Box<Composed>),
+    Refused(Refusal),
+    Flag(bool),
+    /// `conflicts` are the files in which the version would overwrite an edit.
+    Checked {
+        warnings: String,
+        conflicts: Vec<String>,
+    },
+    /// `tls_files` are the runtime names of the TLS files that the version writes, and `versioned` are all of its files.
+    Prepared {
+        ended_commands: CommandsByList,
+        tls_files: BTreeSet<String>,
+        versioned: BTreeSet<String>,
+    },
+    /// Success, with messages for the operator about discarded edits.
+    Installed(Vec<String>),
+    Commands(CommandsByList),
     /// Success, with any warnings logged while the request was executed.
     Done(String),
-    /// Failure, with the reason.
-    Failed(String),
-    /// The response to `Fetch`.
-    Stored(Stored),
-    /// Success, with messages for the operator about how local edits were handled.
-    Installed(Vec<String>),
-    /// Like `Failed`, with the cause apart from the other messages.
-    FailedWith(Failure),
-    /// The response to a yes-or-no request, such as `HasChanges`.
-    Flag(bool),
+    Missing(Vec<Digest>),
+    Failed(Failure),
 }
 
 /// A failed request.
@@ -131,11 +133,17 @@ pub struct Failure {
     pub cause: String,
     /// All messages of the request, including warnings.
     pub text: String,
+    /// Whether no reachable node has a content that the request needs.
+    pub is_missing: bool,
 }
 
 impl Failure {
     pub(crate) fn unexpected_response() -> Self {
         Self::from("unexpected response from the config writer".to_owned())
+    }
+
+    pub(crate) fn missing_content() -> Self {
+        Self { is_missing: true, ..Self::from("No reachable node has all files of the version.".to_owned()) }
     }
 
     /// Converts the failure of a request that only reads.
@@ -145,13 +153,13 @@ impl Failure {
 
     /// Converts the failure of a request that validates or applies a change.
     pub(crate) fn into_rejection(self) -> DeployError {
-        DeployError::Rejected(self.text)
+        if self.is_missing { self.into_unavailable() } else { DeployError::Rejected(self.text) }
     }
 }
 
 impl From<String> for Failure {
     fn from(text: String) -> Self {
-        Self { cause: text.clone(), text }
+        Self { cause: text.clone(), text, is_missing: false }
     }
 }
 
@@ -194,8 +202,7 @@ impl ConfigWriter {
             return Err("another operation on the configuration file is in progress".to_owned().into());
         };
         match channel.call(order) {
-            Ok((Report::Failed(reason), _)) => Err(reason.into()),
-            Ok((Report::FailedWith(failure), _)) => Err(failure),
+            Ok((Report::Failed(failure), _)) => Err(failure),
             Ok((report, _)) => Ok(report),
             Err(error) => Err(format!("the config writer does not respond: {error}").into()),
         }
@@ -234,14 +241,14 @@ mod tests {
         let responder = thread::spawn(move || {
             for _ in 0..2 {
                 let report = match receive(&theirs).unwrap() {
-                    Order::Check(text) => Report::Done(text.len().to_string()),
-                    _ => Report::Failed("no".to_owned()),
+                    Order::AddContent(text) => Report::Done(text.len().to_string()),
+                    _ => Report::Failed("no".to_owned().into()),
                 };
                 answer(&theirs, &report).unwrap();
             }
         });
         let text = vec![b'x'; MAX_TEXT];
-        let Report::Done(text) = writer.request(&Order::Check(text)).unwrap() else {
+        let Report::Done(text) = writer.request(&Order::AddContent(text)).unwrap() else {
             panic!("expected Report::Done")
         };
         assert_eq!(text, MAX_TEXT.to_string());

@@ -1,4 +1,4 @@
-//! Compares and merges the CRLs in PEM files, issuer by issuer.
+//! Compares the CRLs in PEM files, issuer by issuer.
 //!
 //! A `crl-file` has a CRL for each CA of a chain, and each CA renews its own.
 
@@ -8,7 +8,6 @@ use der::{Reader, SliceReader, Tag, TagNumber, Tagged};
 use lb_tls::audit::{MAX_CLOCK_SKEW, short_name};
 use openssl::asn1::Asn1Time;
 use openssl::x509::X509Crl;
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The identifiers of CRL extensions, in DER (RFC 5280, section 5.2).
@@ -131,13 +130,8 @@ fn latest(file: &[u8]) -> Vec<Crl> {
     latest
 }
 
-/// Returns whether `file` has a CRL that supersedes one of `other`.
-pub(super) fn has_newer(file: &[u8], other: &[u8]) -> bool {
-    superseded_issuer(other, file).is_some()
-}
-
 /// Returns the issuer of a CRL in `file` that one in `other` supersedes.
-pub(super) fn superseded_issuer(file: &[u8], other: &[u8]) -> Option<String> {
+pub(crate) fn superseded_issuer(file: &[u8], other: &[u8]) -> Option<String> {
     let others = latest(other);
     latest(file).iter().find(|crl| others.iter().any(|other| other.supersedes(crl))).map(Crl::issuer)
 }
@@ -199,24 +193,6 @@ fn successors<'a>(old: &Crl, new: &'a [Crl], current: &[Crl]) -> Vec<&'a Crl> {
     new.iter().filter(|crl| crl.overlaps(old) && has_new_scope(crl)).collect()
 }
 
-/// Returns whether `file` can replace `other` once it has the newer CRLs of both: it has a CRL for each issuer in
-/// `other`, and the same certificates.
-pub(super) fn covers(file: &[u8], other: &[u8]) -> bool {
-    let rest = |file: &[u8]| -> BTreeSet<Vec<u8>> {
-        pem::blocks(file).into_iter().filter(|block| !block.is_crl()).map(|block| block.base64).collect()
-    };
-    let crls = latest(file);
-    let others = latest(other);
-    !others.is_empty()
-        && others.iter().all(|other| crls.iter().any(|crl| crl.has_same_scope(other)))
-        && rest(file) == rest(other)
-}
-
-/// Returns whether `new` has the same issuers and certificates as `old`, and a newer CRL for at least one.
-pub(super) fn is_renewal(new: &[u8], old: &[u8]) -> bool {
-    has_newer(new, old) && covers(new, old) && covers(old, new)
-}
-
 /// Returns `file` with the CRLs of `other` in place of those that they supersede.
 pub(crate) fn with_newer(file: &[u8], other: &[u8]) -> Vec<u8> {
     let others = latest(other);
@@ -227,17 +203,13 @@ pub(crate) fn with_newer(file: &[u8], other: &[u8]) -> Vec<u8> {
             merged.splice(crl.range, other[newer.range.clone()].iter().copied());
         }
     }
-    // Avoid rewriting `other` only for its comments or its order.
-    let is_like_other =
-        merged != file && pem::fingerprint(&merged) == pem::fingerprint(other) && covers(file, other);
-    if is_like_other { other.to_vec() } else { merged }
+    merged
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::merge::{TlsRole, renewal};
     use openssl::asn1::{Asn1Object, Asn1OctetString};
     use openssl::ec::{EcGroup, EcKey};
     use openssl::hash::MessageDigest;
@@ -280,26 +252,12 @@ mod tests {
         crls.iter().copied().flatten().copied().collect()
     }
 
-    fn merge(pushed: &[&Vec<u8>], current: &[&Vec<u8>], is_edited: bool) -> Option<Vec<u8>> {
-        renewal::merge(&bundle(pushed), &bundle(current), is_edited, Some(TlsRole::Revoked))
-    }
-
     #[test]
-    fn each_issuer_keeps_its_newer_crl() {
+    fn each_issuer_has_its_own_newer_crl() {
         let [old_root, new_root] = [1, 2].map(|issued| crl("root", 1, issued));
         let [old_issuer, new_issuer] = [1, 2].map(|issued| crl("issuer", 2, issued));
-        for is_edited in [false, true] {
-            let merged = merge(&[&new_root, &old_issuer], &[&new_issuer, &old_root], is_edited);
-            assert_eq!(merged, Some(bundle(&[&new_root, &new_issuer])));
-        }
-    }
-
-    #[test]
-    fn an_issuer_is_removed_only_from_a_file_that_nobody_else_has_changed() {
-        let root = crl("root", 1, 1);
-        let partner = crl("partner", 2, 1);
-        assert_eq!(merge(&[&root], &[&root, &partner], false), Some(root.clone()));
-        assert_eq!(merge(&[&root], &[&root, &partner], true), None);
+        let merged = with_newer(&bundle(&[&new_root, &old_issuer]), &bundle(&[&new_issuer, &old_root]));
+        assert_eq!(merged, bundle(&[&new_root, &new_issuer]));
     }
 
     #[test]

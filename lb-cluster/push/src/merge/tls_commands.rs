@@ -1,8 +1,8 @@
 //! The effect of a version on a *TLS command*: a runtime edit such as `commit ssl crl-file`.
 //!
 //! A command applies while the loaded file has the hash that the command names as its *base*. As for the commands of a
-//! list, a push that changes the file *ends* the command, and the rollback of that push *reinstates* it. A command that
-//! came after a push outlasts the rollback, which therefore gives it the restored file as its base.
+//! list, a version that writes the file *ends* the command, and the failure of its trial *reinstates* it. A command from
+//! the time of the trial outlasts that rollback, which therefore gives it the restored file as its base.
 //!
 //! An ended command has the complement of the hash as its base. It thus matches no file, also on a node that restarts and
 //! receives the command from a peer.

@@ -17,13 +17,6 @@ pub(crate) enum TlsRole {
     Authorities,
 }
 
-impl TlsRole {
-    /// Returns whether the file decides which peers are accepted. Either kind may have CRLs.
-    pub(crate) fn verifies_peers(self) -> bool {
-        matches!(self, Self::Revoked | Self::Authorities)
-    }
-}
-
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TlsFile {
     pub(crate) role: TlsRole,
@@ -41,9 +34,13 @@ impl TlsFiles {
     }
 
     /// Returns the directory of the file `name`, if a `ca-file` names that directory.
-    pub(crate) fn ca_directory<'a>(&self, name: &'a str) -> Option<&'a str> {
+    fn ca_directory<'a>(&self, name: &'a str) -> Option<&'a str> {
         let (directory, _) = name.rsplit_once('/')?;
         self.0.contains_key(directory).then_some(directory)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &TlsFile> {
+        self.0.values()
     }
 
     pub(crate) fn role(&self, name: &str) -> Option<TlsRole> {

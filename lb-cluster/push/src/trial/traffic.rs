@@ -107,7 +107,9 @@ enum Phase {
 
 /// The comparisons of a trial.
 struct Comparisons {
+    /// The level of all but `lockouts`.
     rollback_on: RollbackOn,
+    rolls_back_lockout: bool,
     watch: SampleWatch,
     lockouts: LockoutWatch,
     stickiness: StickinessWatch,
@@ -214,7 +216,8 @@ impl Files {
         }
 
         // Set up the comparison of samples.
-        let rollback_on = trial.rollback_on();
+        let rollback_on = if trial.is_lenient { RollbackOn::None } else { trial.rollback_on() };
+        let rolls_back_lockout = trial.rollback_on() >= RollbackOn::Lockout;
         let frontends = active_plan.plan().frontends.iter().map(|frontend| frontend.name.clone()).collect();
         let watch = SampleWatch::new(self.baseline(number), &frontends, rollback_on, trial.watch, now());
         let removed = self.judge_removed_listeners(trial, &active_plan.plan());
@@ -238,10 +241,14 @@ impl Files {
 
         let clients =
             if is_saved { self.staging().results.clients.clone() } else { ClientBaseline::default() };
-        let lockouts = LockoutWatch::new(&clients.visits, clients.time, Duration::from_secs(trial.watch));
+        let mut lockouts = LockoutWatch::new(&clients.visits, clients.time, Duration::from_secs(trial.watch));
+        if trial.is_lenient {
+            lockouts.tolerate_single_client();
+        }
         let stickiness = StickinessWatch::new(clients.placements);
         let reach = self.staging().results.reach.clone();
-        let comparisons = Comparisons { rollback_on, watch, lockouts, stickiness, reach, sections };
+        let comparisons =
+            Comparisons { rollback_on, rolls_back_lockout, watch, lockouts, stickiness, reach, sections };
         self.enter_phase(Phase::OnTrial(number, Some(Box::new(comparisons))));
 
         let known = self.staging().results.servers.clone();
@@ -417,13 +424,12 @@ impl Files {
         if let Some(reason) = comparisons.watch.add(samples, now()) {
             return Some(reason);
         }
-        match comparisons.rollback_on {
-            RollbackOn::None => None,
-            RollbackOn::Failures => self.find_new_outlier().or(loss),
-            RollbackOn::Lockout | RollbackOn::Denials => {
-                self.find_new_outlier().or(loss).or_else(|| comparisons.lockouts.lockout())
-            }
+        if comparisons.rollback_on != RollbackOn::None
+            && let Some(reason) = self.find_new_outlier().or(loss)
+        {
+            return Some(reason);
         }
+        if comparisons.rolls_back_lockout { comparisons.lockouts.lockout() } else { None }
     }
 }
 
@@ -461,7 +467,7 @@ pub(crate) fn findings(
             }
         }
     }
-    if is_unverified && lockout.is_none() && trial.rollback_on() != RollbackOn::None {
+    if is_unverified && lockout.is_none() && trial.rollback_on() != RollbackOn::None && !trial.is_lenient {
         notes.insert(
             0,
             "the version is unverified, because too few clients got to send a request.".to_owned(),

@@ -10,7 +10,7 @@ use crate::route::{Body, Route, Scope, change, read};
 use crate::shape::Shape::Choice;
 use crate::shape::{Fields, Shape};
 use crate::state::ApiState;
-use lb_proxy::change::deploy::{DeployError, Deployment, RevisionState, Selection};
+use lb_proxy::change::deploy::{DeployError, Deployment, RevisionState, RollbackOn, Selection};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -53,7 +53,9 @@ struct TrialDefaults {
 /// The trial of a configuration. It is shorter than for `lb cluster push`, because HTTP clients time out.
 const CONFIGURATION_TRIAL: TrialDefaults = TrialDefaults { watch_seconds: 3, min_up_percent: 50 };
 /// The trial of a single stored file, such as a map or a certificate.
-const FILE_TRIAL: TrialDefaults = TrialDefaults { watch_seconds: 1, min_up_percent: 0 };
+const FILE_TRIAL: TrialDefaults = TrialDefaults { watch_seconds: 3, min_up_percent: 0 };
+/// The trial of a map that `force_sync` saves. Clients save each entry separately.
+const MAP_SYNC_TRIAL: TrialDefaults = TrialDefaults { watch_seconds: 1, min_up_percent: 0 };
 
 /// Start of the author of a push that saves a running map. Nodes recognise such a push only by it.
 const MAP_SYNC: &str = "force_sync by ";
@@ -158,12 +160,14 @@ pub(super) async fn deploy_file(
     content: Option<Vec<u8>>,
     version: u64,
 ) -> Result<Deployed> {
-    let change = Deployment {
-        files: [(file.into(), content)].into(),
-        base: base(call).or(Some(version)),
-        by: format!("{}{}", if call.flag("force_sync") { MAP_SYNC } else { "" }, call.request.user),
-        ..options_or(call, &FILE_TRIAL)
-    };
+    let mut options = options_or(call, &FILE_TRIAL);
+    if call.flag("force_sync") {
+        options = options_or(call, &MAP_SYNC_TRIAL);
+        options.rollback_on = options.rollback_on.or(Some(RollbackOn::None));
+        options.by.insert_str(0, MAP_SYNC);
+    }
+    let change =
+        Deployment { files: [(file.into(), content)].into(), base: base(call).or(Some(version)), ..options };
     let version = call.store()?.deploy(change).await?.version;
     Ok(deployed(call, version))
 }

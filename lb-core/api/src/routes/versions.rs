@@ -84,7 +84,7 @@ pub(super) const ROUTES: &[Route] = &[
     .scope(Scope::Cluster)
     .query(TRIAL)
     .replies::<Report>(),
-    change("POST /lb/v1/rollback", &[200, 202], "End a trial, or return to the previous version", |call| {
+    change("POST /lb/v1/rollback", &[200, 202], "End a trial, or undo the last push", |call| {
         Box::pin(rollback(call, None))
     })
     .scope(Scope::Cluster)

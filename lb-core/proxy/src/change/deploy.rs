@@ -14,9 +14,6 @@ use std::collections::BTreeMap;
 const MAGIC: &[u8] = b"pushing-files-needs-lb-0.4\n";
 pub const MAX_FILES: usize = 2048;
 
-/// The name of a bundle's metadata entry. The entry records the changes that the operator's push did not make, such as
-/// uploads through the HTTP API, so that later pushes can preserve them. It is not written to disk.
-pub const ORIGINS: &str = "general/lb-origins";
 /// The prefix that marks a file outside the configuration's directory, as in `@/etc/ssl/site.pem`.
 pub const OUTSIDE: &str = "@";
 
@@ -102,12 +99,6 @@ impl Bundle {
         }
         Some(Self { config: config.to_vec(), files })
     }
-
-    #[must_use]
-    pub fn without_origins(mut self) -> Self {
-        self.files.remove(ORIGINS);
-        self
-    }
 }
 
 /// The configuration on a node's disk.
@@ -130,8 +121,6 @@ pub struct Stored {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Selection {
     None,
-    /// The files that pushes have written.
-    Pushed,
     /// The files that pushes have written or the configuration has read.
     Needed,
     /// The files in one of the [`STORAGE`] directories.
@@ -142,8 +131,6 @@ pub enum Selection {
     Digests,
     /// The files with these names. A file is omitted unless it is in use, was pushed or is in a [`STORAGE`] directory.
     Named(Vec<String>),
-    /// The files that were uploaded on their own and have never been part of a push. Only their names are returned.
-    Uploads,
 }
 
 /// The kind and the hash of a list, map or PEM file, which can be updated without the configuration.
@@ -227,7 +214,7 @@ pub struct Deployment {
     pub min_up: u8,
     /// Length of the trial in seconds.
     pub watch: u64,
-    /// Whether to overwrite files that were edited directly on a node's disk.
+    /// Whether the change wins its conflicts, and may install a worse certificate or CRL.
     pub force: bool,
     /// Who requests the change, for the history.
     pub by: String,
@@ -236,13 +223,6 @@ pub struct Deployment {
     /// The traffic changes that fail the trial. If unset, this is the running version's `rollback-on`, or else
     /// [`RollbackOn::Lockout`]. If unset with a `min_up` of 0, it is [`RollbackOn::None`].
     pub rollback_on: Option<RollbackOn>,
-    /// The version of which this change is a copy, for the history. [`ConfigStore::rollback`] sets it.
-    pub restores: Option<u64>,
-    /// The versions whose file changes this deployment undoes, newest first. [`ConfigStore::rollback`] sets it.
-    pub reverts: Vec<u64>,
-    /// Whether the client has left out the lists, maps and PEM files that the receiving node already has, to keep the
-    /// request small. The receiving node adds such a file again if another node's copy differs from its own.
-    pub is_abridged: bool,
 }
 
 /// The changes in the traffic that roll a version back. Each level includes those before it.
@@ -397,8 +377,8 @@ pub trait ConfigStore: Send + Sync {
     /// Returns a version of the history with its files, which may include private keys.
     async fn content(&self, version: u64) -> Result<Bundle, DeployError>;
 
-    /// Rolls back the version that is on trial, if there is one. Otherwise deploys `version` again, which defaults to
-    /// the version before the current one. `options.config` and `options.files` are ignored.
+    /// Rolls back the version that is on trial, if there is one. Otherwise returns to `version` plus the stores since,
+    /// or undoes the last push. `options.config` and `options.files` are ignored.
     async fn rollback(&self, version: Option<u64>, options: Deployment) -> Result<String, DeployError>;
 }
 

@@ -92,6 +92,7 @@ use std::sync::{Arc, Weak};
 use validation::DiscardedBackends;
 
 pub use grants::grants;
+pub use state_file::state_files;
 
 /// Inputs to the configuration compiler other than the configuration itself, supplied by the calling
 /// process.

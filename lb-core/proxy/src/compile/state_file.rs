@@ -141,6 +141,26 @@ fn is_disabled(state: &str) -> bool {
     state.parse::<u8>().is_ok_and(|bits| bits & (CONFIGURED | ENABLED) == CONFIGURED)
 }
 
+/// Returns the files from which `config` loads the state of one machine's servers and counters.
+pub fn state_files(config: &Config) -> Vec<PathBuf> {
+    let of_servers = config.proxies.iter().filter_map(|proxy| locate(config, proxy)).map(|(path, _)| path);
+    of_servers.chain(config.global.stats_file.iter().map(|path| path.as_path().to_owned())).collect()
+}
+
+/// Returns the path of a proxy's state file, and the term for it in messages.
+fn locate(config: &Config, proxy: &Proxy) -> Option<(PathBuf, &'static str)> {
+    let (name, file_kind) = match proxy.load_server_state.as_deref()? {
+        "global" => (config.global.server_state_file.as_ref()?.as_path(), "global server state file"),
+        "local" => {
+            let own = proxy.bytes(setting::SERVER_STATE_FILE_NAME).filter(|name| *name != "use-backend-name");
+            (own.map_or(Path::new(&proxy.name), ByteString::as_path), "server state file")
+        }
+        _ => return None,
+    };
+    let base = config.global.server_state_base.as_ref().map_or(Path::new(""), ByteString::as_path);
+    Some((base.join(name), file_kind))
+}
+
 /// Returns the saved states of a proxy's servers and any diagnostic about the file. `files` caches
 /// each file so that it is read once.
 pub(super) fn load<'a>(
@@ -149,19 +169,7 @@ pub(super) fn load<'a>(
     files: &'a mut HashMap<PathBuf, StateFile>,
     world: &dyn World,
 ) -> (Option<&'a States>, Option<(Severity, String)>) {
-    let (name, file_kind) = match proxy.load_server_state.as_deref() {
-        Some("global") => {
-            (config.global.server_state_file.as_ref().map(ByteString::as_path), "global server state file")
-        }
-        Some("local") => {
-            let own = proxy.bytes(setting::SERVER_STATE_FILE_NAME).filter(|name| *name != "use-backend-name");
-            (Some(own.map_or(Path::new(&proxy.name), ByteString::as_path)), "server state file")
-        }
-        _ => (None, ""),
-    };
-    let Some(name) = name else { return (None, None) };
-    let path = config.global.server_state_base.as_ref().map_or(Path::new(""), ByteString::as_path).join(name);
-
+    let Some((path, file_kind)) = locate(config, proxy) else { return (None, None) };
     let file = path.display().to_string();
     let mut diagnostic = None;
     let states = files.entry(path).or_insert_with_key(|path| match list::read(world, path) {

@@ -1,29 +1,27 @@
 //! Finds the files that a push must send with a configuration, by compiling it and recording what it reads.
 //!
-//! The result is a [`Bundle`]: the configuration's text and its files by name, where a content of `None` deletes the
-//! file on the nodes. `source` is the operator's directory with the new configuration, such as a git checkout. `node`
+//! The result is a [`Bundle`] with the configuration's text and its files by name. `source` is the operator's directory with the new configuration, such as a git checkout. `node`
 //! describes what is installed on the node that receives the push.
 
 use crate::cli::Options;
 use crate::load::HostWorld;
-use crate::load::restricted::Protected;
+use crate::load::restricted::{Protected, is_further_source};
 use crate::sys::reason;
 use haproxy_cfg_parser::{Source, World, WorldWrapper, parse, raw, statements};
 use lb_engine::compile;
 use lb_proxy::change::deploy::{
-    Bundle, DataFile, Files, MAX_FILES, ORIGINS, Stored, data_files, is_file_name, outside_path,
+    Bundle, DataFile, Files, MAX_FILES, Stored, data_files, is_file_name, outside_path,
 };
-use lb_push::MAX_TEXT;
+use lb_push::commands::NodeDescription;
+use lb_push::disk::config_file::directory_id;
 use lb_push::disk::tree::Tree;
+use lb_push::{CONFIG, MAX_TEXT, Scope};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-/// Keywords whose files hold one node's state.
-const STATE_KEYWORDS: [&[u8]; 3] = [b"load-server-state-from-file", b"server-state-file", b"stats-file"];
 
 /// The node's view of the file system, with `source` laid over its configuration's directory.
 struct Collector<'a> {
@@ -34,8 +32,21 @@ struct Collector<'a> {
     suppressed_scripts: Vec<PathBuf>,
     /// The files that were read from the configuration's directory, by their names in a bundle.
     files: RefCell<Files>,
+    /// The names of the files that could not be read.
+    unreadable: RefCell<BTreeSet<String>>,
+    /// The names of the directories in `source` that were listed.
+    directories: RefCell<BTreeSet<String>>,
     /// The files that a push cannot carry.
     unsendable: RefCell<BTreeSet<PathBuf>>,
+}
+
+/// What a configuration uses.
+#[derive(Default)]
+pub(super) struct Collected {
+    pub(super) bundle: Bundle,
+    unreadable: BTreeSet<String>,
+    directories: BTreeSet<String>,
+    pub(super) unsendable: Vec<PathBuf>,
 }
 
 impl Collector<'_> {
@@ -71,7 +82,10 @@ impl WorldWrapper for Collector<'_> {
         if path.to_str().is_none() {
             self.unsendable.borrow_mut().insert(path.into());
         }
-        let content = self.real.read(&self.locate(path))?;
+        let content = self
+            .real
+            .read(&self.locate(path))
+            .inspect_err(|_| self.unreadable.borrow_mut().extend(self.name_of(path)))?;
         match self.name_of(path) {
             Some(name) => {
                 self.files.borrow_mut().insert(name, Some(content.clone()));
@@ -90,16 +104,11 @@ impl WorldWrapper for Collector<'_> {
         self.real.open(&self.locate(path))
     }
 
-    /// Also marks for deletion the files of earlier pushes, such as certificates, that the directory no longer has.
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
         let names = self.real.list_dir(&self.locate(path))?;
-        let prefix = format!("{}/", self.name_of(path).unwrap_or_default());
-        for pushed in self.node.bundle.files.keys() {
-            let Some(entry) = pushed.strip_prefix(&prefix) else { continue };
-            if !entry.contains('/') && names.iter().all(|name| name != entry) {
-                self.files.borrow_mut().insert(pushed.clone(), None);
-            }
-        }
+        self.directories
+            .borrow_mut()
+            .extend(self.name_of(path).filter(|name| self.source.join(name).is_dir()));
         Ok(names)
     }
 
@@ -108,24 +117,31 @@ impl WorldWrapper for Collector<'_> {
     }
 }
 
-/// Bundles `config` with its files from the directory `source`. Also returns the paths that a push cannot carry.
-/// Errors are left to the nodes, which may have files that this machine lacks.
+/// Bundles `config` with its files from the directory `source`. `sources` are the node's `-f` arguments. Errors are left to
+/// the nodes, which may have files that this machine lacks.
 pub(super) fn collect(
     config: Vec<u8>,
     source: &Path,
     node: &Stored,
+    sources: &[PathBuf],
     real: HostWorld,
-) -> (Bundle, Vec<PathBuf>) {
+) -> Collected {
     let mut world = Collector {
         real,
         node,
         source,
         suppressed_scripts: Vec::new(),
         files: RefCell::default(),
+        unreadable: RefCell::default(),
+        directories: RefCell::default(),
         unsendable: RefCell::default(),
     };
+    let mut texts = vec![Source::new(raw::os_text(&node.path), config.clone())];
+    for path in sources.iter().skip(1) {
+        texts.extend(haproxy_cfg_parser::load(&[raw::os_text(path)], &world).unwrap_or_default());
+    }
     if node.is_restricted {
-        let lines = statements(&[Source::new(raw::os_text(&node.path), config.clone())], &world);
+        let lines = statements(&texts, &world);
         let loads =
             lines.iter().filter(|line| line.words.first().is_some_and(|word| word.starts_with("lua-load")));
         world.suppressed_scripts =
@@ -133,11 +149,7 @@ pub(super) fn collect(
     }
 
     // Parsing and compiling make `world` record each file that they read.
-    let lines = config
-        .split_inclusive(|byte| *byte == b'\n')
-        .filter(|line| !STATE_KEYWORDS.iter().any(|word| line.trim_ascii().starts_with(word)));
-    let text: Vec<u8> = lines.flatten().copied().collect();
-    let (parsed, _) = parse(&[Source::new(raw::os_text(&node.path), text)], &world);
+    let (parsed, _) = parse(&texts, &world);
     let parsed = Arc::new(parsed);
     let held = match &parsed.cluster {
         Some(cluster) => crate::load::cluster::all_vips(cluster),
@@ -154,15 +166,29 @@ pub(super) fn collect(
         }
     }
 
+    for path in lb_proxy::compile::state_files(&parsed) {
+        world.unsendable.borrow_mut().remove(&path);
+        if let Some(name) = world.name_of(&path) {
+            world.files.borrow_mut().remove(&name);
+        }
+    }
+
     let mut files = world.files.take();
     let protected =
         Protected::relative_to(&node.working_directory, std::slice::from_ref(&node.path), &parsed);
     files.retain(|name, _| {
-        !protected.contains(&node.path.with_file_name(name)) && !node.self_updating.contains(name)
+        let path = node.path.with_file_name(name);
+        (!protected.contains(&path) || is_further_source(sources, &path))
+            && !node.self_updating.contains(name)
     });
     let mut unsendable = world.unsendable.take();
     unsendable.retain(|path| !crate::load::restricted::is_system_file(path));
-    (Bundle { config, files }, unsendable.into_iter().collect())
+    Collected {
+        bundle: Bundle { config, files },
+        unreadable: world.unreadable.take(),
+        directories: world.directories.take(),
+        unsendable: unsendable.into_iter().collect(),
+    }
 }
 
 /// Returns whether `bundle` exceeds the limits of a push.
@@ -170,26 +196,58 @@ pub(super) fn is_too_large(bundle: &Bundle) -> bool {
     bundle.files.len() > MAX_FILES || bundle.encode().len() > MAX_TEXT
 }
 
-/// Marks the files that were read from the node's own directory, and not from a checkout in `source`, as edited in
-/// place. The marks travel in the bundle's pseudo-file `ORIGINS`, which is dropped if it makes the bundle too large.
-pub(super) fn mark_edited_in_place(bundle: &mut Bundle, source: &Path, node: &Stored) {
-    let is_in_place = source.canonicalize().ok() == Tree::new(&node.path).directory().canonicalize().ok();
-    let is_own = |name: &&String| is_in_place || !source.join(name).exists();
-    let names: BTreeSet<String> = bundle.files.keys().filter(is_own).cloned().collect();
-    if !names.is_empty() {
-        lb_push::mark_in_place(&mut bundle.files, &names);
-    }
-    if is_too_large(bundle) {
-        bundle.files.remove(ORIGINS);
+/// Returns whether `directory` is the node's own, and not a copy of it.
+pub(super) fn is_installed(directory: &Path, description: &NodeDescription) -> bool {
+    let id = &description.inventory.directory_id;
+    id.is_some() && directory_id(directory) == *id
+}
+
+impl Collected {
+    /// Describes where the files come from, and drops the contents that the node is to read or to keep. `file` is the pushed
+    /// configuration. A preview shows only the entries of sent files, so `is_preview` keeps the contents if they fit.
+    pub(super) fn scope(&mut self, file: &Tree, description: &NodeDescription, is_preview: bool) -> Scope {
+        let sends_all = is_preview && !is_too_large(&self.bundle);
+        let NodeDescription { node, inventory } = description;
+        let is_in_place = is_installed(file.directory(), description);
+        let is_on_node = is_installed(Tree::new(&node.path).directory(), description);
+        let mut scope = Scope {
+            lacking: self.unreadable.clone(),
+            directories: self.directories.clone(),
+            ..Scope::default()
+        };
+        scope.lacking.extend(node.self_updating.iter().cloned());
+        if is_in_place && file.path.file_name() == node.path.file_name() {
+            scope.installed.insert(CONFIG.to_owned());
+        }
+
+        self.bundle.files.retain(|name, _| {
+            let is_loaded = inventory.loaded.contains(name);
+            if !is_in_place && file.directory().join(name).exists() {
+                return true;
+            }
+            // A file that only this node has is read from its directory, so that the other nodes get it too.
+            if is_in_place || (is_on_node && !is_loaded && !inventory.versioned.contains(name)) {
+                scope.installed.insert(name.clone());
+                return !is_loaded || sends_all;
+            }
+            scope.lacking.insert(name.clone());
+            false
+        });
+        scope
     }
 }
 
-/// Removes the files that the node already has with the same content. `digests` has the hashes of the node's files.
-pub(super) fn omit_installed(bundle: &mut Bundle, digests: &Files) {
-    bundle.files.retain(|name, content| {
-        let Some(content) = content else { return true };
-        digests.get(name) != Some(&Some(DataFile::of(content).encode()))
-    });
+/// Removes the files that the node already has with the same content, and returns their names. `digests` has the hashes of
+/// the node's files.
+pub(super) fn omit_installed(bundle: &mut Bundle, digests: &Files) -> BTreeSet<String> {
+    let is_installed = |name: &String, content: &mut Option<Vec<u8>>| {
+        content
+            .as_ref()
+            .is_some_and(|content| digests.get(name) == Some(&Some(DataFile::of(content).encode())))
+    };
+    let mut omitted = BTreeSet::new();
+    bundle.files.retain(|name, content| !(is_installed(name, content) && omitted.insert(name.clone())));
+    omitted
 }
 
 /// Adds each list or map that the node has loaded, according to its `digests`, if `source` has a copy of it.
@@ -214,33 +272,13 @@ pub(super) fn add_loaded_lists(bundle: &mut Bundle, source: &Path, digests: &Fil
     Ok(())
 }
 
-/// Keeps `bundle` from deleting the `uploads`: files that were stored on the nodes directly, as by `lb cluster store`,
-/// and so are expected to be missing from the operator's directory.
-pub(super) fn keep_uploads(bundle: &mut Bundle, node: &mut Stored, uploads: &[String]) {
-    for name in uploads {
-        let is_deletion = bundle.files.get(name) == Some(&None);
-        if is_deletion {
-            bundle.files.remove(name);
-            node.bundle.files.remove(name);
-        }
-    }
-}
-
-/// Adds a deletion to `bundle` for each file of an earlier push that it does not need.
-pub(super) fn prune(bundle: &mut Bundle, node: &Stored) {
-    for (name, content) in &node.bundle.files {
-        if content.is_some() && !node.self_updating.contains(name) && outside_path(name).is_none() {
-            bundle.files.entry(name.clone()).or_default();
-        }
-    }
-}
-
 /// Bundles `config` with the files that are installed in `tree`, which must be the working directory. If the bundle is
 /// too large to push, the largest files are left out.
 pub(crate) fn bundle_installed(tree: &Tree, config: Vec<u8>) -> Bundle {
     let node =
         Stored { path: tree.path.clone(), working_directory: tree.directory().into(), ..Stored::default() };
-    let (mut bundle, _) = collect(config, tree.directory(), &node, HostWorld::new(&Options::default()));
+    let mut bundle =
+        collect(config, tree.directory(), &node, &[], HostWorld::new(&Options::default())).bundle;
     if is_too_large(&bundle) {
         let mut names: Vec<_> = bundle.files.keys().cloned().collect();
         names.sort_by_key(|name| bundle.files[name].as_ref().map(Vec::len));

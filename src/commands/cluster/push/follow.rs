@@ -5,6 +5,7 @@
 use super::PushOutcome;
 use crate::commands::client::connect;
 use lb_push::TRIAL_EXTRA_TIME;
+use lb_push::commands::Outcome;
 use serde::Deserialize;
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -48,7 +49,8 @@ pub(super) fn outcome(socket: &str, number: u64, watch: u64) -> Option<PushOutco
         let is_cluster = node.is_some();
         if pushed.version == Some(number) {
             let place = if is_cluster { " on all reachable nodes" } else { "" };
-            return Some(PushOutcome::Done(format!("Version {number} runs{place}.\n{}", pushed.notes)));
+            let report = format!("Version {number} runs{place}.\n{}", pushed.notes);
+            return Some(PushOutcome::Done(Outcome { version: Some(number), report }));
         }
         if let Some((version, reason)) = pushed.rolled_back
             && version == number

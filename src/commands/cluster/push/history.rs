@@ -6,11 +6,6 @@ use crate::commands::client::Target;
 use crate::commands::errors::wrong_usage;
 use crate::commands::path_value;
 use lexopt::prelude::*;
-use std::io::{self, IsTerminal};
-use std::time::Duration;
-
-/// Time in which an operator can interrupt a rollback that would skip the latest change.
-const CAVEAT_DELAY: Duration = Duration::from_secs(8);
 
 pub(crate) const USAGE: &str = "\
 Usage: lb cluster history [-f FILE] [--socket PATH|IP:PORT] [--json|VERSION]
@@ -20,10 +15,10 @@ Lists the recent versions of the configuration with their changed files and mess
 ";
 
 pub(crate) const ROLLBACK_USAGE: &str = "\
-Usage: lb cluster rollback [-f FILE] [OPTIONS] [VERSION]
+Usage: lb cluster rollback [-f FILE] [OPTIONS] [[--only] VERSION]
 
-Rolls back the version that is on trial. If there is none, pushes VERSION again, and undoes what later
-pushes did to the files. The default is the version before the last push.
+Rolls back the version that is on trial. If there is none, returns to VERSION plus the stores since, or else
+undoes the last version if that is a push. With --only, undoes the store VERSION and nothing else.
 Options and exit codes are those of 'lb cluster push'.
     -f  the configuration that names the socket (default: $LB_CONFIG, or /etc/haproxy/haproxy.cfg)
 ";
@@ -56,25 +51,12 @@ pub(crate) fn rollback(words: &[String]) -> Fallible<u8> {
     if args.sends_files.is_some() {
         return Err("A rollback always restores the files of its version.".into());
     }
-    if args.operand.is_empty() && !args.is_forced && io::stdout().is_terminal() {
-        pause_after_store(&args.target);
+    if args.is_only && args.operand.is_empty() {
+        return Err(wrong_usage("'--only' expects the number of a version."));
     }
-    let command = format!("cluster config rollback {}{}{}", args.operand, args.options, author_option());
+    let only = if args.is_only { "only " } else { "" };
+    let command =
+        format!("cluster config rollback {only}{}{}{}", args.operand, args.options, author_option());
     let request = super::Request { command, payload: None };
     finish(submit(&args.target, &request, args.watch))
-}
-
-/// Warns and pauses if the latest change was an `lb cluster store`, which the rollback would skip. A prompt would
-/// block the scripts that run in a terminal.
-fn pause_after_store(target: &Target) {
-    // The rollback itself reports a node that does not respond.
-    let caveat = target.query("show cluster history caveat", QUERY_TIMEOUT).unwrap_or_default();
-    if !caveat.trim().is_empty() {
-        crate::cli::message::show(&format!(
-            "{}\nUndoing the last push in {} s; press Ctrl-C to cancel.\n",
-            caveat.trim_end(),
-            CAVEAT_DELAY.as_secs()
-        ));
-        std::thread::sleep(CAVEAT_DELAY);
-    }
 }

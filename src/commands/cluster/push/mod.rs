@@ -2,12 +2,13 @@
 //! cluster.
 //!
 //! The nodes run the new version for a *trial* period, and roll back if service gets worse. The command waits for
-//! that outcome. It can also send the configuration's maps and certificates (see [`files`]).
+//! that outcome. It also sends the configuration's maps and certificates (see [`files`]).
 
 pub(super) mod files;
 mod follow;
 pub(super) mod history;
 mod progress;
+mod record;
 pub(super) mod store;
 mod submit;
 
@@ -20,8 +21,9 @@ use crate::commands::input;
 use crate::load::HostWorld;
 use haproxy_cfg_parser::file::verbatim_text;
 use haproxy_cfg_parser::raw;
-use lb_proxy::change::deploy::{MAX_FILES, RollbackOn, Stored};
+use lb_proxy::change::deploy::{Bundle, MAX_FILES, RollbackOn, Stored};
 use lb_push::MAX_TEXT;
+use lb_push::commands::{NodeDescription, Outcome};
 use lb_push::disk::tree::Tree;
 use std::path::Path;
 use std::time::Duration;
@@ -33,19 +35,19 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(330);
 pub(super) const USAGE: &str = "\
 Usage: lb cluster push [OPTIONS] FILE
 
-Validates FILE on all nodes, replaces their configuration files with it and reloads them. All nodes roll back
-if one fails to load it, if servers go down, or if clients fail or are locked out. It also works without a cluster.
+Applies what has changed in FILE and its files since the last push, on all nodes. All nodes roll back if one
+fails to load the result, if servers go down, or if clients fail or are locked out. It also works without a cluster.
     -m, --message TEXT     the reason for the change; the history keeps the first 160 bytes of its first line
     --dry-run              only validate FILE on this node, and show 'lb diff' against the running configuration
-    --base VERSION         reject FILE if another push has followed VERSION, from which FILE was derived
+    --base VERSION         the last version that FILE contains (default: the one recorded in .lb beside FILE)
     --watch SECONDS        the length of the trial (default: 60)
     --min-up PERCENT       the share of a changed backend's servers that must stay up (default: 50)
     --rollback-on WHAT     'failures'; 'lockout', which adds a port or route that serves almost no client any more;
                            'denials', which adds refused requests and handshakes; or 'none' (default: the running
                            configuration's 'rollback-on', or else 'lockout'; 'none' with --min-up 0)
-    --force                discard what was stored or edited on the nodes, including bans and renewals
-    --files, --no-files    whether to send the maps, lists, error pages and certificates below the
-                           configuration's directory (default: only with 'shared-config restricted')
+    --force                overwrite others' changes where they conflict with yours, and accept an older CRL
+    --no-files             send only FILE, without the maps, lists, error pages, certificates and further -f
+                           files below its directory; --files is the default
     --prune                delete the files of earlier pushes that FILE does not use
     --socket PATH|IP:PORT  a runtime socket with 'level admin cluster-write'
     -f INSTALLED           take the socket from this configuration (default: $LB_CONFIG, or else FILE)
@@ -53,27 +55,20 @@ if one fails to load it, if servers go down, or if clients fail or are locked ou
 Exit code: 0 all reachable nodes run FILE; 1 rejected or rolled back; 2 outcome unknown.
 ";
 
+/// Number of characters of a message that are sent. It exceeds what the history keeps.
+const MAX_MESSAGE_LENGTH: usize = 200;
+
 const PUSHES_DISABLED: &str = "This lb does not accept pushes. Add 'shared-config restricted' to its 'global' or \
                                'cluster' section, and reload.";
 
 /// Outcome of a configuration push, with the text to print.
 enum PushOutcome {
     /// All reachable nodes run the new configuration.
-    Done(String),
+    Done(Outcome),
     /// The push was rejected or rolled back; all nodes run their previous configuration.
     Refused(String),
     /// The connection to the node was lost, so the outcome is unknown.
     Unknown(String),
-}
-
-/// The response to `show cluster files`.
-#[derive(serde::Deserialize)]
-struct Inventory {
-    #[serde(flatten)]
-    node: Stored,
-    /// The files that were added by `lb cluster store` or the HTTP API, and never by a push.
-    #[serde(default)]
-    uploads: Vec<String>,
 }
 
 /// The subcommands that share the options of a push.
@@ -103,6 +98,8 @@ struct PushArgs {
     prunes: bool,
     is_forced: bool,
     is_dry_run: bool,
+    /// Whether a rollback undoes only the store that it names.
+    is_only: bool,
 }
 
 impl PushArgs {
@@ -116,9 +113,10 @@ impl PushArgs {
                 "-f" => args.target.files.push(raw::path(value()?)),
                 "-m" | "--message" => {
                     // A line end would end the runtime command.
-                    let subject = value()?.trim().split(['\r', '\n']).next().unwrap_or_default();
+                    let line = value()?.trim().split(['\r', '\n']).next().unwrap_or_default();
+                    let subject: String = line.chars().take(MAX_MESSAGE_LENGTH).collect();
                     if !subject.is_empty() {
-                        args.options += &format!(" message {}", ctl::escape(subject));
+                        args.options += &format!(" message {}", ctl::escape(&subject));
                     }
                 }
                 "--rollback-on" => {
@@ -141,6 +139,7 @@ impl PushArgs {
                     args.prunes = true;
                     args.sends_files = Some(true);
                 }
+                "--only" if operation == Operation::Rollback => args.is_only = true,
                 "--dry-run" if operation == Operation::Push => args.is_dry_run = true,
                 "--base" if operation == Operation::Push => {
                     let value = value()?;
@@ -197,21 +196,24 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
         }
     }
 
-    let inventory = match args.target.query("show cluster files", QUERY_TIMEOUT) {
-        Ok(json) => serde_json::from_str::<Inventory>(&json).map_err(|error| error.to_string()),
-        Err(QueryError::UnknownCommand(_)) => return Err(PUSHES_DISABLED.into()),
-        Err(QueryError::Failed(message)) => Err(message),
-    };
+    let description = describe(&args.target, "")?;
     args.options += &author_option();
-    let text = with_files(text, &mut args, inventory)?;
+    let file = Tree::new(&raw::path(&args.operand));
+    let payload = payload(&text, &file, &args, &description)?;
 
     let command = args.push_command();
     if args.is_dry_run {
-        let report = args.target.query_with(&command, Some(&text), QUERY_TIMEOUT).map_err(explain)?;
+        let report = args.target.query_with(&command, Some(&payload), QUERY_TIMEOUT).map_err(explain)?;
         crate::cli::message::show(&report);
         return Ok(0);
     }
-    finish(submit(&args.target, &Request { command, payload: Some(&text) }, args.watch))
+    let outcome = submit(&args.target, &Request { command, payload: Some(&payload) }, args.watch);
+    if let PushOutcome::Done(Outcome { version: Some(version), .. }) = &outcome
+        && !files::is_installed(file.directory(), &description)
+    {
+        record::write(file.directory(), &args.target, description, *version);
+    }
+    finish(outcome)
 }
 
 /// Returns the option that names the user in the history.
@@ -246,56 +248,48 @@ fn read_config(file: &str) -> Result<String, String> {
     }
 }
 
-/// Adds the files that the configuration needs, if the node or the command line requests that.
-fn with_files(text: String, args: &mut PushArgs, node: Result<Inventory, String>) -> Result<String, String> {
-    let Inventory { mut node, uploads } = match node {
-        Ok(inventory) if args.sends_files.unwrap_or(inventory.node.is_restricted) => inventory,
-        Err(error) if args.sends_files == Some(true) => return Err(error),
-        _ => return Ok(text),
-    };
-
-    // Paths and `bind` lines may depend on variables that only the node's process has.
-    let environment = args.target.query("show env", QUERY_TIMEOUT)?;
-    let world = HostWorld::new(&Default::default()).with_environment(&environment);
-    let checkout = Tree::new(&raw::path(&args.operand));
-    let has_scripts = text.lines().any(|line| line.trim_start().starts_with("lua-load"));
-    let (mut bundle, unsendable) =
-        files::collect(raw::bytes(&text).into_owned(), checkout.directory(), &node, world);
-    if node.is_restricted && has_scripts {
-        let installed = digests(&args.target)?.node.bundle.files;
-        files::add_loaded_lists(&mut bundle, checkout.directory(), &installed)?;
-    }
-
-    if !args.is_forced {
-        files::keep_uploads(&mut bundle, &mut node, &uploads);
-    }
-    for (name, content) in &bundle.files {
-        let is_installed = node.bundle.files.get(name).is_some_and(Option::is_some);
-        if content.is_none() && is_installed {
-            note(&format!("The push deletes {name}, because its directory here lacks it."));
+/// Encodes the configuration `text` of `file` with the files that it needs.
+fn payload(
+    text: &str,
+    file: &Tree,
+    args: &PushArgs,
+    description: &NodeDescription,
+) -> Result<String, String> {
+    let NodeDescription { node, inventory } = description;
+    let config = raw::bytes(text).into_owned();
+    let mut collected = files::Collected::default();
+    if args.sends_files == Some(false) {
+        collected.bundle = Bundle { config, ..Bundle::default() };
+    } else {
+        // Paths and `bind` lines may depend on variables that only the node's process has.
+        let environment = args.target.query("show env", QUERY_TIMEOUT)?;
+        let world = HostWorld::new(&Default::default()).with_environment(&environment);
+        collected = files::collect(config, file.directory(), node, &inventory.sources, world);
+        if node.is_restricted && text.lines().any(|line| line.trim_start().starts_with("lua-load")) {
+            let installed = describe(&args.target, " digests")?.node.bundle.files;
+            files::add_loaded_lists(&mut collected.bundle, file.directory(), &installed)?;
         }
     }
-
-    if args.prunes {
-        files::prune(&mut bundle, &node);
-    }
-    if files::is_too_large(&bundle) {
-        files::omit_installed(&mut bundle, &digests(&args.target)?.node.bundle.files);
-        args.options += " abridged";
-    }
-    files::mark_edited_in_place(&mut bundle, checkout.directory(), &node);
-    for path in unsendable {
-        report_unsent(&path, &node);
+    for path in &collected.unsendable {
+        report_unsent(path, node);
     }
 
+    let mut scope = collected.scope(file, description, args.is_dry_run);
+    scope.prunes = args.prunes && args.sends_files == Some(true);
+    scope.record = record::read(file.directory(), inventory);
+    let mut bundle = collected.bundle;
     if files::is_too_large(&bundle) {
+        scope.omitted =
+            files::omit_installed(&mut bundle, &describe(&args.target, " digests")?.node.bundle.files);
+    }
+    let payload = scope.encode(&bundle);
+    if bundle.files.len() > MAX_FILES || payload.len() > MAX_TEXT {
         return Err(format!(
-            "With its changed files in base64, {} exceeds {MAX_TEXT} bytes or {MAX_FILES} files. Copy them to the \
-             nodes by other means.",
+            "With its changed files in base64, {} exceeds 4 MiB or {MAX_FILES} files. Copy them to the nodes by other means.",
             args.operand
         ));
     }
-    Ok(raw::text(&bundle.encode()).into_owned())
+    Ok(raw::text(&payload).into_owned())
 }
 
 fn report_unsent(path: &Path, node: &Stored) {
@@ -313,15 +307,17 @@ fn report_unsent(path: &Path, node: &Stored) {
     }
 }
 
-/// Requests the node's lists, maps and PEM files, each with its hash.
-fn digests(target: &Target) -> Result<Inventory, String> {
-    let json = target.query("show cluster files digests", QUERY_TIMEOUT).map_err(explain)?;
-    serde_json::from_str(&json).map_err(|error| error.to_string())
+/// Requests `show cluster files`. With the `option` " digests", that includes the hashes of the lists, maps and PEM files.
+fn describe(target: &Target, option: &str) -> Result<NodeDescription, String> {
+    let json = target.query(&format!("show cluster files{option}"), QUERY_TIMEOUT).map_err(explain)?;
+    serde_json::from_str(&json).map_err(|error| {
+        format!("Nothing was changed: the node runs another version of lb; reload it first ({error}).")
+    })
 }
 
 fn finish(outcome: PushOutcome) -> Fallible<u8> {
     match outcome {
-        PushOutcome::Done(text) => crate::cli::message::show(&text),
+        PushOutcome::Done(outcome) => crate::cli::message::show(&outcome.report),
         PushOutcome::Refused(text) => return Err(text.into()),
         PushOutcome::Unknown(text) => return Ok(fail(text, 2)),
     }

@@ -1,24 +1,30 @@
 //! `lb cluster store`: replaces one certificate, CRL, list or map on all nodes.
 
 use super::Fallible;
-use super::{Inventory, Operation, PushArgs, author_option, digests, finish, submit};
+use super::{Operation, PushArgs, author_option, describe, finish, submit};
 use crate::commands::errors::wrong_usage;
 use crate::sys::reason;
 use haproxy_cfg_parser::{file, raw};
 use lb_proxy::change::deploy::{Bundle, data_files, is_pem, locate};
+use lb_push::Scope;
+use lb_push::commands::NodeDescription;
 use lb_push::disk::tree::Tree;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 pub(crate) const USAGE: &str = "\
 Usage: lb cluster store [-f FILE] [OPTIONS] NAME [PART...]
-Stores a certificate, CRL, list or map on all nodes and puts it into service. Nothing else is reloaded, and runtime
-changes stay. NAME is its path or file name. Its content is that of the PARTs together, or of NAME itself. Options and
-exit codes are those of 'lb cluster push'; the trial lasts one second.
+Stores a certificate, CRL, list or map on all nodes and puts it into service. Nothing else is reloaded. A list gets
+your changes, or with --force exactly your content.
+NAME is its path or file name. Its content is that of the PARTs together, or of NAME itself. Options and
+exit codes are those of 'lb cluster push'; the trial lasts 3 s, and fails only if several clients are locked out.
     -f  the configuration that names the socket (default: $LB_CONFIG, or /etc/haproxy/haproxy.cfg)
 ";
 
-const DEFAULT_WATCH_SECONDS: u64 = 1;
+/// The first byte of a certificate, key or CRL in DER.
+const DER_SEQUENCE: &[u8] = b"\x30";
+const DER_ADVICE: &str =
+    "If it is in DER, convert it with 'openssl x509', 'crl' or 'pkey' and '-inform der'.";
 /// The directory that is preferred if a bare file name matches several files, or names a new certificate. The HTTP API
 /// stores certificates there.
 const PREFERRED_DIRECTORY: &str = "ssl";
@@ -32,7 +38,7 @@ pub(crate) fn run(words: &[String]) -> Fallible<u8> {
         return Err("--files, --no-files and --prune apply only to 'lb cluster push'.".into());
     }
 
-    let inventory = digests(&args.target)?;
+    let inventory = describe(&args.target, " digests")?;
     let parts = if args.parts.is_empty() {
         vec![find_installed(&args.operand, &inventory)]
     } else {
@@ -42,21 +48,38 @@ pub(crate) fn run(words: &[String]) -> Fallible<u8> {
 
     require_same_kind(&args.operand, is_pem(&content), &inventory)?;
     let name = resolve(&args.operand, is_pem(&content), &inventory)?;
-    let bundle = Bundle { config: Vec::new(), files: [(name, Some(content))].into() };
+    let mut bundle = Bundle { config: Vec::new(), files: [(name.clone(), Some(content))].into() };
     if super::files::is_too_large(&bundle) {
         return Err(
             format!("{} is too large for a push. Copy it to the nodes, and reload.", args.operand).into()
         );
     }
 
+    // The node reads its own file when the store has its turn, because other hooks may write to it until then.
+    let mut scope = Scope::default();
+    if is_installed_file(&parts, &name, &inventory) {
+        bundle.files.retain(|name, _| !inventory.inventory.loaded.contains(name));
+        scope.installed.insert(name);
+    }
+
     let command = format!("cluster config store{}{}", args.options, author_option());
-    let text = String::from_utf8_lossy(&bundle.encode()).into_owned();
+    let text = String::from_utf8_lossy(&scope.encode(&bundle)).into_owned();
     let request = super::Request { command, payload: Some(&text) };
-    finish(submit(&args.target, &request, args.watch.or(Some(DEFAULT_WATCH_SECONDS))))
+    finish(submit(&args.target, &request, args.watch.or(Some(lb_push::STORE_WATCH))))
+}
+
+/// Returns whether `parts` are just the node's own file `name`.
+fn is_installed_file(parts: &[PathBuf], name: &str, description: &NodeDescription) -> bool {
+    let tree = Tree::new(&description.node.path);
+    let [part] = parts else { return false };
+    super::files::is_installed(tree.directory(), description)
+        && part
+            .canonicalize()
+            .is_ok_and(|path| tree.path_of(name).canonicalize().is_ok_and(|own| own == path))
 }
 
 /// Returns the path of `operand`, which may also be the name of an installed file.
-fn find_installed(operand: &str, inventory: &Inventory) -> PathBuf {
+fn find_installed(operand: &str, inventory: &NodeDescription) -> PathBuf {
     let path = raw::path(operand);
     if path.exists() {
         return path;
@@ -77,6 +100,9 @@ fn read_parts(parts: &[PathBuf]) -> Result<Vec<u8>, String> {
         if !content.is_empty() && !content.ends_with(b"\n") {
             content.push(b'\n');
         }
+        if bytes.starts_with(DER_SEQUENCE) && raw::list::decode_bytes(&bytes).is_err() {
+            return Err(format!("{} is not in PEM format. {DER_ADVICE}", part.display()));
+        }
         let text = raw::list::decode_bytes(&bytes).map_err(|error| failed(error.into()))?;
         if is_pem(&text) {
             file::verbatim_text(&bytes).map_err(|error| failed(error.into()))?;
@@ -87,7 +113,7 @@ fn read_parts(parts: &[PathBuf]) -> Result<Vec<u8>, String> {
 }
 
 /// Fails if `operand` is installed as a PEM file and its new content is not PEM, or the reverse.
-fn require_same_kind(operand: &str, is_pem: bool, inventory: &Inventory) -> Result<(), String> {
+fn require_same_kind(operand: &str, is_pem: bool, inventory: &NodeDescription) -> Result<(), String> {
     let installed_as = |is_pem: bool| {
         let name = resolve(operand, is_pem, inventory).ok()?;
         data_files(&inventory.node.bundle.files, is_pem).find(|other| **other == name)
@@ -96,16 +122,15 @@ fn require_same_kind(operand: &str, is_pem: bool, inventory: &Inventory) -> Resu
         (None, Some(name)) if is_pem => Err(format!(
             "Nothing was changed: {name} is a list or map, but the new content is in PEM format."
         )),
-        (None, Some(name)) => Err(format!(
-            "Nothing was changed: the new content of {name} is not in PEM format. If it is in DER, convert it with \
-             'openssl x509 -inform der' or 'openssl crl -inform der'."
-        )),
+        (None, Some(name)) => {
+            Err(format!("Nothing was changed: the new content of {name} is not in PEM format. {DER_ADVICE}"))
+        }
         _ => Ok(()),
     }
 }
 
 /// Returns the name under which the node's configuration reads `operand`.
-fn resolve(operand: &str, is_pem: bool, inventory: &Inventory) -> Result<String, String> {
+fn resolve(operand: &str, is_pem: bool, inventory: &NodeDescription) -> Result<String, String> {
     let node = &inventory.node;
     let tree = Tree::new(&node.path);
     let known = &node.bundle.files;
@@ -114,11 +139,17 @@ fn resolve(operand: &str, is_pem: bool, inventory: &Inventory) -> Result<String,
         // A new certificate may join a directory of certificates.
         let is_beside =
             |other: &String| is_pem && directory(other).is_some() && directory(other) == directory(name);
-        data_files(known, is_pem).any(|other| other == name || is_beside(other))
+        let is_page = !is_pem
+            && inventory.inventory.loaded.contains(name)
+            && !known.contains_key(name)
+            && !name.ends_with(".cfg");
+        is_page || data_files(known, is_pem).any(|other| other == name || is_beside(other))
     };
 
     // Try the operand as a path, from the working directory or the configuration's, and then as a file name.
-    let as_paths = [tree.any_name_of(operand.as_ref()), tree.name_of(&tree.directory().join(operand))];
+    let without_links = Path::new(operand).canonicalize().ok().and_then(|path| tree.any_name_of(&path));
+    let as_paths =
+        [tree.any_name_of(operand.as_ref()), without_links, tree.name_of(&tree.directory().join(operand))];
     if let Some(name) = as_paths.into_iter().flatten().find(is_read) {
         return Ok(name);
     }
@@ -131,7 +162,7 @@ fn resolve(operand: &str, is_pem: bool, inventory: &Inventory) -> Result<String,
     let kind = if is_pem { "certificate or CRL" } else { "list or map" };
     let limit = format!(" below {}; other files need 'shared-config on'", tree.directory().display());
     Err(format!(
-        "The running configuration reads no {kind} '{operand}'{}.",
+        "Nothing was changed. The running configuration reads no {kind} '{operand}'{}.",
         if node.is_restricted { &limit } else { "" }
     ))
 }

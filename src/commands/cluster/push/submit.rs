@@ -8,6 +8,7 @@ use crate::commands::client::{self, QueryError, Target};
 use crate::sys::reason;
 use lb_proxy::change::deploy::DeployError;
 use lb_push::WATCH;
+use lb_push::commands::Outcome;
 use std::io::{Read, Write};
 
 pub(super) struct Request<'a> {
@@ -48,11 +49,11 @@ pub(super) fn submit(target: &Target, request: &Request<'_>, watch: Option<u64>)
 fn await_outcome(socket: &str, response: &str, watch: u64) -> PushOutcome {
     let line = |text: &str| format!("{}\n", text.trim());
     // A response that is not JSON is the socket's own refusal of the command.
-    let Ok(result) = serde_json::from_str::<Result<String, DeployError>>(response) else {
+    let Ok(result) = serde_json::from_str::<Result<Outcome, DeployError>>(response) else {
         return PushOutcome::Refused(explain(QueryError::from_refusal(line(response))));
     };
     match result {
-        Ok(report) => PushOutcome::Done(line(&report)),
+        Ok(Outcome { version, report }) => PushOutcome::Done(Outcome { version, report: line(&report) }),
         Err(DeployError::Continuing { version, message }) => {
             follow::outcome(socket, version, watch).unwrap_or(PushOutcome::Unknown(line(&message)))
         }

@@ -22,10 +22,7 @@ fn push_that_would_isolate_a_node_is_refused() {
     let groups = " spread on\n virtual-ip 192.0.2.8 bind-only\n virtual-ip 192.0.2.9 bind-only\n";
     let assert_refused = |fleet: &Fleet, text: &str, reason: &str| {
         let (code, output) = fleet.push(0, &text.replace("nbthread 1", "nbthread 2"), "--watch 1");
-        assert!(
-            code == 1 && output.contains(reason) && output.ends_with("Nothing was changed.\n"),
-            "{output}"
-        );
+        assert!(code == 1 && output.contains(reason) && output.contains("Nothing was changed"), "{output}");
     };
 
     assert_refused(

@@ -4,7 +4,7 @@ use super::{Client, QUICK, mapped, race, start};
 use lb_harness::wait;
 
 #[test]
-fn stored_files_are_restricted_and_roll_back() {
+fn stored_files_are_restricted_and_outlast_a_rollback() {
     let (site, _) = start();
     let admin = Client::new(&site, "admin");
     for name in ["../a.map", ".a.map", "a.lua"] {
@@ -26,12 +26,19 @@ fn stored_files_are_restricted_and_roll_back() {
     assert_eq!(std::fs::read_to_string(site.path("maps/app.map")).unwrap(), "/ new\n/a b\n");
     assert_eq!(admin.get("/lb/v1/versions/1")["configuration"], text);
     admin.expect(404, "POST /lb/v1/versions/9/rollback", "");
-    admin.expect(200, &format!("POST /lb/v1/versions/0/rollback?{QUICK}"), "");
-    assert_eq!(mapped(&site, "/"), "SECRET");
+
+    // A rollback undoes only pushes, and keeps the stored files.
+    let rollback = format!("POST /lb/v1/versions/0/rollback?{QUICK}");
+    admin.expect(409, &rollback, "");
+    admin.expect(409, "POST /lb/v1/rollback", "");
+    admin.expect(202, &format!("POST configuration/raw?version=3&{QUICK}"), &format!("{text}backend new\n"));
+    admin.expect(200, &rollback, "");
+    assert_eq!(admin.configuration(), text);
+    assert_eq!(mapped(&site, "/"), "new");
     let versions = admin.get("/lb/v1/versions");
     assert_eq!(versions[0]["restores"], 0);
     assert_eq!(versions[0]["change"]["kind"], "rollback");
-    assert_eq!(versions[1]["change"]["files"][0], "maps/app.map");
+    assert_eq!(versions[2]["change"]["files"][0], "maps/app.map");
 }
 
 #[test]

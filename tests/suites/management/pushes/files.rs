@@ -46,18 +46,30 @@ fn storing_a_file_changes_nothing_else() {
 }
 
 #[test]
-fn a_push_keeps_a_copy_of_an_unloaded_edit() {
+fn a_push_over_an_unloaded_edit_needs_force_and_keeps_a_copy() {
     let (site, text) = start();
-    site.write("haproxy.cfg", format!("{text}# a colleague's work\n"));
-    push(&site, &text.replace("#RULE", "maxconn 99"), QUICK, 0, "was saved as");
-    run(&site, "history 1", 0, "a colleague's work");
+    let edited = format!("{text}# a colleague's work\n");
+    site.write("haproxy.cfg", &edited);
+    let pushed = text.replace("#RULE", "maxconn 99");
+    push(&site, &pushed, QUICK, 1, "  haproxy.cfg: edited on this node");
+    assert_eq!(fs::read_to_string(site.path("haproxy.cfg")).unwrap(), edited);
+
+    push(
+        &site,
+        &pushed,
+        &format!("{QUICK} --force"),
+        0,
+        "discarded changes to haproxy.cfg; the file was saved as",
+    );
+    let mut copies = fs::read_dir(site.path(".haproxy.cfg.state/config.history/replaced")).unwrap();
+    assert!(copies.any(|copy| fs::read_to_string(copy.unwrap().path()).unwrap() == edited));
 }
 
 #[test]
 fn a_rollback_undoes_a_mistake_in_a_map_and_a_push_cannot_prevent_it() {
     let (site, text) = start();
     let text = text.replace("default_backend app", "use_backend %[str(/route),map(maps/words)]");
-    site.write("maps/words", "/route app\n");
+    site.write("new/maps/words", "/route app\n");
     push(&site, &text, QUICK, 0, " runs.");
     let _visitors = Visitors::start(site.at[0]);
     site.write("maps/words", "/route ap\n/word new\n");
@@ -68,7 +80,13 @@ fn a_rollback_undoes_a_mistake_in_a_map_and_a_push_cannot_prevent_it() {
 
     site.reload(&super::CONFIG.replace("restricted", "on"));
     let text = fs::read_to_string(site.path("haproxy.cfg")).unwrap();
-    push(&site, &text.replace("shared-config on", ""), QUICK, 1, "cannot turn 'shared-config' off");
+    push(
+        &site,
+        &text.replace("shared-config on", ""),
+        &format!("{QUICK} --force"),
+        1,
+        "cannot turn 'shared-config' off",
+    );
 }
 
 #[test]
@@ -92,6 +110,8 @@ fn a_push_sends_only_the_certificates_that_differ() {
         let name = format!("certs/{number}.pem");
         site.write(&format!("new/{name}"), fs::read(site.path(&name)).unwrap());
     }
+    push(&site, &text, QUICK, 0, "Version 2 runs.");
+    push(&site, &text, QUICK, 0, " runs already.");
     let renewed = padded(2);
     site.write("new/certs/7.pem", &renewed);
     push(&site, &text, QUICK, 0, " runs.");
@@ -100,7 +120,7 @@ fn a_push_sends_only_the_certificates_that_differ() {
     for number in 0..70 {
         site.write(&format!("new/certs/{number}.pem"), padded(3));
     }
-    push(&site, &text, QUICK, 1, "With its changed files in base64");
+    push(&site, &text, QUICK, 1, "4 MiB");
 }
 
 #[test]
@@ -137,20 +157,17 @@ fn a_push_from_an_old_checkout_keeps_what_others_have_added() {
     run(&site, "store certs/c.pem upload", 0, " runs.");
     site.write("new/maps/words", "/word two\n");
     site.write("new/certs/b.pem", self_signed("other.test", 2));
-    push(&site, &text, QUICK, 0, "the local changes to maps/words were kept");
+    push(&site, &text, QUICK, 0, "Note: maps/words differs from your copy");
     assert_eq!(fs::read_to_string(site.path("maps/words")).unwrap(), "/word two\n/added here\n");
 
     site.write("new/upload", "/word two\n/stored too\n");
     run(&site, "store words upload", 0, " runs.");
     fs::remove_file(site.path("new/certs/b.pem")).unwrap();
-    let (_, output) = super::run_with_output(&site, &format!("push {QUICK} --prune haproxy.cfg"));
-    assert!(
-        output.contains("The push deletes certs/b.pem") && output.contains("(1 added, 0 removed)"),
-        "{output}"
-    );
+    push(&site, &text, &format!("{QUICK} --prune"), 0, "The push deletes certs/b.pem");
+    assert!(!site.path("certs/b.pem").exists());
+    push(&site, &text, &format!("{QUICK} --force"), 0, " runs already.");
     assert!(site.path("certs/c.pem").exists());
-    push(&site, &text, &format!("{QUICK} --force"), 0, "The push deletes certs/c.pem");
-    assert_eq!(fs::read_to_string(site.path("maps/words")).unwrap(), "/word two\n");
+    assert_eq!(fs::read_to_string(site.path("maps/words")).unwrap(), "/word two\n/stored too\n");
 }
 
 #[test]
@@ -169,7 +186,7 @@ fn a_file_outside_the_directory_is_stored_only_without_restrictions() {
         site.write("new/upload", &renewed);
         run(&site, "store site.pem upload", code, part);
         let text = fs::read_to_string(site.path("haproxy.cfg")).unwrap();
-        push(&site, &text, &format!("{QUICK} --prune"), 0, " runs.");
+        push(&site, &text.replace("#GLOBAL", "maxconn 50"), &format!("{QUICK} --prune"), 0, " runs.");
         assert_eq!(fs::read(&path).unwrap() == renewed, code == 0);
         assert_eq!(site.cli(&format!("show ssl cert {}", path.display())).contains("Serial: 02"), code == 0);
     }

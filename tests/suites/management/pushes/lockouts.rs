@@ -38,6 +38,24 @@ fn a_ban_of_a_heavy_client_is_no_lockout() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_store_is_rolled_back_if_it_locks_out_several_clients() {
+    let (site, _) = start();
+    site.write("lists/allowed", "198.51.100.0/24\n");
+    let config = super::CONFIG.replace("#RULE", "http-request deny unless { src -f lists/allowed }");
+    site.reload(&format!("{config}{}", super::visitors::origin(site.at[1])));
+    site.write("new/empty", "");
+
+    let visitors = Visitors::start(site.at[0]);
+    run(&site, &format!("store {TRIAL} lists/allowed empty"), 1, "were locked out");
+    drop(visitors);
+
+    // The only client is refused, which may be a ban.
+    let _only = Visitors::single(site.at[0], 99);
+    run(&site, "store lists/allowed empty", 0, " runs.");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn a_tolerated_lockout_ends_with_the_command_that_undoes_it() {
     let (site, text) = start();
     let _visitors = Visitors::start(site.at[0]);

@@ -159,7 +159,7 @@ pub(super) fn install(node: &Machine, program: &Path) {
     std::os::unix::fs::symlink(program, node.path("lb")).unwrap();
 }
 
-/// Runs `lb cluster` until it has created a version, because a node that has just started may not have caught up.
+/// Runs `lb cluster` until it succeeds, because a node that has just started may not have caught up.
 #[track_caller]
 pub(super) fn deploy(node: &Machine, words: &str) -> String {
     node.wait_for(&format!("lb cluster {words}"), 0, "Version")

@@ -29,7 +29,7 @@ fn a_rollback_undoes_all_of_an_edit_in_place_on_every_node() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
-fn forcing_a_push_over_a_hot_fix_names_and_saves_the_bans_and_renewals_that_it_discards() {
+fn a_push_over_a_hot_fix_needs_force_which_keeps_stored_bans_and_renewals() {
     let fleet = Fleet::start(3);
     let node = &fleet.nodes[0];
     push(node, "");
@@ -39,18 +39,18 @@ fn forcing_a_push_over_a_hot_fix_names_and_saves_the_bans_and_renewals_that_it_d
     node.run("sed -i 's/x-revision 0/x-revision 1/' haproxy.cfg");
     node.run("sed -i 's/x-revision 0/x-revision 2/' checkout/haproxy.cfg");
 
-    let refusal =
-        node.wait_for(&format!("lb cluster push {QUICK} checkout/haproxy.cfg"), 1, "edited locally");
+    let command = format!("lb cluster push {QUICK} checkout/haproxy.cfg");
+    let refusal = node.wait_for(&command, 1, "  haproxy.cfg: edited on lb1");
+    node.run("grep 'x-revision 1' haproxy.cfg");
     let reply = push(node, "--force");
-    for name in ["lists/banned", "certs/site.pem"] {
-        assert!(refusal.contains(name), "{refusal}");
-        assert!(reply.contains(&format!("discarded changes to {name}")), "{reply}");
-    }
-    fleet.await_served(&[INTRUDER]);
-    fleet.await_serial(1);
+    assert!(reply.contains("discarded changes to haproxy.cfg; the file was saved as"), "{reply}");
+    node.run("grep -r 'x-revision 1' data/config.history/replaced");
+    fleet.everywhere("grep 'x-revision 2' haproxy.cfg");
 
-    deploy(node, "store lists/banned $(ls data/config.history/replaced/*banned* | head -1)");
-    deploy(node, "store site.pem $(ls data/config.history/replaced/*site.pem* | head -1)");
+    for name in ["lists/banned", "certs/site.pem"] {
+        assert!(!refusal.contains(name), "{refusal}");
+        assert!(reply.contains(&format!("Note: {name} differs from your copy")), "{reply}");
+    }
     fleet.await_refused(&[INTRUDER]);
     fleet.await_serial(2);
 }
@@ -136,9 +136,9 @@ fn check_commands_and_copies(size: u8) {
     last.run("echo 192.0.2.8 >> checkout/lists/guests");
     deploy(last, "store lists/guests checkout/lists/guests");
     push(last, "");
+    expect("2 3 admin 8");
     last.run("sed -i '$d' checkout/lists/guests");
     push(last, "");
-    roll_back(last, "1");
     expect("2 3 admin");
 
     // A push that changes the lists keeps the commands that no file reflects.
@@ -202,15 +202,13 @@ fn commands_during_a_failed_trial_stay_on_one_node() {
 fn a_rollback_revives_no_grant_that_began_as_a_command() {
     let fleet = Fleet::start(3);
     let last = &fleet.nodes[2];
-    push(last, "");
-    fleet.nodes[0].run("echo 192.0.2.8 >> lists/guests");
     fleet.nodes[0].wait_for("lb ctl add acl lists/guests 192.0.2.8", 0, "");
     fleet.await_entries("2 3 admin 8");
     last.run("echo 192.0.2.8 >> checkout/lists/guests");
     push(last, "");
     last.run("sed -i '$d' checkout/lists/guests");
     push(last, "");
-    roll_back(last, "1");
+    roll_back(last, "0");
     fleet.await_entries("2 3 admin");
 }
 
@@ -309,7 +307,8 @@ fn bans_of_several_nodes_outlast_reloads_and_lifted_ones_do_not_return() {
 
     node.run("sed -i /10.1.0.1/d lists/banned");
     ctl(node, "del acl lists/banned 10.1.0.1");
-    roll_back(node, "");
+    // The deletion is in force on all nodes, so it counts as a store, and the rollback needs a version.
+    roll_back(node, "0");
     fleet.restart(&fleet.nodes[1]);
     fleet.await_served(&["10.3.0.1", "10.1.0.1"]);
     fleet.await_refused(&clients[1..]);

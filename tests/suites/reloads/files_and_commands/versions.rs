@@ -25,7 +25,7 @@ fn a_binary_upgrade_keeps_the_history_and_commands() {
     assert_ne!(node.run("lb ctl show info | grep ^Pid:"), worker);
     fleet.await_refused(&[STORED, COMMANDED, WRONG_BAN]);
 
-    roll_back(node, "");
+    roll_back(node, "0");
     fleet.await_served(&[WRONG_BAN]);
     fleet.await_refused(&[STORED, COMMANDED]);
     fleet.await_serial(2);

@@ -1,5 +1,6 @@
 //! Delivery of push requests to this node or to a peer.
 
+use crate::deploy::contents::request_patiently;
 use crate::messages::config::{CHUNK_SIZE, ConfigRequest, ConfigResponse};
 use crate::raft::{Line, Node};
 use crate::{Files, MAX_TEXT, transport};
@@ -99,7 +100,7 @@ pub(crate) async fn download_from_voters(
 async fn download(client: &mut Line, request: fn(usize) -> ConfigRequest) -> Download {
     let mut bytes = Vec::new();
     loop {
-        let chunk = match client.send_config_request(request(bytes.len()), REQUEST_TIMEOUT).await {
+        let chunk = match request_patiently(client, request(bytes.len()), REQUEST_TIMEOUT).await {
             Ok(ConfigResponse::Piece(Some(chunk))) => chunk,
             // The peer has no such data, or accepts no pushes.
             Ok(_) => return Download::Complete(Vec::new()),

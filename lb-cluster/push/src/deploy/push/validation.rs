@@ -3,7 +3,7 @@
 use super::endpoint::{Endpoint, Endpoints, send_request};
 use super::{POLL_INTERVAL, PUSH_DISABLED_MESSAGE, join_names};
 use crate::disk::writer::{Order, Report};
-use crate::messages::config::{CheckResult, ConfigRequest, ConfigResponse};
+use crate::messages::config::{CheckResult, ConfigRequest, ConfigResponse, Digest};
 use crate::runtime::{now, sleep};
 use crate::{Files, transport};
 use futures_util::future::join_all;
@@ -27,13 +27,10 @@ pub(super) enum Validation {
 }
 
 impl Validation {
-    /// Returns whether the push conflicts with another push or with a local edit.
-    pub(super) fn is_conflict(&self) -> bool {
-        match self {
-            Self::Checked(result) => result.edited.is_some(),
-            Self::Busy => true,
-            _ => false,
-        }
+    /// Returns the files in which the version would overwrite an edit on the node.
+    pub(super) fn conflicts(&self) -> impl Iterator<Item = &str> {
+        let edited = if let Self::Checked(result) = self { result.edited.as_deref() } else { None };
+        edited.unwrap_or_default().lines()
     }
 }
 
@@ -69,13 +66,13 @@ pub(super) async fn validate_on_all(
     (validations, sampling_start)
 }
 
-/// Validates the configuration `text` on the `witnesses` if it changes the VIP groups. A group is served only once
+/// Validates the version `digest` on the `witnesses` if it changes the VIP groups. A group is served only once
 /// every member runs it, so a witness that cannot take the change rejects it.
 pub(super) async fn validate_on_witnesses(
     files: &Files,
     me: &str,
     witnesses: Endpoints,
-    text: &[u8],
+    digest: &Digest,
 ) -> Vec<(String, Validation)> {
     let refusal =
         |reason: String| Validation::Checked(CheckResult { refused: Some(reason), ..CheckResult::default() });
@@ -84,7 +81,7 @@ pub(super) async fn validate_on_witnesses(
     }
 
     // The privileged process returns the lines that a witness needs, but only if the VIP groups change.
-    let lines = match files.call_writer(Order::Regrouping(text.to_vec())).await {
+    let lines = match files.call_writer(Order::Regrouping(digest.clone())).await {
         Ok(Report::Text(lines)) => lines,
         Ok(_) => return Vec::new(),
         Err(failure) => return vec![(me.to_owned(), refusal(failure.text))],
@@ -162,7 +159,7 @@ async fn poll(
 }
 
 /// Lists each node that objects to the configuration, with its reason. Returns `None` if none does.
-pub(super) fn format_objections(validations: &[(String, Validation)], force: bool) -> Option<String> {
+pub(super) fn format_objections(validations: &[(String, Validation)]) -> Option<String> {
     let mut out = String::new();
     let refusals = validations.iter().filter_map(|(name, validation)| match validation {
         Validation::Checked(CheckResult { refused: Some(reason), .. }) => Some((name, reason.as_str())),
@@ -173,21 +170,8 @@ pub(super) fn format_objections(validations: &[(String, Validation)], force: boo
         let _ = writeln!(out, "{} rejected the file:\n{}", join_names(&nodes), reason.trim_end());
     }
 
-    for (name, validation) in validations {
-        let _ = match validation {
-            Validation::Checked(CheckResult { edited: Some(path), refused: None, version, .. }) if !force => {
-                writeln!(
-                    out,
-                    "{name}: {path} was edited locally since version {version}; push that file or undo the edit. \
-                     To discard local changes instead, use 'force'."
-                )
-            }
-            Validation::Busy => {
-                writeln!(out, "{name} is busy with another push; try again when it has finished.")
-            }
-            Validation::Disabled => writeln!(out, "{name}: {PUSH_DISABLED_MESSAGE}"),
-            Validation::Checked(_) | Validation::Unreachable(_) => Ok(()),
-        };
+    for (name, _) in validations.iter().filter(|(_, validation)| *validation == Validation::Disabled) {
+        let _ = writeln!(out, "{name}: {PUSH_DISABLED_MESSAGE}");
     }
     if out.is_empty() { None } else { Some(out + "Nothing was changed.") }
 }

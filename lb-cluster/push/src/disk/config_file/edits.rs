@@ -1,146 +1,142 @@
-//! Finds the changes that people and other programs have made to this node's files, by comparing each file with its
-//! *base*: its content in the installed version, or else as lb first loaded it.
-//!
-//! The node that receives a push collects these changes, so that the push can keep an address that fail2ban has banned
-//! or a certificate that certbot has renewed. A *list* is an ACL or map file.
+//! Finds the edits on this node, and those that are in force on every node, which the next change records.
 
-use super::ConfigFile;
+use super::{ConfigFile, Usage};
 use crate::MAX_TEXT;
-use crate::merge::renewal::is_portable_renewal;
-use crate::merge::{Content, Difference, TlsRole};
-use crate::messages::config::CHUNK_SIZE;
-use lb_proxy::change::deploy::{Bundle, Files};
+use crate::change::node::{NodeFiles, with_common_keys};
+use crate::disk::archive::ArchiveError;
+use crate::document::{Manifest, manifest};
+use crate::merge::commands::CommandsByList;
+use crate::merge::{Blob, FileTree, Replacements, TlsRole, Write, changed_names, overlay, pem, select};
+use crate::messages::config::Digest;
+use lb_proxy::change::deploy::is_pem;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
-use std::fs;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The file that holds the bases of the lists, CA files and CRLs that have never been pushed.
-const BASES_FILE: &str = "config.bases";
-/// Maximum size in bytes of the lines and certificates in [`LocalEdits`]. Further edits are not reported.
-const MAX_REPORTED_SIZE: usize = 4 * CHUNK_SIZE;
-/// Upper bound on the bytes that the encoding adds to a line.
-const LINE_OVERHEAD: usize = 4;
+/// The edits on one node, as digests. Nodes exchange it with postcard.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Edits {
+    /// The installed version.
+    pub(super) version: u64,
+    /// The loaded files that differ from that version.
+    pub(super) loaded: Manifest,
+    /// The files on the disk that differ from the loaded ones.
+    pub(super) disk: Manifest,
+    /// The worker adds these.
+    pub(crate) commands: NodeCommands,
+}
 
-/// A node's report of the changes to its files. Nodes exchange it with postcard, so it cannot gain fields.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct LocalEdits {
-    /// The names of the maps and ACL lists.
-    pub(crate) lists: BTreeSet<String>,
-    /// The added and removed lines of each edited list.
-    pub(crate) lines: Vec<(String, Difference)>,
-    /// Renewed CRLs, and renewed certificates with their keys, by file name.
-    pub(crate) renewals: Vec<(String, Vec<u8>)>,
-    /// The lengths of two empty collections, without which lb 0.7 cannot decode the report.
-    #[serde(skip_deserializing)]
-    padding: [u8; 2],
+/// The runtime commands that override files on one node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct NodeCommands {
+    pub(crate) lists: CommandsByList,
+    /// The [`pem::fingerprint`] of each TLS file that a command has replaced, by its runtime name.
+    pub(crate) tls_files: BTreeMap<String, u64>,
+}
+
+impl Edits {
+    /// Returns whether `write`, to the file `name`, meets an edit or ends a command.
+    pub(super) fn are_affected_by(&self, name: &str, write: &Write<Blob>, usage: &Usage) -> bool {
+        if self.loaded.contains_key(name) || self.disk.contains_key(name) {
+            return true;
+        }
+        if let Some(file) = usage.tls_files.get(name) {
+            return self.commands.tls_files.contains_key(&file.runtime_name);
+        }
+        let Some((kind, commands)) = usage.lists.kind(name).zip(self.commands.lists.get(name)) else {
+            return false;
+        };
+        write.keys(kind).is_none_or(|keys| !commands.select(|key| keys.names.contains(key)).by_key.is_empty())
+    }
+
+    /// Returns whether the node uses the edited TLS file `name`, which has `content`.
+    fn uses(&self, name: &str, runtime_name: &str, content: &Blob) -> bool {
+        match self.commands.tls_files.get(runtime_name) {
+            Some(fingerprint) => *fingerprint == pem::fingerprint(content),
+            None => self.loaded.get(name).is_some_and(|loaded| loaded.as_ref() == Some(content.digest())),
+        }
+    }
 }
 
 impl ConfigFile {
-    /// Returns the files of the installed version, which are none before the first push.
-    fn installed_files(&self) -> Files {
-        let Ok(Some(_)) = self.install_record() else { return Files::new() };
-        self.running_bundle().unwrap_or_default().without_origins().files
+    /// Reports this node's edits, and keeps their contents for [`Self::content`].
+    pub fn edits(&self) -> Result<Edits, ArchiveError> {
+        let node = self.node_files([])?;
+        let written = self.installed_document()?.files;
+        let is_shared = |name: &String, tree: &FileTree| match tree.get(name) {
+            Some(content) => self.loaded.files.contains_key(name) && content.len() <= MAX_TEXT,
+            None => written.contains_key(name) || node.version.get(name).is_some_and(|old| is_pem(old)),
+        };
+        let edited = |old: &FileTree, new: &FileTree| {
+            select(new, changed_names(old, new).iter().filter(|name| is_shared(name, new)))
+        };
+
+        let loaded = edited(&node.version, &node.loaded);
+        let disk = edited(&node.loaded, &node.disk);
+        self.reported.replace(loaded.values().chain(disk.values()).flatten().cloned().collect());
+        Ok(Edits {
+            version: self.status()?.installed,
+            loaded: manifest(&node.loaded, loaded.keys()),
+            disk: manifest(&node.disk, disk.keys()),
+            commands: NodeCommands::default(),
+        })
     }
 
-    /// Returns the files of the version that preceded the installed one.
-    fn previous_files(&self) -> Option<Files> {
-        let Ok(Some(install_record)) = self.install_record() else { return None };
-        let text = self.archive().get(&install_record.previous?.digest)?;
-        Some(Bundle::decode(&text).ok()?.files)
-    }
+    /// Returns `tree`, the version of all `nodes`, with the edits that are in force on every one of them.
+    pub(super) fn with_common_edits(
+        &self,
+        tree: &FileTree,
+        nodes: &[Edits],
+    ) -> Result<FileTree, ArchiveError> {
+        let Some((own, peers)) = nodes.split_first() else { return Ok(tree.clone()) };
+        let usage = &self.loaded.usage;
+        let is_common = |name: &str| peers.iter().all(|peer| peer.loaded.get(name) == own.loaded.get(name));
+        let is_list = |name: &str| usage.lists.kind(name).is_some();
+        let has_command = |name: &str| {
+            usage.tls_files.get(name).is_some_and(|file| {
+                nodes.iter().any(|node| node.commands.tls_files.contains_key(&file.runtime_name))
+            })
+        };
 
-    /// Returns the lists, CA files and CRLs that the installed version lacks, as lb first loaded them.
-    pub(super) fn unpushed_bases(&self) -> Files {
-        let mut lists = self.read_bases();
-        let installed = self.installed_files();
-        lists.retain(|name, _| !installed.contains_key(name));
-        lists
-    }
-
-    fn read_bases(&self) -> Files {
-        postcard::from_bytes(&fs::read(self.data_dir.join(BASES_FILE)).unwrap_or_default())
-            .unwrap_or_default()
-    }
-
-    /// Records the bases of newly loaded lists, CA files and CRLs in `BASES_FILE`, and drops those that are no
-    /// longer used. These files decide who is admitted, so their first push must not undo an edit either.
-    pub(super) fn record_bases(&self) {
-        let known = self.read_bases();
-        let verifies_peers =
-            |name: &&String| self.loaded.tls_files.role(name).is_some_and(TlsRole::verifies_peers);
-        let names: Vec<&String> =
-            self.loaded.files.keys().filter(verifies_peers).chain(&self.loaded.lists).collect();
-        if known.is_empty() && names.is_empty() {
-            return;
-        }
-
-        let installed = self.installed_files();
-        let previous = self.previous_files().unwrap_or_default();
-        let mut lists = Files::new();
-        for name in names {
-            // A pushed list has its base in the installed version. The recorded base is still needed while the previous
-            // version lacks the list, because a rollback may return to that version.
-            if installed.contains_key(name) && previous.contains_key(name) {
-                continue;
+        let mut result = overlay(tree, &self.contents(&own.loaded, is_common)?);
+        let mut lists = Vec::new();
+        for node in nodes {
+            let loaded = overlay(tree, &self.contents(&node.loaded, is_list)?);
+            let disk = overlay(&loaded, &self.contents(&node.disk, is_list)?);
+            lists.push((NodeFiles { version: tree.clone(), loaded, disk }, &node.commands.lists));
+            for edited in [&node.loaded, &node.disk] {
+                result = overlay(&result, &self.used_by_all(self.contents(edited, has_command)?, nodes));
             }
-            let base = known.get(name).cloned().or_else(|| self.loaded.content(name));
-            if let Some(Some(text)) = base
-                && text.len() <= MAX_TEXT
+        }
+        Ok(with_common_keys(&usage.lists, &result, &lists))
+    }
+
+    /// Returns the contents of some of a node's `edits`. The others stay on that node, because they may be its own keys.
+    fn contents(
+        &self,
+        edits: &Manifest,
+        is_needed: impl Fn(&str) -> bool,
+    ) -> Result<Replacements, ArchiveError> {
+        let needed = Vec::from_iter(edits.iter().filter(|(name, _)| is_needed(name)));
+        let digests = needed.iter().filter_map(|(_, digest)| digest.as_ref());
+        self.archive.require(digests.filter(|digest| self.content(digest).is_none()))?;
+        let content = |digest: &Option<Digest>| self.content(digest.as_ref()?);
+        Ok(needed.into_iter().map(|(name, digest)| (name.clone(), content(digest))).collect())
+    }
+
+    /// Returns those of the TLS files `edited` that all `nodes` use, with the keys of such certificates.
+    fn used_by_all(&self, mut edited: Replacements, nodes: &[Edits]) -> Replacements {
+        let tls_files = &self.loaded.usage.tls_files;
+        let mut in_force = BTreeSet::new();
+        for (name, content) in &edited {
+            if let Some(file) = tls_files.get(name).filter(|file| file.role != TlsRole::Companion)
+                && let Some(content) = content
+                && nodes.iter().all(|node| node.uses(name, &file.runtime_name, content))
             {
-                lists.insert(name.clone(), Some(text));
+                in_force.insert(&file.runtime_name);
             }
         }
-
-        if lists != known {
-            // A failure is tolerable. The list's first push then cannot keep local edits, but reports the removed
-            // lines.
-            _ = self.write_atomic(BASES_FILE, &postcard::to_allocvec(&lists).unwrap_or_default());
-        }
-    }
-
-    /// Returns the content of `name` from before the edits on this node.
-    pub fn base(&self, name: &str) -> Content {
-        let content = self
-            .installed_files()
-            .remove(name)
-            .or_else(|| self.unpushed_bases().remove(name))
-            .or_else(|| self.loaded.content(name))?;
-        content.filter(|text| text.len() <= MAX_TEXT)
-    }
-
-    /// Returns the list `name` as it was loaded, or nothing if it is unknown or too large.
-    pub fn loaded_list(&self, name: &str) -> Option<Vec<u8>> {
-        if !self.loaded.lists.contains(name) {
-            return None;
-        }
-        self.loaded.content(name)?.filter(|text| text.len() <= MAX_TEXT)
-    }
-
-    /// Returns the encoded differences of the lists and certificates from their [bases](Self::base).
-    pub fn local_edits(&self) -> Vec<u8> {
-        let mut edits = LocalEdits { lists: self.loaded.lists.clone(), ..LocalEdits::default() };
-        let mut remaining = MAX_REPORTED_SIZE;
-        for (name, base) in self.unpushed_bases().into_iter().chain(self.installed_files()) {
-            let Some(base) = base else { continue };
-            let Ok(Some(local)) = self.read_from_disk(&name) else { continue };
-            if base == local {
-                continue;
-            }
-
-            if edits.lists.contains(&name) {
-                let edit = Difference::between(&base, &local);
-                let size: usize = edit.lines().map(|line| line.len() + LINE_OVERHEAD).sum();
-                if size <= remaining {
-                    remaining -= size;
-                    edits.lines.push((name, edit));
-                }
-            } else if is_portable_renewal(&local, &base, self.loaded.tls_files.role(&name))
-                && local.len() <= remaining
-            {
-                remaining -= local.len();
-                edits.renewals.push((name, local));
-            }
-        }
-        postcard::to_allocvec(&edits).unwrap_or_default()
+        edited
+            .retain(|name, _| tls_files.get(name).is_some_and(|file| in_force.contains(&file.runtime_name)));
+        edited
     }
 }

@@ -1,175 +1,464 @@
-//! Installs a pushed version in three steps:
+//! Installs a version, and undoes that if its trial fails.
 //!
-//! 1. The `merge` module plans the new content of each file, keeping the edits made on this node where it can.
-//! 2. Everything that a rollback needs goes to the data directory: the backup, an *undo record* of the changes to each
-//!    file, and an *install record* with the version's number and digest.
-//! 3. The files are replaced together.
+//! 1. A [`Plan`] merges the version with the node's edits, once for the loaded files and once for the disk.
+//! 2. Everything that a rollback needs goes to the data directory: an [`UndoRecord`], and an [`InstallRecord`] with the
+//!    version's number.
+//! 3. The files are replaced together, and the caller performs the [`Load`].
 
-use super::{BACKUP_FILE, ConfigFile, DISPLACED_FILE, UNDO_FILE, Written};
+use super::{ConfigFile, LoadedFile, bundle, write_record};
+use crate::change::node::NodeFiles;
 use crate::deploy::step::InstallRecord;
-use crate::merge::plan::{InstallOptions, Plan};
-use crate::merge::undo::{CrashSentinel, UndoExtension};
+use crate::disk::archive::ArchiveError;
+use crate::document::{Document, Manifest};
+use crate::merge::commands::CommandsByList;
+use crate::merge::{
+    Blob, CONFIG, FileTree, List, Replacements, TlsRole, Writes, changed_names, overlay, select,
+};
 use crate::messages::config::Digest;
-use lb_proxy::change::deploy::{Bundle, Files, ORIGINS};
+use lb_proxy::change::deploy::Bundle;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+/// Name of the file with the [`UndoRecord`] of the last installed version.
+const UNDO_FILE: &str = "config.rollback";
+
+/// A node's part in a change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Participation {
+    /// It has received the change, and takes part in the trial.
+    Sender,
+    /// It takes part in the trial.
+    #[default]
+    Peer,
+    /// It installs the version after the trial.
+    Late,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct InstallOptions {
+    /// Whether the version wins its conflicts with this node's edits.
+    pub(crate) force: bool,
+    pub participation: Participation,
+    /// Whether to load the whole configuration, even if only other files change.
+    pub(crate) is_full: bool,
+    pub commands: CommandsByList,
+    /// The documents of the history. The archive drops all others.
+    pub(crate) history: Vec<Digest>,
+}
+
+/// What a version does to this node.
+pub struct Plan {
+    digest: Digest,
+    document: Document,
+    written: Writes,
+    /// The files as they are.
+    current: NodeFiles,
+    /// The files to which a failed trial returns.
+    before: NodeFiles,
+    after: NodeFiles,
+    /// Whether `before` has the edits that the version before this one records.
+    includes_recorded: bool,
+    /// The files in which the version overwrites an edit.
+    overwritten: BTreeSet<String>,
+}
+
+/// The load that puts a version or its predecessor into force.
+#[derive(Debug, Default)]
+pub struct Load {
+    /// Whether it is a reload, and not a refresh of the `changed` files.
+    pub is_full: bool,
+    pub changed: Vec<String>,
+    /// The contents to load instead of the files that have further edits on the disk.
+    pub(super) retained: BTreeMap<String, LoadedFile>,
+    /// Messages for the operator about the edits that were discarded.
+    pub notes: Vec<String>,
+}
+
+impl Load {
+    pub fn hides_edits(&self) -> bool {
+        !self.retained.is_empty()
+    }
+}
+
+/// Stored as JSON, so rename no field.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct UndoRecord {
+    /// The installed version.
+    digest: Digest,
+    loaded_before: Manifest,
+    loaded_after: Manifest,
+    disk_before: Manifest,
+    disk_after: Manifest,
+    /// A file that the installation writes, with the digest that it had before.
+    first_write: Option<(String, Option<Digest>)>,
+    /// The modification times of the lists. A newer time would make the next reload discard their commands.
+    times: BTreeMap<String, SystemTime>,
+    is_full: bool,
+    ended_commands: CommandsByList,
+    notes: Vec<String>,
+}
+
+impl Plan {
+    /// Returns whether the version is from lb 0.7 or older.
+    pub fn is_imported(&self) -> bool {
+        self.document.site.is_none()
+    }
+
+    /// Returns the names of all files that the version mentions.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.document.names().filter(|name| *name != CONFIG)
+    }
+
+    /// Returns the names of the files that changes have written.
+    pub fn versioned(&self) -> BTreeSet<String> {
+        self.document.files.keys().cloned().collect()
+    }
+
+    /// Returns the configuration, with the files that are written or loaded anew.
+    pub fn changes(&self) -> Bundle {
+        let names = &changed_names(&self.current.loaded, &self.after.loaded)
+            | &changed_names(&self.current.disk, &self.after.disk);
+        bundle(&self.after.loaded, &names)
+    }
+
+    /// Returns the configuration with all files, as it will be loaded.
+    pub fn loaded(&self) -> Bundle {
+        bundle(&self.after.loaded, self.after.loaded.keys().chain(self.current.disk.keys()))
+    }
+}
 
 impl ConfigFile {
-    /// Backs up the running configuration and installs `text` as version `number`. Returns what it has written.
+    pub fn plan(&self, digest: &Digest, participation: Participation) -> Result<Plan, ArchiveError> {
+        let document = self.archive.document(digest)?;
+        self.archive.require(document.contents().into_iter().chain(document.companions()))?;
+        for companion in document.companions() {
+            self.archive.require(self.archive.document(companion)?.contents())?;
+        }
+
+        let lists = &self.loaded.usage.lists;
+        let current = self.node_files(document.files.keys())?;
+        let installed = self.status()?.installed;
+        let includes_recorded = document.recorded.as_ref().is_some_and(|recorded| recorded.base == installed);
+        let mut before = current.clone();
+        if includes_recorded {
+            before = current.with_recorded(lists, &self.archive.tree(&document.before)?);
+        }
+
+        let mut read = Replacements::new();
+        if participation == Participation::Sender {
+            read = select(&self.archive.overlay(FileTree::new(), &document.read)?, document.read.keys());
+        }
+        let written = self.archive.writes(&document)?;
+        // The writes are relative to the version before this one, which a late node may never have had.
+        let enforced = if participation == Participation::Late { &Writes::new() } else { &written };
+        let (after, overwritten) = before.carry(lists, &self.archive.tree(&document.files)?, enforced, &read);
+        if document.withdraws_edits {
+            before.disk = overlay(&before.disk, &select(&before.loaded, read.keys()));
+        }
+        Ok(Plan {
+            digest: digest.clone(),
+            document,
+            written,
+            current,
+            before,
+            after,
+            includes_recorded,
+            overwritten,
+        })
+    }
+
+    /// Names the files whose edits on this node keep it from installing the version of `plan`.
+    pub fn conflicts(&self, plan: &Plan) -> Vec<String> {
+        plan.overwritten.difference(&plan.document.stored).map(|name| self.label(name)).collect()
+    }
+
+    /// Returns the runtime names of the TLS files that `plan` writes.
+    pub fn written_tls_files(&self, plan: &Plan) -> BTreeSet<String> {
+        let files = plan.written.keys().filter_map(|name| self.loaded.usage.tls_files.get(name));
+        files.filter(|file| file.role != TlsRole::Companion).map(|file| file.runtime_name.clone()).collect()
+    }
+
+    /// Returns those of `commands` whose keys `plan` writes or changes.
+    pub fn ended_commands(&self, plan: &Plan, commands: &CommandsByList) -> CommandsByList {
+        let mut ended = CommandsByList::new();
+        for (name, commands) in commands {
+            let Some(kind) = self.loaded.usage.lists.kind(name) else { continue };
+            let [old, new] =
+                [&plan.before, &plan.after].map(|files| List::parse_or_empty(files.loaded.get(name), kind));
+            let changed = old.zip(new).map(|(old, new)| old.changed_keys(&new)).unwrap_or_default();
+            let written =
+                plan.written.get(name).map_or_else(|| Some(Default::default()), |write| write.keys(kind));
+            let is_ended = |key: &[u8]| {
+                changed.names.contains(key) || written.as_ref().is_none_or(|keys| keys.names.contains(key))
+            };
+            ended.insert(name.clone(), commands.select(is_ended));
+        }
+        ended.retain(|_, commands| !commands.by_key.is_empty());
+        ended
+    }
+
+    /// Returns the load that `plan` needs.
+    pub fn load_of(&self, plan: &Plan) -> Load {
+        let mut load = self.load_between(&plan.current, &plan.after);
+        load.changed.extend(plan.written.keys().filter(|name| !self.loaded.is_config(name)).cloned());
+        load
+    }
+
+    fn load_between(&self, current: &NodeFiles, next: &NodeFiles) -> Load {
+        let changed = changed_names(&current.loaded, &next.loaded);
+        let mut retained = BTreeMap::new();
+        for name in changed_names(&next.loaded, &next.disk) {
+            if let Some(content) = next.loaded.get(&name).cloned() {
+                let modified = self.loaded.files.get(&name).and_then(|file| file.modified);
+                retained.insert(name, LoadedFile { content, modified });
+            }
+        }
+        let is_full = changed.iter().any(|name| self.loaded.is_config(name) || name.ends_with(".cfg"));
+        Load { is_full, changed: changed.into_iter().collect(), retained, notes: Vec::new() }
+    }
+
+    /// Writes the files of `plan` as version `number`.
     ///
     /// # Errors
-    /// Fails on an I/O error, leaving the file unchanged.
-    pub fn install(&self, number: u64, text: &[u8], options: &InstallOptions) -> Result<Written, String> {
-        let running = self.running_for_backup()?;
+    /// Fails on a conflict or an I/O error, and then changes nothing.
+    pub fn install(&self, number: u64, plan: &Plan, options: &InstallOptions) -> Result<Load, String> {
+        let conflicts = self.conflicts(plan);
+        if !conflicts.is_empty() && !options.force {
+            return Err(format!(
+                "{} was edited locally; undo the edit, or push with --force to discard it.",
+                crate::join_names(&conflicts)
+            ));
+        }
 
-        let previous = self
-            .install_record()?
-            .map(|install_record| Box::new(InstallRecord { previous: None, ..install_record }));
-        let before = Digest::of(running);
-        let install_record =
-            InstallRecord { number, digest: Digest::of(text), before, done: false, previous };
-        let bundle = Bundle::decode(text)?;
-        let running_bundle = Bundle::decode(running)?;
-        let mut plan = self.plan(&running_bundle, &bundle, options)?;
-        plan.undo.digest = install_record.digest.clone();
-        self.plan_config(&mut plan, &running_bundle.config, &bundle.config, options)?;
+        let mut load = self.load_of(plan);
+        load.is_full |= options.is_full;
+        let ended_commands = self.ended_commands(plan, &options.commands);
+        load.notes = self.save_discarded(&plan.overwritten, &plan.current, &plan.after)?;
+        load.notes.extend(self.save_ended(&ended_commands, &plan.after.loaded)?);
+
+        let old = self.install_record()?.map(|record| InstallRecord { previous: None, ..record });
+        let mut previous = old.clone();
+        if plan.includes_recorded
+            && let Some(recorded) = &plan.document.recorded
+        {
+            previous = Some(InstallRecord {
+                number: recorded.number,
+                digest: recorded.digest.clone(),
+                done: true,
+                previous: None,
+            });
+        }
+        let record = InstallRecord {
+            number,
+            digest: plan.digest.clone(),
+            done: false,
+            previous: previous.map(Box::new),
+        };
 
         // Everything that a rollback needs is on the disk before the first file changes.
-        let discards = self.save_discarded(&plan)?;
-        let notes = self.save_ended_commands(&plan, &discards)?;
-        let extension = UndoExtension {
-            maps: options.maps.clone(),
-            notes,
-            ended: plan.ended_commands,
-            reinstated: plan.reinstated,
-            discards,
+        let undo = UndoRecord {
+            is_full: load.is_full,
+            ended_commands,
+            notes: load.notes.clone(),
+            ..self.undo_record_of(plan)?
         };
-        let undo = postcard::to_allocvec(&(&plan.undo, &extension)).unwrap_or_default();
-        self.archive_version(&install_record, running, text, options.keeps_config)?;
-        // Archive the undo record of a push for `lb cluster rollback`. If this node has skipped versions, the record
-        // also covers their changes, which a rollback of this version must not undo.
-        if !options.keeps_config && !options.skips_versions {
-            self.archive().add_undo_record(number, &undo)?;
+        self.write_atomic(UNDO_FILE, &serde_json::to_vec(&undo).unwrap_or_default())?;
+        self.write_install_record(Some(&record))?;
+        if let Err(error) = self.write_files(&plan.current.disk, &plan.after.disk, &plan.document) {
+            // If this fails too, the new record looks like that of an interrupted installation, which is ignored.
+            _ = self.write_install_record(old.as_ref());
+            return Err(error);
         }
-        self.save_originals(&running_bundle, &bundle)?;
-        self.write_atomic(UNDO_FILE, &undo)?;
-        self.write_atomic(BACKUP_FILE, running)?;
-        self.write_install_record(Some(&install_record))?;
+        self.record_in_directory(&plan.document, number);
 
-        let mut written = match self.write(bundle, plan.writes, options.keeps_config, extension.notes) {
-            Ok(written) => written,
-            Err(error) => {
-                // If this fails too, the new record looks like that of an interrupted installation, which is ignored.
-                let _ = self.write_install_record(install_record.previous.as_deref());
-                return Err(error.to_string());
-            }
-        };
-        // Reload all files of a store, including those that needed no write because the disk had the new content.
-        if let Some(names) = &mut written.stored {
-            names.extend(options.stored.iter().cloned());
-        }
-        Ok(written)
+        let manifests = [&undo.loaded_before, &undo.loaded_after, &undo.disk_before, &undo.disk_after];
+        let documents = [Some(&record), record.previous.as_deref(), old.as_ref()].into_iter().flatten();
+        self.archive.prune(
+            documents.map(|record| &record.digest).chain(&options.history),
+            manifests.into_iter().flat_map(Manifest::values).flatten().cloned().collect(),
+        );
+        Ok(load)
     }
 
-    /// Adds the configuration file itself to `plan`, and archives a manual edit that `pushed` will overwrite.
-    fn plan_config(
+    fn undo_record_of(&self, plan: &Plan) -> Result<UndoRecord, String> {
+        let Plan { current, before, after, .. } = plan;
+        let names = &changed_names(&before.loaded, &after.loaded) | &changed_names(&before.disk, &after.disk);
+        let first_write = changed_names(&current.disk, &after.disk).into_iter().next().map(|name| {
+            let digest = current.disk.get(&name).map(|content| content.digest().clone());
+            (name, digest)
+        });
+        let lists = names.iter().filter(|name| self.loaded.usage.lists.kind(name).is_some());
+        let unedited = lists.filter(|name| before.disk.get(*name) == current.loaded.get(*name));
+        Ok(UndoRecord {
+            digest: plan.digest.clone(),
+            loaded_before: self.archive.add_files(&before.loaded, &names)?,
+            loaded_after: self.archive.add_files(&after.loaded, &names)?,
+            disk_before: self.archive.add_files(&before.disk, &names)?,
+            disk_after: self.archive.add_files(&after.disk, &names)?,
+            first_write,
+            times: unedited
+                .filter_map(|name| Some((name.clone(), self.loaded.files.get(name)?.modified?)))
+                .collect(),
+            ..UndoRecord::default()
+        })
+    }
+
+    fn write_files(&self, old: &FileTree, new: &FileTree, version: &Document) -> Result<(), String> {
+        let names = changed_names(old, new);
+        let Bundle { config, files } = bundle(new, &names);
+        let config = names.contains(CONFIG).then_some(&config[..]);
+        let managed = version.files.keys().filter(|name| *name != CONFIG);
+        self.tree.update(config, managed, &files).map_err(|error| error.to_string())
+    }
+
+    /// Gives the installed directory a record, so that a copy of it can serve as a checkout.
+    fn record_in_directory(&self, version: &Document, number: u64) {
+        if let Some(site) = version.site.as_ref().filter(|site| !site.is_empty()) {
+            // Such a copy would then count as a checkout without a record.
+            _ = write_record(self.tree.directory(), site, number);
+        }
+    }
+
+    /// Archives the files `names` as far as they lose edits, and returns a message for each. The messages are logged, so
+    /// they do not quote the files' contents.
+    fn save_discarded(
         &self,
-        plan: &mut Plan,
-        running: &[u8],
-        pushed: &[u8],
-        options: &InstallOptions,
-    ) -> Result<(), String> {
-        let local = self.tree.read([])?.config;
-        if options.keeps_config || local == pushed {
-            return Ok(());
-        }
-
-        let name = self.tree.path.to_string_lossy().into_owned();
-        plan.undo.sentinel =
-            Some(CrashSentinel { name: name.clone(), digest_before: Some(Digest::of(&local)) });
-        if self.status()?.is_edited() || local != running {
-            let edited = self.text().map_err(|error| error.to_string())?;
-            self.archive().add(&edited)?;
-            plan.discarded.insert(name, Some(local));
-        }
-        Ok(())
-    }
-
-    /// Archives the version `text`, and the `running` one that it replaces.
-    fn archive_version(
-        &self,
-        install_record: &InstallRecord,
-        running: &[u8],
-        text: &[u8],
-        is_store: bool,
-    ) -> Result<(), String> {
-        let archive = self.archive();
-        let add = |text: &[u8]| if is_store { archive.add_stored(text) } else { archive.add(text) };
-        // Write the installed version again, so that pruning the archive cannot remove it.
-        if let Some(installed) =
-            install_record.previous.as_ref().and_then(|previous| archive.get(&previous.digest))
-        {
-            add(&installed)?;
-        }
-        if !is_store || archive.get(&install_record.before).is_none() {
-            archive.add(running)?;
-        }
-        add(text)
-    }
-
-    /// Saves the current contents of the files that `bundle` pushes for the first time.
-    fn save_originals(&self, running: &Bundle, bundle: &Bundle) -> Result<(), String> {
-        let mut originals = Files::new();
-        for name in bundle.files.keys().filter(|name| !running.files.contains_key(*name) && *name != ORIGINS)
-        {
-            let content = match self.loaded.content(name) {
-                Some(loaded) => loaded,
-                None => self.read_from_disk(name)?,
+        names: &BTreeSet<String>,
+        current: &NodeFiles,
+        next: &NodeFiles,
+    ) -> Result<Vec<String>, String> {
+        let mut notes = Vec::new();
+        for name in names {
+            let Some(content) = current.disk.get(name).filter(|content| next.disk.get(name) != Some(content))
+            else {
+                continue;
             };
-            originals.insert(name.clone(), content);
-        }
-        self.archive().add_originals(&originals, &bundle.files)?;
-
-        let mut initial_lists = self.unpushed_bases();
-        initial_lists.retain(|name, _| originals.contains_key(name));
-        self.archive().add_initial_lists(&initial_lists, &bundle.files)?;
-
-        self.write_atomic(DISPLACED_FILE, &Bundle { config: Vec::new(), files: originals }.encode())
-    }
-
-    /// Archives the lists whose runtime API edits `plan` overrides. Returns all messages about the installation: those
-    /// of `plan`, the `discards` from [`Self::save_discarded`], and one for each archived list.
-    fn save_ended_commands(&self, plan: &Plan, discards: &[String]) -> Result<Vec<String>, String> {
-        let mut notes = plan.notes.clone();
-        notes.extend_from_slice(discards);
-        for (name, content) in &plan.lists_with_ended_commands {
-            let copy = self.archive().add_replaced(name, content.as_deref().unwrap_or_default())?;
-            notes.push(format!("runtime edits of {name} end; the list was saved as {}.", copy.display()));
-        }
-        if !plan.keeps_local_changes.is_empty() {
-            notes.push(format!(
-                "the local changes to {} were kept; 'force' discards them.",
-                abbreviate_names(&plan.keeps_local_changes)
-            ));
+            let name = self.label(name);
+            let copy = self.archive.add_replaced(&name, content)?;
+            notes.push(format!("discarded changes to {name}; the file was saved as {}.", copy.display()));
         }
         Ok(notes)
     }
 
-    /// Records that the installed version has been loaded.
-    ///
-    /// # Errors
-    /// Fails if the install record cannot be written.
-    pub fn settle(&self) -> Result<(), String> {
-        match self.install_record()? {
-            Some(install_record) => {
-                self.write_install_record(Some(&InstallRecord { done: true, ..install_record }))
+    /// Archives those of the `ended` commands that the files `loaded` contradict, and returns a message for each list.
+    fn save_ended(&self, ended: &CommandsByList, loaded: &FileTree) -> Result<Vec<String>, String> {
+        let mut notes = Vec::new();
+        for (name, commands) in ended {
+            let list = self
+                .loaded
+                .usage
+                .lists
+                .kind(name)
+                .and_then(|kind| List::parse_or_empty(loaded.get(name), kind));
+            let lines = list.map(|list| commands.describe_contradicted(&list.entries())).unwrap_or_default();
+            if !lines.is_empty() {
+                let copy = self.archive.add_replaced(name, &lines)?;
+                notes.push(format!("runtime edits of {name} end; they were saved as {}.", copy.display()));
             }
-            None => Ok(()),
         }
+        Ok(notes)
     }
-}
 
-fn abbreviate_names(names: &[String]) -> String {
-    match names {
-        [first, second, third, _, ..] => format!("{first}, {second}, {third} and {} more", names.len() - 3),
-        _ => names.join(", "),
+    /// Records that the installed version has been written, or forgets it if a crash came first.
+    pub fn complete_installation(&self) -> Result<(), String> {
+        let Some(record) = self.install_record()?.filter(|record| !record.done) else { return Ok(()) };
+        // The files are replaced together, so one of them shows whether that has happened.
+        if let Some((name, before)) = self.undo_record(&record).and_then(|undo| undo.first_write)
+            && self.read_from_disk(&name)?.as_ref().map(Blob::digest) == before.as_ref()
+        {
+            return self.write_install_record(record.previous.as_deref());
+        }
+        self.write_install_record(Some(&InstallRecord { done: true, ..record }))
+    }
+
+    fn undo_record(&self, installed: &InstallRecord) -> Option<UndoRecord> {
+        let record: UndoRecord =
+            serde_json::from_slice(&std::fs::read(self.data_dir.join(UNDO_FILE)).ok()?).ok()?;
+        (record.digest == installed.digest).then_some(record)
+    }
+
+    fn installed_undo_record(&self) -> UndoRecord {
+        self.install_record().ok().flatten().and_then(|record| self.undo_record(&record)).unwrap_or_default()
+    }
+
+    /// Returns the last installation's messages about the edits that it has discarded.
+    pub fn notes(&self) -> Vec<String> {
+        self.installed_undo_record().notes
+    }
+
+    /// Returns the commands that the last installation has ended.
+    pub fn displaced_commands(&self) -> CommandsByList {
+        self.installed_undo_record().ended_commands
+    }
+
+    /// Undoes the last installation. `was_loaded` is false if its load has failed.
+    pub fn restore(&self, was_loaded: bool) -> Result<Load, ArchiveError> {
+        let record = self.install_record()?.ok_or_else(|| "no pushed version is installed".to_owned())?;
+        let previous = match &record.previous {
+            Some(previous) => self.archive.document(&previous.digest).unwrap_or_default(),
+            None => Document::default(),
+        };
+        let installed = self.installed_document()?;
+        let current = self.node_files(installed.files.keys())?;
+        let undo = match self.undo_record(&record) {
+            Some(undo) => undo,
+            None => self.undo_record_between(&previous, &installed)?,
+        };
+
+        let files = |loaded: &Manifest, disk: &Manifest| -> Result<NodeFiles, ArchiveError> {
+            let loaded = self.archive.overlay(current.loaded.clone(), loaded)?;
+            Ok(NodeFiles {
+                version: FileTree::new(),
+                loaded,
+                disk: self.archive.overlay(current.disk.clone(), disk)?,
+            })
+        };
+        let before = files(&undo.loaded_before, &undo.disk_before)?;
+        let after = files(&undo.loaded_after, &undo.disk_after)?;
+        let restored = current.restore(&self.loaded.usage.lists, &before, &after);
+
+        let mut load = self.load_between(&current, &restored);
+        load.is_full |= undo.is_full;
+        load.changed.extend(undo.ended_commands.into_keys());
+        let withdrawn = installed.read.iter().filter(|(name, digest)| {
+            let is_on_disk = restored.disk.get(*name).map(Blob::digest) == digest.as_ref();
+            installed.withdraws_edits
+                && !is_on_disk
+                && installed.before.get(*name) != Some(digest)
+                && was_loaded
+        });
+        // A full disk must not stop a rollback.
+        load.notes = self
+            .save_discarded(&withdrawn.map(|(name, _)| name.clone()).collect(), &current, &restored)
+            .unwrap_or_else(|error| vec![format!("an edit in place was not saved: {error}.")]);
+
+        self.write_files(&current.disk, &restored.disk, &previous)?;
+        for (name, time) in
+            undo.times.iter().filter(|(name, _)| restored.disk.get(*name) == before.disk.get(*name))
+        {
+            // A failure must not stop the rollback.
+            _ = self.tree.set_modified(name, *time);
+        }
+        self.write_install_record(record.previous.as_deref())?;
+        self.record_in_directory(&installed, record.previous.map_or(0, |previous| previous.number));
+        Ok(load)
+    }
+
+    /// Builds the undo record of a version that lb 0.7 or older has installed.
+    fn undo_record_between(
+        &self,
+        previous: &Document,
+        installed: &Document,
+    ) -> Result<UndoRecord, ArchiveError> {
+        let before = self.archive.add_files(&self.archive.tree(&previous.files)?, installed.files.keys())?;
+        Ok(UndoRecord {
+            loaded_before: before.clone(),
+            disk_before: before,
+            loaded_after: installed.files.clone(),
+            disk_after: installed.files.clone(),
+            ..UndoRecord::default()
+        })
     }
 }

@@ -1,38 +1,49 @@
 //! In-memory copies of the files that the running configuration has loaded. They show what was edited on the disk
-//! since.
+//! since, and let a version be loaded without those edits.
 
 use super::super::tree::Tree;
-use crate::merge::tls_files::TlsFile;
-use crate::merge::{Content, Difference, TlsFiles, pem};
+use crate::MAX_TEXT;
+use crate::merge::{Blob, CONFIG, FileTree, Lists, TlsFiles};
 use haproxy_cfg_parser::file;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::SystemTime;
 
-/// Maximum total size of the copies. For a file without a copy, a rollback cannot undo manual edits, and a partial
-/// reload (`lb cluster store`) reads it from the disk again.
+/// Maximum total size of the copies. A file without a copy is always read from the disk.
 const MAX_SIZE: u64 = 64 << 20;
-/// Limit on the lines in a report of edits that were not loaded.
-const MAX_REPORTED_LINES: usize = 10_000;
 
 #[derive(Clone, Debug)]
 pub struct LoadedFile {
-    pub content: Arc<[u8]>,
+    pub content: Blob,
     pub modified: Option<SystemTime>,
+}
+
+/// The files that a configuration has read, besides the first `-f` file.
+#[derive(Debug, Default)]
+pub struct Usage {
+    /// The further `-f` files. Those outside the configuration's directory have their absolute paths as names, and belong
+    /// to no version.
+    pub sources: BTreeSet<String>,
+    /// All other files that may leave this node. Those with its own state, such as a `server-state-file`, may not.
+    pub files: Vec<String>,
+    pub lists: Lists,
+    pub tls_files: TlsFiles,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Loaded {
-    /// The copies, by path relative to the configuration's directory, or by absolute path for the other `-f` files.
     pub(super) files: BTreeMap<String, LoadedFile>,
-    /// The names of the maps and ACL lists.
-    pub(super) lists: BTreeSet<String>,
-    pub(super) tls_files: TlsFiles,
+    pub(super) usage: Usage,
 }
 
 impl Loaded {
+    pub(super) fn read(tree: &Tree, usage: Usage) -> Self {
+        let names = usage.sources.iter().chain(&usage.files).cloned().chain([CONFIG.to_owned()]).collect();
+        let mut loaded = Self { files: BTreeMap::new(), usage };
+        loaded.update(tree, names);
+        loaded
+    }
+
     /// Reads `names` again.
     pub(super) fn update(&mut self, tree: &Tree, mut names: Vec<String>) {
         for name in &names {
@@ -42,13 +53,19 @@ impl Loaded {
         names.sort_unstable();
         names.dedup();
         // In case not all fit, read configuration files first, and then lists.
-        names.sort_by_key(|name| (Reverse(name.starts_with('/')), Reverse(self.lists.contains(name))));
+        names.sort_by_key(|name| {
+            (Reverse(self.is_config(name)), Reverse(self.usage.lists.kind(name).is_some()))
+        });
 
         let mut size: u64 = self.files.values().map(|file| file.content.len() as u64).sum();
         for name in names {
-            let path = tree.path_of(&name);
+            let (path, max_size) = if name == CONFIG {
+                (tree.path.clone(), MAX_TEXT as u64)
+            } else {
+                (tree.path_of(&name), MAX_SIZE)
+            };
             let Ok(metadata) = path.metadata() else { continue };
-            if !metadata.is_file() || size + metadata.len() > MAX_SIZE {
+            if !metadata.is_file() || size + metadata.len() > max_size {
                 continue;
             }
             let Ok(content) = file::read(&path) else { continue };
@@ -58,43 +75,18 @@ impl Loaded {
         }
     }
 
-    /// Returns the loaded content of the file `name`, or `None` if there is no copy of it.
-    pub(super) fn content(&self, name: &str) -> Option<Content> {
-        self.files.get(name).map(|file| Some(file.content.to_vec()))
+    /// Records that these files were loaded from memory.
+    pub(super) fn retain(&mut self, files: &BTreeMap<String, LoadedFile>) {
+        self.files.extend(files.clone());
     }
 
-    pub(super) fn by_path(&self, tree: &Tree) -> BTreeMap<PathBuf, LoadedFile> {
-        self.files.iter().map(|(name, file)| (tree.path_of(name), file.clone())).collect()
+    /// Returns the loaded files that can belong to a version.
+    pub(super) fn tree(&self) -> FileTree {
+        let files = self.files.iter().filter(|(name, _)| !name.starts_with('/'));
+        files.map(|(name, file)| (name.clone(), file.content.clone())).collect()
     }
 
-    /// Returns the TLS files that have other certificates or CRLs on the disk, each with the fingerprint of those.
-    pub(super) fn unloaded_tls_files(&self, tree: &Tree) -> Vec<(&TlsFile, u64)> {
-        let mut unloaded = Vec::new();
-        for (name, loaded) in &self.files {
-            let Some(tls_file) = self.tls_files.get(name) else { continue };
-            let Ok(on_disk) = file::read(tree.path_of(name)) else { continue };
-            let fingerprint = pem::fingerprint(&on_disk);
-            if fingerprint != pem::fingerprint(&loaded.content) {
-                unloaded.push((tls_file, fingerprint));
-            }
-        }
-        unloaded
-    }
-
-    /// Returns how the lists on the disk differ from the loaded ones.
-    pub(super) fn unloaded_edits(&self, tree: &Tree) -> Vec<(String, Difference)> {
-        let mut remaining = MAX_REPORTED_LINES;
-        let mut edits = Vec::new();
-        for name in &self.lists {
-            let Ok(on_disk) = file::read(tree.path_of(name)) else { continue };
-            let Some(loaded) = self.files.get(name) else { continue };
-            let edit = Difference::between(&loaded.content, &on_disk);
-            let line_count = edit.lines().count();
-            if !edit.is_empty() && line_count <= remaining {
-                remaining -= line_count;
-                edits.push((name.clone(), edit));
-            }
-        }
-        edits
+    pub(super) fn is_config(&self, name: &str) -> bool {
+        name == CONFIG || self.usage.sources.contains(name)
     }
 }

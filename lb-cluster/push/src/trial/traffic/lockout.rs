@@ -31,6 +31,8 @@ pub(super) struct LockoutWatch {
     listeners: BTreeMap<String, ListenerGates>,
     baseline_time: Duration,
     trial_time: Duration,
+    /// Number of refused clients below which there is no lockout.
+    min_lost: usize,
 }
 
 struct ListenerGates {
@@ -68,7 +70,12 @@ impl LockoutWatch {
             };
             listeners.insert(address.clone(), gates);
         }
-        Self { listeners, baseline_time, trial_time }
+        Self { listeners, baseline_time, trial_time, min_lost: 1 }
+    }
+
+    /// Accepts the refusal of one client, even if a listener has had no other.
+    pub(super) fn tolerate_single_client(&mut self) {
+        self.min_lost = 2;
     }
 
     /// Adds the latest clients. `touches` returns whether the change can have affected a backend.
@@ -78,7 +85,7 @@ impl LockoutWatch {
             baseline_time: self.baseline_time,
             trial_time: self.trial_time,
             has_single_client: false,
-            min_lost: 0,
+            min_lost: self.min_lost,
             touches,
         };
         for (address, clients) in latest.0 {
@@ -121,8 +128,8 @@ impl ListenerGates {
         let context = Context { has_single_client: self.requests.note_served(&requests), ..context };
         self.requests.add(requests, context);
 
-        let context =
-            Context { min_lost: self.requests.served_before.len().div_ceil(ROUTE_SHARE), ..context };
+        let min_lost = self.requests.served_before.len().div_ceil(ROUTE_SHARE).max(context.min_lost);
+        let context = Context { min_lost, ..context };
         for (route, clients) in routes {
             if let Some(gate) = self.routes.get_mut(&route) {
                 gate.add(clients, context);

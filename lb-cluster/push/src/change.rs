@@ -1,0 +1,187 @@
+//! Pushes, stores and rollbacks, each as one [`merge`] into the current version. No I/O.
+//!
+//! These are rules 3 to 5 of `docs/changing-configuration.md`. `node` has rule 6, by which a node keeps its edits.
+
+pub(crate) mod node;
+#[cfg(test)]
+mod tests;
+
+use crate::merge::{
+    CONFIG, FileTree, Lists, Merged, Replacements, Write, Writes, difference, merge, overlay, select,
+};
+use std::collections::BTreeSet;
+use xxhash_rust::xxh3::Xxh3;
+
+/// Number of earlier pushes that a push names. It exceeds the number of pushes in the history.
+const MAX_ANCESTORS: usize = 64;
+
+/// An accepted push from a checkout, as it was sent. `T` is its tree, or the manifest of that.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Push<T> {
+    /// 0 stands for version 0.
+    pub(crate) id: u64,
+    /// The IDs of the pushes that it follows, newest first.
+    pub(crate) ancestors: Vec<u64>,
+    pub(crate) files: T,
+}
+
+impl Push<FileTree> {
+    fn follows(&self, other: &Self) -> bool {
+        self.id == other.id || self.ancestors.contains(&other.id)
+    }
+
+    fn successor(&self, files: FileTree) -> Self {
+        let mut hasher = Xxh3::with_seed(self.id);
+        for name in crate::merge::changed_names(&self.files, &files) {
+            hasher.update(name.as_bytes());
+            hasher.update(
+                files.get(&name).and_then(|content| content.digest().hex()).unwrap_or("-").as_bytes(),
+            );
+        }
+        let ancestors = std::iter::once(self.id).chain(self.ancestors.iter().copied()).take(MAX_ANCESTORS);
+        Self { id: hasher.digest(), ancestors: ancestors.collect(), files }
+    }
+}
+
+/// A version, as far as the next change needs it.
+#[derive(Clone, Debug)]
+pub(crate) struct State {
+    pub(crate) tree: FileTree,
+    /// The last push in force, which is the base of the next one.
+    pub(crate) head: Push<FileTree>,
+    /// The last push from a checkout without a record, such as a pipeline's clone.
+    pub(crate) unrecorded: Push<FileTree>,
+}
+
+/// An earlier version, with what it has replaced.
+pub(crate) struct Step {
+    pub(crate) before: FileTree,
+    pub(crate) tree: FileTree,
+    pub(crate) head_before: Push<FileTree>,
+    pub(crate) head: Push<FileTree>,
+}
+
+/// The files that a change takes from the disk of the node that receives it, the *sender*.
+#[derive(Default)]
+pub(crate) struct Installed {
+    /// The sender's version, which is their base.
+    pub(crate) version: FileTree,
+    pub(crate) files: Replacements,
+}
+
+pub(crate) struct Checkout {
+    /// Empty for a push of installed files.
+    pub(crate) files: Replacements,
+    /// The push that the checkout's record names.
+    pub(crate) record: Option<Push<FileTree>>,
+}
+
+/// A new version.
+pub(crate) struct Change {
+    pub(crate) state: State,
+    pub(crate) written: Writes,
+    /// The files in which the change overwrites somebody else's.
+    pub(crate) conflicts: BTreeSet<String>,
+    /// The files in which the checkout lacks another push.
+    pub(crate) stale: BTreeSet<String>,
+}
+
+impl State {
+    fn change(&self, Merged { tree, conflicts }: Merged, written: Writes) -> Change {
+        Change { state: Self { tree, ..self.clone() }, written, conflicts, stale: BTreeSet::new() }
+    }
+
+    /// Applies the difference between `checkout` and the last push. `is_config` recognises the `-f` files, in which the
+    /// checkout must contain every change.
+    pub(crate) fn push(
+        &self,
+        lists: &Lists,
+        checkout: Checkout,
+        installed: &Installed,
+        is_config: impl Fn(&str) -> bool,
+    ) -> Change {
+        let last = &self.head.files;
+        let sent = overlay(last, &checkout.files);
+        let base = overlay(last, &select(&installed.version, installed.files.keys()));
+        let mine = overlay(&sent, &installed.files);
+
+        let mut written = difference(&base, &mine);
+        let configs = checkout.files.keys().chain(installed.files.keys()).filter(|name| is_config(name));
+        written.extend(configs.map(|name| (name.clone(), Write::Whole)));
+        let mut change = self.change(merge(lists, &base, &self.tree, &mine, &written), written);
+        if checkout.files.is_empty() {
+            return change;
+        }
+
+        let seen = checkout.record.as_ref().unwrap_or(&self.unrecorded);
+        if !seen.follows(&self.head) {
+            change.stale = merge(lists, &seen.files, last, &sent, &difference(&seen.files, last)).conflicts;
+        }
+        if sent != *last {
+            change.state.head = self.head.successor(sent);
+        }
+        if checkout.record.is_none() {
+            change.state.unrecorded = change.state.head.clone();
+        }
+        change
+    }
+
+    /// Replaces the configuration and `files`. The caller has checked the version on which they are based.
+    pub(crate) fn replace(&self, files: &Replacements) -> Change {
+        let tree = overlay(&self.tree, files);
+        let mut written = difference(&self.tree, &tree);
+        written.insert(CONFIG.to_owned(), Write::Whole);
+        self.change(Merged { tree, conflicts: BTreeSet::new() }, written)
+    }
+
+    /// Applies the difference between the files of `installed` and the sender's version, and wins its conflicts.
+    /// `is_exact` makes lists exactly like those files too.
+    pub(crate) fn store(&self, lists: &Lists, installed: &Installed, is_exact: bool) -> Change {
+        let mine = overlay(&installed.version, &installed.files);
+        let mut written = difference(&installed.version, &mine);
+        let whole = installed.files.keys().filter(|name| is_exact || lists.kind(name).is_none());
+        written.extend(whole.map(|name| (name.clone(), Write::Whole)));
+
+        let tree = merge(lists, &installed.version, &self.tree, &mine, &written).tree;
+        self.change(Merged { tree, conflicts: BTreeSet::new() }, written)
+    }
+
+    /// Returns to the version before `pushes`, which are ordered oldest first, plus the stores since. Returns `None` if
+    /// there is no push.
+    pub(crate) fn roll_back(&self, lists: &Lists, pushes: &[Step]) -> Option<Change> {
+        let first = pushes.first()?;
+        let mut result = Merged { tree: first.before.clone(), conflicts: BTreeSet::new() };
+        // The stores between two pushes are replayed as one, so the history need not keep each.
+        let after_stores = pushes.iter().skip(1).map(|push| &push.before).chain([&self.tree]);
+        for (push, stored) in pushes.iter().zip(after_stores) {
+            let merged = merge(lists, &push.tree, stored, &result.tree, &Writes::new());
+            result.tree = merged.tree;
+            result.conflicts.extend(merged.conflicts);
+        }
+
+        let mut change = self.change_to(result);
+        // The same checkout can then push its change again.
+        change.state.head = first.head_before.clone();
+        Some(change)
+    }
+
+    /// Undoes one store, and nothing else.
+    pub(crate) fn undo(&self, lists: &Lists, store: &Step) -> Change {
+        self.change_to(merge(lists, &store.tree, &self.tree, &store.before, &Writes::new()))
+    }
+
+    /// Applies a version again whose trial has failed.
+    pub(crate) fn repeat(&self, lists: &Lists, failed: &Step) -> Change {
+        let mut change =
+            self.change_to(merge(lists, &failed.before, &self.tree, &failed.tree, &Writes::new()));
+        if failed.head_before.id == self.head.id {
+            change.state.head = failed.head.clone();
+        }
+        change
+    }
+
+    fn change_to(&self, merged: Merged) -> Change {
+        let written = difference(&self.tree, &merged.tree);
+        self.change(merged, written)
+    }
+}

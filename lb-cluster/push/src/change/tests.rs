@@ -1,0 +1,108 @@
+#![allow(clippy::unwrap_used)]
+use super::node::{NodeFiles, with_common_keys};
+use super::*;
+use crate::merge::commands::{Commands, CommandsByList};
+use crate::merge::tests::{lists, tree};
+
+fn files(all: &[(&str, &str)]) -> Replacements {
+    tree(all).into_iter().map(|(name, content)| (name, Some(content))).collect()
+}
+
+fn start() -> State {
+    let tree = tree(&[(CONFIG, "a,b,c"), ("bans", "old"), ("site.pem", "1")]);
+    let head = Push { files: tree.clone(), ..Push::default() };
+    State { tree, unrecorded: head.clone(), head }
+}
+
+fn push(state: &State, record: Option<&State>, sent: &[(&str, &str)]) -> Change {
+    let checkout = Checkout { files: files(sent), record: record.map(|seen| seen.head.clone()) };
+    state.push(&lists(), checkout, &Installed::default(), |name| name == CONFIG)
+}
+
+fn store(state: &State, name: &str, content: &str) -> State {
+    let installed = Installed { version: state.tree.clone(), files: files(&[(name, content)]) };
+    state.store(&lists(), &installed, false).state
+}
+
+fn step(before: &State, after: &State) -> Step {
+    Step {
+        before: before.tree.clone(),
+        tree: after.tree.clone(),
+        head_before: before.head.clone(),
+        head: after.head.clone(),
+    }
+}
+
+#[test]
+fn a_push_keeps_what_was_stored_and_is_idempotent() {
+    let stored = store(&store(&start(), "bans", "old,stored"), "site.pem", "2");
+    let sent = [(CONFIG, "a,B,c"), ("bans", "pushed"), ("site.pem", "1")];
+    let change = push(&stored, None, &sent);
+    assert!(change.conflicts.is_empty() && change.stale.is_empty());
+    assert_eq!(change.state.tree, tree(&[(CONFIG, "a,B,c"), ("bans", "stored,pushed"), ("site.pem", "2")]));
+
+    let again = push(&change.state, None, &sent).state;
+    assert_eq!((again.tree, again.head), (change.state.tree, change.state.head));
+}
+
+#[test]
+fn a_checkout_must_contain_hot_fixes_and_other_pushes() {
+    let first = start();
+    let fixed = State { tree: overlay(&first.tree, &files(&[(CONFIG, "A,b,c")])), ..first.clone() };
+    assert!(push(&fixed, None, &[(CONFIG, "a,b,c")]).conflicts.contains(CONFIG));
+    assert!(push(&fixed, None, &[(CONFIG, "A,b,C")]).conflicts.is_empty());
+
+    let second = push(&first, Some(&first), &[(CONFIG, "a,b,c"), ("bans", "old,new")]).state;
+    for record in [None, Some(&first)] {
+        assert!(push(&second, record, &[(CONFIG, "a,b,C"), ("bans", "old")]).stale.contains("bans"));
+        assert!(push(&second, record, &[(CONFIG, "a,b,C"), ("bans", "old,new")]).stale.is_empty());
+    }
+    assert!(push(&second, Some(&second), &[(CONFIG, "a,b,c"), ("bans", "old")]).stale.is_empty());
+}
+
+#[test]
+fn a_rollback_keeps_the_stores_and_lets_the_push_apply_again() {
+    let first = start();
+    let sent = [(CONFIG, "a,B,c"), ("bans", "old,wrong")];
+    let pushed = push(&first, Some(&first), &sent).state;
+    let stored = store(&pushed, "bans", "old,wrong,stored");
+
+    let undone = stored.roll_back(&lists(), &[step(&first, &pushed)]).unwrap().state;
+    assert_eq!(undone.tree, overlay(&first.tree, &files(&[("bans", "old,stored")])));
+    let again = push(&undone, Some(&pushed), &sent);
+    assert!(again.stale.is_empty());
+    assert_eq!(again.state.tree, overlay(&pushed.tree, &files(&[("bans", "old,stored,wrong")])));
+
+    assert_eq!(stored.undo(&lists(), &step(&pushed, &stored)).state.tree, pushed.tree);
+}
+
+#[test]
+fn a_node_loads_no_edit_and_loses_none() {
+    let bans = |text: &str| tree(&[("bans", text)]);
+    let before = NodeFiles { version: bans("a"), loaded: bans("a,loaded"), disk: bans("a,loaded,unloaded") };
+    let (after, conflicts) = before.carry(&lists(), &bans("pushed,a"), &Writes::new(), &Replacements::new());
+    assert!(conflicts.is_empty());
+    assert_eq!(after.loaded, bans("pushed,a,loaded"));
+    assert_eq!(after.disk, bans("pushed,a,loaded,unloaded"));
+
+    let during_trial = NodeFiles { disk: bans("pushed,a,loaded,unloaded,late"), ..after.clone() };
+    let restored = during_trial.restore(&lists(), &before, &after);
+    assert_eq!((restored.loaded, restored.disk), (before.loaded, bans("a,loaded,unloaded,late")));
+}
+
+#[test]
+fn only_a_key_that_is_in_force_everywhere_and_on_a_disk_is_recorded() {
+    let bans = |text: &str| tree(&[("bans", text)]);
+    let node =
+        |loaded: &str, disk: &str| NodeFiles { version: bans("a"), loaded: bans(loaded), disk: bans(disk) };
+    let commands = |keys: &[&str]| {
+        let by_key = keys.iter().map(|key| ((*key).to_owned(), vec![None])).collect();
+        CommandsByList::from([("bans".to_owned(), Commands { by_key })])
+    };
+    // The first node's reload has ended its command for `reloaded`.
+    let nodes = [
+        (node("a,all,one,reloaded", "a,all,one,reloaded,both,unloaded"), &commands(&["both", "command"])),
+        (node("a,all", "a,all"), &commands(&["both", "command", "reloaded"])),
+    ];
+    assert_eq!(with_common_keys(&lists(), &bans("a"), &nodes), bans("a,all,reloaded,both"));
+}

@@ -1,0 +1,330 @@
+//! Implements [`ConfigStore`], the interface through which the HTTP API reads and replaces the configuration, for a
+//! cluster node and for a single process. A *rehearsal* runs requests through a configuration without serving them, as
+//! `lb explain` and `lb diff` do.
+
+use super::compose::{Change, ChangeError, Intent, conflict_error};
+use super::push;
+use crate::disk::config_file::{Inventory, Participation};
+use crate::disk::writer::{Failure, Order, Report};
+use crate::raft::Node;
+use crate::register::{Register, Trial, author};
+use crate::runtime::{now, since, sleep};
+use crate::{Digest, Files, INTERRUPTED, MAX_TEXT, PushRequest, WATCH};
+use async_trait::async_trait;
+use lb_proxy::change::deploy::{
+    Accepted, Bundle, ConfigStore, DeployError, Deployment, FilesVerdict, Revision, Selection, Stored,
+};
+use lb_proxy::transfer::LiveState;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// Maximum combined size of a rehearsal's task and the proxy's live state. Above it, the live state is omitted.
+const MAX_TASK_WITH_STATE: usize = MAX_TEXT * 3 / 4;
+/// Time for which a change waits for its turn.
+const TURN_TIMEOUT: Duration = Duration::from_secs(2 * WATCH);
+/// Delays between the attempts of a waiting change. That of a store is shorter, so that stores go first.
+const STORE_RETRY_DELAY: Duration = Duration::from_millis(150);
+const PUSH_RETRY_DELAY: Duration = Duration::from_millis(400);
+
+/// The part of a change that depends on where the register is kept: in the Raft log, or in a single node's file.
+#[async_trait]
+pub(crate) trait Deployer: Send + Sync {
+    fn files(&self) -> &Files;
+
+    /// Returns the record of which versions are accepted, on trial and rolled back.
+    async fn versions(&self) -> Result<Register, DeployError>;
+
+    /// Returns the runtime names of the TLS files that commands have replaced.
+    fn replaced_tls_files(&self) -> BTreeSet<String>;
+
+    /// Makes `change` a version, and waits for the end of its trial.
+    async fn attempt(&self, change: Change) -> Result<Accepted, ChangeError>;
+
+    /// Waits until this node has undone version `number`, whose trial it has rejected.
+    async fn await_cancellation(&self, number: u64) -> Result<String, DeployError>;
+}
+
+/// The operations on the configuration of a cluster node or a single process.
+#[derive(Clone)]
+pub struct Store(pub(crate) Arc<dyn Deployer>);
+
+impl Store {
+    /// Deploys `change` when it is its turn.
+    pub(crate) async fn submit(&self, change: Change) -> Result<Accepted, DeployError> {
+        let started = now();
+        loop {
+            match self.0.attempt(change.clone()).await {
+                Ok(accepted) => return Ok(accepted),
+                Err(ChangeError::Failed(error)) => return Err(error),
+                Err(ChangeError::Busy(reason)) if since(started) >= TURN_TIMEOUT => {
+                    return Err(DeployError::Conflict(reason));
+                }
+                Err(ChangeError::Busy(_)) => {
+                    sleep(if change.is_store() { STORE_RETRY_DELAY } else { PUSH_RETRY_DELAY }).await
+                }
+            }
+        }
+    }
+
+    /// Merges `change` and validates it on this node. Returns the new document's digest, and the warnings.
+    async fn validate(&self, change: &Change) -> Result<(Digest, String), DeployError> {
+        let files = self.0.files();
+        files.require_writable()?;
+        let digest = files
+            .prepare(change, self.0.versions().await?, "", &self.0.replaced_tls_files())
+            .await?
+            .trial
+            .version
+            .digest;
+        let warnings = files.check_here(&digest, change.options.force).await?;
+        Ok((digest, warnings))
+    }
+
+    /// Runs the rehearsal `task` on the running configuration, or on the result of `change`.
+    pub(crate) async fn run_rehearsal(
+        &self,
+        task: &str,
+        change: Option<Change>,
+    ) -> Result<Vec<u8>, DeployError> {
+        let files = self.0.files();
+        let _guard = files.0.rehearsal_lock.lock().await;
+        let task = files.rehearsal_input(task, change.is_none());
+        if task.len() > MAX_TEXT {
+            return Err(DeployError::Rejected("The task exceeds 4 MiB.".into()));
+        }
+
+        let mut proposed = None;
+        if let Some(change) = &change {
+            proposed = Some(self.validate(change).await?.0);
+        }
+        files.perform(Order::Rehearse(task, proposed)).await?;
+        loop {
+            sleep(push::POLL_INTERVAL / 4).await;
+            let response =
+                files.call_writer(Order::RehearsalResult).await.map_err(Failure::into_rejection)?;
+            if let Report::Text(report) = response {
+                return Ok(report);
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl ConfigStore for Store {
+    async fn rehearse(&self, task: String, change: Option<Deployment>) -> Result<Vec<u8>, DeployError> {
+        self.run_rehearsal(&task, change.map(Change::from)).await
+    }
+
+    async fn read(&self, selection: Selection) -> Result<Stored, DeployError> {
+        self.0.files().fetch(selection).await
+    }
+
+    async fn check_installed(&self) -> FilesVerdict {
+        let response = self.0.files().request_text(Order::CheckInstalled).await.unwrap_or_default();
+        serde_json::from_slice(&response).unwrap_or(FilesVerdict::Unavailable)
+    }
+
+    async fn check(&self, change: Deployment) -> Result<String, DeployError> {
+        Ok(self.validate(&change.into()).await?.1)
+    }
+
+    async fn deploy(&self, change: Deployment) -> Result<Accepted, DeployError> {
+        self.submit(change.into()).await
+    }
+
+    async fn history(&self) -> Result<Vec<Revision>, DeployError> {
+        Ok(self.0.versions().await?.history.revisions())
+    }
+
+    async fn content(&self, version: u64) -> Result<Bundle, DeployError> {
+        let files = self.0.files();
+        files.require_writable()?;
+        let digest = self.0.versions().await?.history.find(version)?.digest.clone();
+        match files.call_with_contents(Order::Version(digest)).await {
+            Ok(Report::Version(bundle)) => Ok(bundle),
+            _ => Err(DeployError::Unavailable(format!(
+                "No reachable node has the content of version {version}."
+            ))),
+        }
+    }
+
+    async fn rollback(&self, version: Option<u64>, options: Deployment) -> Result<String, DeployError> {
+        let files = self.0.files();
+        files.require_writable()?;
+        let register = self.0.versions().await?;
+        let takes_part =
+            |trial: &&Trial| files.node_name().is_none_or(|me| trial.nodes.iter().any(|name| name == me));
+
+        // A failed trial returns to the accepted version.
+        if let Some(trial) = register.trial.as_ref().filter(takes_part)
+            && version.is_none_or(|target| target == register.accepted_number())
+        {
+            let by = if options.by.is_empty() { "an operator".to_owned() } else { author(&options) };
+            files.reject(trial.version.number, &format!("{by} requested the rollback."));
+            return self.0.await_cancellation(trial.version.number).await;
+        }
+        Ok(self.submit(Change { intent: Intent::RollBack(version), options }).await?.report)
+    }
+}
+
+#[async_trait]
+impl Deployer for Files {
+    fn files(&self) -> &Files {
+        self
+    }
+
+    /// Returns the register with all committed changes, or as this node has it if there is no quorum.
+    async fn versions(&self) -> Result<Register, DeployError> {
+        if let Some(node) = self.node() {
+            // After a failure, the local copy is the best that is available.
+            _ = push::catch_up(&node, self).await;
+        }
+        Ok(self.register())
+    }
+
+    fn replaced_tls_files(&self) -> BTreeSet<String> {
+        let authority = self.0.authority.get().and_then(Weak::upgrade);
+        authority.map(|authority| authority.edited_tls_files()).unwrap_or_default()
+    }
+
+    async fn attempt(&self, change: Change) -> Result<Accepted, ChangeError> {
+        let (reply, result) = tokio::sync::oneshot::channel();
+        let next_number = self.register().next_number();
+        self.submit_push(PushRequest { change, reply })?;
+        result.await.unwrap_or_else(|_| Err(self.interruption_error(next_number).into()))
+    }
+
+    /// Also returns if this node restarts in order to restore the previous version.
+    async fn await_cancellation(&self, number: u64) -> Result<String, DeployError> {
+        let started = now();
+        while since(started) < push::ROLLBACK_TIMEOUT {
+            let Register { kept, undone, .. } = self.local_register();
+            if kept.is_some_and(|kept| kept.number == number) {
+                return Err(DeployError::Conflict(format!(
+                    "The trial of version {number} had just ended; repeat the command."
+                )));
+            }
+
+            let is_stopping = self.0.push_tx.get().is_none_or(|pushes| pushes.is_closed());
+            if undone.is_some_and(|undone| undone.number == number)
+                && (self.version() != number || is_stopping)
+            {
+                return Ok(format!("Version {number} was rolled back.\n{}", self.rollback_notes(number)));
+            }
+            sleep(push::POLL_INTERVAL).await;
+        }
+        Err(DeployError::Interrupted(format!(
+            "This node still runs version {number}; check 'show cluster config'."
+        )))
+    }
+}
+
+impl Files {
+    /// Returns the operations on this cluster node's configuration.
+    pub fn store(&self) -> Store {
+        Store(Arc::new(self.clone()))
+    }
+
+    pub(crate) fn require_writable(&self) -> Result<(), DeployError> {
+        const DISABLED: &str =
+            "Changing files needs 'shared-config restricted' in the 'global' or 'cluster' section.";
+        if !self.accepts_pushes() {
+            return Err(DeployError::Disabled(DISABLED.into()));
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn fetch(&self, selection: Selection) -> Result<Stored, DeployError> {
+        if matches!(selection, Selection::Directory(_) | Selection::Named(_) | Selection::Digests) {
+            self.require_writable()?;
+        }
+        match self.call_writer(Order::Fetch(selection)).await.map_err(Failure::into_unavailable)? {
+            Report::Stored(stored) => Ok(stored),
+            _ => Err(Failure::unexpected_response().into_unavailable()),
+        }
+    }
+
+    pub(crate) async fn inventory(&self) -> Result<Inventory, DeployError> {
+        match self.call_writer(Order::Inventory).await.map_err(Failure::into_unavailable)? {
+            Report::Inventory(inventory) => Ok(inventory),
+            _ => Err(Failure::unexpected_response().into_unavailable()),
+        }
+    }
+
+    /// Validates this node's own version `digest`, and returns the warnings.
+    pub(crate) async fn check_here(&self, digest: &Digest, force: bool) -> Result<String, DeployError> {
+        let order = Order::Check { digest: digest.clone(), participation: Participation::Sender };
+        match self.call_with_contents(order).await.map_err(Failure::into_rejection)? {
+            Report::Checked { warnings, conflicts } if conflicts.is_empty() || force => Ok(warnings),
+            Report::Checked { conflicts, .. } => {
+                let place = self.node_name().unwrap_or("this node");
+                Err(conflict_error(conflicts.iter().map(|name| format!("{name}: edited on {place}"))))
+            }
+            _ => Err(Failure::unexpected_response().into_unavailable()),
+        }
+    }
+
+    /// Sends the privileged process a request whose response is a file's content.
+    pub(crate) async fn request_text(&self, order: Order) -> Result<Vec<u8>, DeployError> {
+        match self.call_writer(order).await.map_err(Failure::into_unavailable)? {
+            Report::Text(text) => Ok(text),
+            _ => Err(Failure::unexpected_response().into_unavailable()),
+        }
+    }
+
+    /// Sends the privileged process a request that performs an action, and returns the warnings from that.
+    pub(crate) async fn perform(&self, order: Order) -> Result<String, DeployError> {
+        let report = self.call_writer(order).await.map_err(Failure::into_rejection)?;
+        Ok(if let Report::Done(warnings) = report { warnings } else { String::new() })
+    }
+
+    pub(super) fn node(&self) -> Option<Arc<Node>> {
+        self.0.node.get().and_then(Weak::upgrade)
+    }
+
+    /// Returns a rehearsal's input as the JSON array `[task, runtime changes, live state or null]`.
+    fn rehearsal_input(&self, task: &str, includes_live_state: bool) -> String {
+        let changes = self.running_plan().map(|plan| plan.runtime_changes()).unwrap_or_default();
+        let mut live_state = "null".to_owned();
+        if includes_live_state
+            && let Some(plan) = self.running_plan()
+            && let Ok(json) = serde_json::to_string(&LiveState::capture(&plan))
+            && task.len() + json.len() <= MAX_TASK_WITH_STATE
+        {
+            live_state = json;
+        }
+        format!("[{task},{},{live_state}]", serde_json::json!(changes))
+    }
+
+    /// Returns the error for a push that this node's shutdown has interrupted. `min_number` was the next free version
+    /// number when the push began.
+    fn interruption_error(&self, min_number: u64) -> DeployError {
+        let Register { trial, undone, .. } = self.register();
+        let number = match trial {
+            // `asked` is the name of the node that started the push.
+            Some(trial) if self.node_name() == Some(trial.version.asked.as_str()) => {
+                Some(trial.version.number)
+            }
+            _ => undone.map(|undone| undone.number).filter(|number| *number >= min_number),
+        };
+
+        let as_version = number.map(|number| format!(" as version {number}")).unwrap_or_default();
+        let message = format!("{INTERRUPTED}{as_version}. Check 'show cluster config' on another node.");
+        match number {
+            Some(version) => DeployError::Continuing { version, message },
+            None => DeployError::Interrupted(message),
+        }
+    }
+}
+
+/// Fails if `change` was based on another version than the `current` one.
+pub(crate) fn check_base(change: &Deployment, current: u64) -> Result<(), DeployError> {
+    match change.base {
+        Some(base) if base != current => Err(DeployError::Conflict(format!(
+            "Nothing was changed: version mismatch, because the configuration has changed since it was read. The \
+             current version is {current}; see 'lb cluster history'."
+        ))),
+        _ => Ok(()),
+    }
+}
