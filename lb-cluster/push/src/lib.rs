@@ -430,6 +430,7 @@ impl Files {
     fn trial_status_in(&self, trial: Option<&Trial>) -> TrialStatus {
         let min_up = trial.map_or(0, |trial| trial.min_up);
         let availability = if min_up == 0 { None } else { self.availability() };
+        let is_undecided = self.is_trial_undecided();
         let StagingArea { version, results, .. } = &*self.staging();
 
         // Compare the available servers with those before the new configuration was loaded. A node that has
@@ -450,7 +451,7 @@ impl Files {
         let failures =
             [not_loaded(&results.abandoned), results.rejected.clone(), not_loaded(&results.failed)];
         let latest_failure = failures.into_iter().flatten().max_by_key(|(number, _)| *number);
-        TrialStatus { version: *version, failed: latest_failure, low: regression }
+        TrialStatus { version: *version, failed: latest_failure, low: regression, is_undecided }
     }
 }
 

@@ -82,6 +82,7 @@ impl TrialMonitor {
             }
 
             have_all_loaded &= status.version == number;
+            are_all_healthy &= !status.is_undecided;
             match &status.low {
                 Some(reason) if status.version == number => {
                     are_all_healthy = false;
@@ -147,13 +148,14 @@ mod tests {
     #[test]
     fn all_nodes_must_stay_healthy_for_the_watch_period() {
         assert_eq!(after(&runs(1)), (61, Verdict::Keep));
-        let low = TrialStatus { version: 1, low: Some("all are down".into()), failed: None };
+        let low = TrialStatus { version: 1, low: Some("all are down".into()), ..TrialStatus::default() };
         assert_eq!(after(&Some(low)), (20, Verdict::Undo("as lb2 sees it, all are down.".into())));
         let error = TrialFailure::NotLoaded("[ALERT] x\n".into());
-        let failed = TrialStatus { version: 0, failed: Some((1, error.clone())), low: None };
+        let failed = TrialStatus { version: 0, failed: Some((1, error.clone())), ..TrialStatus::default() };
         assert_eq!(after(&Some(failed)), (10, Verdict::Undo("lb2 cannot load it:\n[ALERT] x".into())));
         assert_eq!(after(&None), (25, Verdict::Undo("lb2 does not answer any more.".into())));
-        let earlier = TrialStatus { version: 0, failed: Some((0, error)), low: Some("x".into()) };
+        let earlier =
+            TrialStatus { version: 0, failed: Some((0, error)), low: Some("x".into()), is_undecided: false };
         assert!(matches!(after(&Some(earlier)), (301, Verdict::Undo(_))));
     }
 
@@ -162,7 +164,7 @@ mod tests {
         let started = Instant::now();
         let trial = trial(version(1, "a"));
         let mut monitor = TrialMonitor::new(started);
-        let low = Some(TrialStatus { version: 1, low: Some("x".into()), failed: None });
+        let low = Some(TrialStatus { version: 1, low: Some("x".into()), ..TrialStatus::default() });
         for at in 0..100 {
             let second = if at % 9 < 8 { low.clone() } else { runs(1) };
             let verdict = monitor.evaluate(&trial, &reports([runs(1), second]), started + SECOND * at);

@@ -206,6 +206,8 @@ pub struct TrialStatus {
     pub failed: Option<(u64, TrialFailure)>,
     /// Description of a backend that is low on servers: too few of them are up with the new configuration.
     pub low: Option<String>,
+    /// Whether requests are waiting without a response, so that the version cannot be accepted yet.
+    pub is_undecided: bool,
 }
 
 /// The reason why a version has failed on a node. It is sent and stored as one string, which is the form of 0.7.

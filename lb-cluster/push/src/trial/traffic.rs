@@ -39,6 +39,7 @@ use crate::register::{Findings, Trial};
 use crate::runtime::{now, since, sleep};
 use haproxy_cfg_parser::setting::RollbackLevel;
 use lb_engine::admin::management;
+use lb_engine::status::failing_backends;
 use lb_proxy::change::deploy::{Deployment, RollbackOn};
 use lb_proxy::compile::Plan;
 use lb_proxy::serve::outcomes;
@@ -91,6 +92,8 @@ pub(crate) struct Sampler {
     baseline_began: Option<Instant>,
     /// The number of requests since the version was loaded, or `usize::MAX` if its changes affect no traffic.
     request_count: usize,
+    /// Whether the trial must go on, because it is not yet clear whether requests hang.
+    is_undecided: bool,
 }
 
 /// The progress of sampling. A push goes through the variants in order, and then returns to `Idle`.
@@ -191,7 +194,8 @@ impl Files {
             let clients = ClientBaseline { visits: std::mem::take(&mut tallies.visits), placements, time };
             self.staging().results.listeners = listeners::used(&plan, &clients.visits);
             self.staging().results.clients = clients;
-            let sections = (Hashes::new(&plan), History::new(&plan, tallies, time));
+            let history = History::new(&plan, &failing_backends(active_plan), tallies, time);
+            let sections = (Hashes::new(&plan), history);
             self.staging().results.sections = Some(sections);
             self.staging().results.reach = None;
 
@@ -226,6 +230,7 @@ impl Files {
         sampler.removed_listeners = removed;
         sampler.version = number;
         sampler.notes.clear();
+        sampler.is_undecided = false;
         drop(sampler);
 
         // Set up the comparison of tallies, if this node has saved its counts from before this version.
@@ -301,6 +306,11 @@ impl Files {
             }
         }
         None
+    }
+
+    pub(crate) fn is_trial_undecided(&self) -> bool {
+        let sampler = self.0.sampler.lock();
+        sampler.is_undecided && matches!(sampler.phase, Phase::OnTrial(..))
     }
 
     pub(crate) fn end_traffic_watch(&self) {
@@ -379,6 +389,7 @@ impl Files {
 
         let mut notes = Vec::new();
         let mut request_count = None;
+        let mut is_undecided = false;
         if let Some(active) = &comparisons {
             notes.extend(active.watch.notes().into_iter().map(TrafficNote::Other));
             notes.extend(active.stickiness.notes().into_iter().map(TrafficNote::Other));
@@ -386,6 +397,7 @@ impl Files {
             if let Some(sections) = &active.sections {
                 notes.extend(sections.notes().into_iter().map(TrafficNote::Other));
                 request_count = Some(sections.request_count());
+                is_undecided = active.rollback_on != RollbackOn::None && sections.are_undecided();
             }
         }
 
@@ -395,6 +407,7 @@ impl Files {
             sampler.phase = Phase::OnTrial(number, comparisons);
             sampler.version = number;
             sampler.notes = notes;
+            sampler.is_undecided = is_undecided;
             sampler.request_count = request_count.unwrap_or(sampler.request_count);
         }
         true
@@ -418,7 +431,7 @@ impl Files {
         if let Some(sections) = &mut comparisons.sections
             && let Some(active_plan) = self.0.active_plan.get()
         {
-            loss = sections.add(&active_plan.plan(), tallies, now());
+            loss = sections.add(&active_plan.plan(), &failing_backends(active_plan), tallies, now());
         }
 
         if let Some(reason) = comparisons.watch.add(samples, now()) {

@@ -9,7 +9,7 @@ mod records;
 use super::Settings;
 use super::evidence::{Evidence, RecentTraffic};
 use super::totals::{CAUSES, CONNECT_STAGE, Past, RESPONSE_STAGE, Sample, Totals};
-use crate::judge::{Clients, Fault, Lockout, Monitor, Window};
+use crate::judge::{Cause, Clients, Fault, Lockout, Monitor, Window};
 use haproxy_cfg_parser::model::Mode;
 use lb_proxy::compile::Plan;
 use lb_proxy::model::proxy::deliveries::ClientSet;
@@ -281,10 +281,14 @@ impl Record {
 /// The number of requests that each backend without traffic in a sample would usually have served, by its [`key`].
 type Unrouted = HashMap<usize, f64>;
 
+/// The backends whose failed requests are a problem, each with the share of its requests that fail.
+pub type FailingBackends = BTreeMap<String, f64>;
+
 #[derive(Default)]
 pub struct History {
     records: Records,
     pub(super) recent_traffic: RecentTraffic,
+    pub(super) failing_backends: FailingBackends,
     /// Number of consecutive samples in which the process was full.
     pub(super) full_samples: u8,
     dropped_logs: u64,
@@ -329,6 +333,7 @@ impl History {
     pub(super) fn add(&mut self, plan: &Plan, elapsed: Option<Duration>) {
         let seconds = elapsed.unwrap_or_default().as_secs_f64();
         self.records.begin_sample(seconds);
+        self.failing_backends.clear();
         let mut unrouted = Unrouted::new();
         for backend in plan.backends.load().iter() {
             self.add_backend(backend, &mut unrouted, seconds);
@@ -427,6 +432,9 @@ impl History {
         record.add(&sample, None);
         record.load.attribute_fault(&faulty);
         record.load.count_congestion(queued(backend) > 0);
+        if let Some(fault) = record.load.fault.filter(|fault| fault.loss.cause == Cause::Failed) {
+            self.failing_backends.insert(backend.name.clone(), fault.loss.share());
+        }
     }
 
     pub fn of_frontend(&self, frontend: &Frontend) -> Load {

@@ -82,6 +82,7 @@ struct Latest {
     file_problem: Option<Problem>,
     certificate_expiry: Option<Metric>,
     evidence: evidence::Evidence,
+    failing_backends: load::FailingBackends,
     /// Whether the counters have been sampled. Scrapes start no refresh until then.
     has_sample: bool,
 }
@@ -116,6 +117,12 @@ fn sample(context: &Context) {
     let mut latest = status.latest.lock();
     latest.has_sample = true;
     latest.evidence = tracker.history.recent_traffic.sum();
+    latest.failing_backends.clone_from(&tracker.history.failing_backends);
+}
+
+/// Returns the result of the last sample, and does not wait for one that is running.
+pub fn failing_backends(active_plan: &ActivePlan) -> load::FailingBackends {
+    active_plan.engine_state::<EngineStatus>().latest.lock().failing_backends.clone()
 }
 
 /// Returns a phrase for each kind of object that this node has, and one for the traffic that it has served.

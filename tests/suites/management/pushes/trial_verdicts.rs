@@ -3,10 +3,12 @@
 use super::run_with_output;
 use crate::support::pki::self_signed;
 use crate::support::site::Site;
+use lb_harness::wait;
 use openssl::ssl::{SslConnector, SslMethod};
 use openssl::x509::X509;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::thread::{sleep, spawn};
 use std::time::Duration;
@@ -276,6 +278,56 @@ fn lost_service_is_rolled_back() {
             "{change:?}: {output}"
         );
     }
+}
+
+/// Pushes `change` to a site with five requests a second, of which every fifth takes 600 ms. Expects a rollback.
+fn assert_rolled_back_on_a_quiet_site(change: impl Fn(&str) -> String, options: &str, reason: &str) {
+    let servers = Site::running(
+        "frontend app
+            bind <0>
+            http-request pause 600ms if { path /slow }
+            http-request return",
+    );
+    let site = Site::running(&format!(
+        "global
+            shared-config restricted
+            stats socket unix@push.sock level admin cluster-write
+        frontend web
+            bind <0>
+            default_backend app
+        backend app
+            timeout server 50s
+            server app {}",
+        servers.at[0]
+    ));
+
+    let guard = Arc::new(());
+    let count = Arc::new(AtomicUsize::new(0));
+    let sent = Arc::clone(&count);
+    repeat(&Arc::downgrade(&guard), site.at[0], 200, move |stream| {
+        let path = if count.fetch_add(1, Relaxed).is_multiple_of(5) { "/slow" } else { "/" };
+        stream.set_read_timeout(None).unwrap();
+        spawn(move || browse(stream, path));
+        None
+    });
+    wait::until("some traffic", || sent.load(Relaxed) >= 20);
+
+    let text = std::fs::read_to_string(site.path("haproxy.cfg")).unwrap();
+    super::push(&site, &change(&text), options, 1, reason);
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_short_trial_lasts_until_a_hang_is_certain() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let server = format!("server app {} #", silent.local_addr().unwrap());
+    assert_rolled_back_on_a_quiet_site(|text| text.replace("server app", &server), "--watch 2", "waiting");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_minority_of_failures_is_rolled_back() {
+    assert_rolled_back_on_a_quiet_site(|text| text.replace("server 50s", "server 300"), "", "backend app");
 }
 
 #[test]

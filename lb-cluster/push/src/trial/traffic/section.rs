@@ -10,6 +10,7 @@ use lb_engine::judge::{Cause, Monitor, Window};
 use lb_proxy::serve::outcomes::{Experience, Tally};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 /// Number of requests that a comparison needs.
@@ -17,6 +18,9 @@ const MIN_EVENTS: u32 = 4;
 /// Time without any response after which even a few pending requests count as a hang, in seconds. Their number may
 /// never grow, because a client that waits for a response sends no further request.
 const MAX_SILENCE: f64 = 10.0;
+/// The times without any response during which pending requests prolong a trial, in seconds. A hang is detected within
+/// them.
+const SUSPICIOUS_SILENCE: Range<f64> = 1.0..2.0 * MAX_SILENCE;
 
 /// A section before the change. A new worker inherits it as JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -29,6 +33,8 @@ pub(crate) struct SectionBaseline {
     pub(super) has_worked: bool,
     /// Whether its servers have ever sent data.
     pub(super) has_answered: bool,
+    /// Whether the status reported no failures, and none had just occurred.
+    pub(super) was_healthy: bool,
     /// See [`Backlog::waiting`].
     pub(super) waiting: u32,
 }
@@ -122,6 +128,11 @@ impl SectionMonitor {
             return self.overall.monitor.usual_rate() * window.seconds - window.served;
         }
         f64::from(backlog.waiting) - f64::from(previous)
+    }
+
+    /// Returns whether requests pile up without a response, which may yet turn out to be a hang.
+    pub(super) fn is_undecided(&self) -> bool {
+        self.last_waiting > self.usual_waiting && SUSPICIOUS_SILENCE.contains(&self.silent_seconds)
     }
 
     /// Returns the number of requests since the change.

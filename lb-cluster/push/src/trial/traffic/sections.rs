@@ -2,11 +2,13 @@
 //!
 //! [`History`] has their traffic before the push. [`Sections`] passes each section's new request counts (*tallies*) to
 //! its [`SectionMonitor`], which reports whether clients are served worse. A changed section with too few requests to
-//! show that is reported as *unverified*.
+//! show that is reported as *unverified*. A changed backend also fails if the status, whose history is longer, begins to
+//! report its errors.
 
 use super::reach::ChangeScope;
 use super::section::{AttributableFailures, Backlog, SectionBaseline, SectionMonitor};
 use haproxy_cfg_parser::model::Mode;
+use lb_engine::status::load::FailingBackends;
 use lb_proxy::compile::Plan;
 use lb_proxy::model::proxy::ProxyStats;
 use lb_proxy::serve::outcomes::{Experience, Tallies, Tally};
@@ -31,11 +33,14 @@ struct Section<'a> {
     stats: &'a ProxyStats,
     backlog: Backlog,
     tally: Tally,
+    /// The share of a backend's requests that fail, if the status reports that as a problem.
+    failing_share: Option<f64>,
 }
 
 /// Calls `visit` for each frontend and backend whose name `is_selected`.
 fn each_section(
     plan: &Plan,
+    failing: &FailingBackends,
     mut tallies: Tallies,
     is_selected: impl Fn(&str) -> bool,
     mut visit: impl FnMut(Section<'_>),
@@ -49,6 +54,7 @@ fn each_section(
             stats: &frontend.stats,
             backlog: Backlog { waiting: is_full.into(), is_full },
             tally: tallies.frontends.remove(&frontend.name).unwrap_or_default(),
+            failing_share: None,
         });
     }
     for backend in plan.backends.load().iter().filter(|backend| is_selected(&backend.name)) {
@@ -62,6 +68,7 @@ fn each_section(
                 is_full: backend.stats.queued.load(Relaxed) > 0,
             },
             tally: tallies.backends.remove(&backend.name).unwrap_or_default(),
+            failing_share: failing.get(&backend.name).copied(),
         });
     }
 }
@@ -69,9 +76,9 @@ fn each_section(
 impl History {
     /// Records the traffic before a change. `tallies` cover only the last `time`, so the cumulative counters of `plan`
     /// determine whether a section has worked.
-    pub(super) fn new(plan: &Plan, tallies: Tallies, time: Duration) -> Self {
+    pub(super) fn new(plan: &Plan, failing: &FailingBackends, tallies: Tallies, time: Duration) -> Self {
         let mut sections = BTreeMap::new();
-        let record = |Section { description, stats, backlog, mut tally, .. }: Section<'_>| {
+        let record = |Section { description, stats, backlog, mut tally, failing_share, .. }: Section<'_>| {
             let mut sessions = 0;
             let mut failed = 0;
             let mut has_answered = false;
@@ -89,12 +96,20 @@ impl History {
 
             tally.routes.retain(|_, route| route.count(Experience::Served) >= MIN_VERIFIED);
             let has_worked = has_answered && failed * 10 <= sessions;
+            let was_healthy = has_worked && failing_share.is_none() && tally.count(Experience::Failed) == 0;
             sections.insert(
                 description,
-                SectionBaseline { tally, time, has_worked, has_answered, waiting: backlog.waiting },
+                SectionBaseline {
+                    tally,
+                    time,
+                    has_worked,
+                    has_answered,
+                    was_healthy,
+                    waiting: backlog.waiting,
+                },
             );
         };
-        each_section(plan, tallies, |_| true, record);
+        each_section(plan, failing, tallies, |_| true, record);
         Self(sections)
     }
 }
@@ -115,7 +130,13 @@ impl Sections {
     }
 
     /// Adds the latest traffic. Returns the reason if a section has lost its service.
-    pub(super) fn add(&mut self, plan: &Plan, tallies: Tallies, now: Instant) -> Option<String> {
+    pub(super) fn add(
+        &mut self,
+        plan: &Plan,
+        failing: &FailingBackends,
+        tallies: Tallies,
+        now: Instant,
+    ) -> Option<String> {
         let counts = tallies.frontends.values().flat_map(|tally| tally.counts.values());
         self.requests = counts.fold(self.requests, |total, count| total.saturating_add(*count as usize));
         let seconds = now.saturating_duration_since(self.last_added).as_secs_f64();
@@ -125,9 +146,9 @@ impl Sections {
         let unknown = SectionBaseline::default();
         let mut loss = None;
         let add = |section: Section<'_>| {
-            let Section { name, description, backlog, tally, .. } = section;
+            let Section { name, description, backlog, tally, failing_share, .. } = section;
+            let before = self.history.0.get(&description).unwrap_or(&unknown);
             let (monitor, _) = self.monitors.entry(description.clone()).or_insert_with(|| {
-                let before = self.history.0.get(&description).unwrap_or(&unknown);
                 let errors = reach.changes_forwarding_of(name);
                 let attributable = AttributableFailures {
                     errors,
@@ -138,10 +159,22 @@ impl Sections {
             });
             if let Some(symptom) = monitor.add(&tally, backlog, seconds) {
                 loss = Some(format!("in {description}, {symptom}"));
+            } else if let Some(share) = failing_share
+                && before.was_healthy
+                && reach.directly_affects(name)
+            {
+                let percent = share * 100.0;
+                loss = Some(format!(
+                    "in {description}, {percent:.0} % of the requests fail; before, it was healthy."
+                ));
             }
         };
-        each_section(plan, tallies, |name| reach.touches(name), add);
+        each_section(plan, failing, tallies, |name| reach.touches(name), add);
         loss
+    }
+
+    pub(super) fn are_undecided(&self) -> bool {
+        self.monitors.values().any(|(monitor, _)| monitor.is_undecided())
     }
 
     /// Returns the warnings for the operator if the version is accepted: new redirects and timeouts, and unverified
