@@ -4,7 +4,7 @@
 //! has written. For all others, each node has its own version 0, which leaves per-node files alone.
 
 use crate::change::Push;
-use crate::merge::{CONFIG, FileTree, Write};
+use crate::merge::{CONFIG, FileTree, Lists, Write};
 use crate::messages::config::Digest;
 use lb_proxy::change::deploy::is_file_name;
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,8 @@ pub(crate) struct Document {
     pub(crate) head: Push<Manifest>,
     pub(crate) head_before: Push<Manifest>,
     pub(crate) unrecorded: Push<Manifest>,
+    /// Those of `files` that are lists, or were when they were last in use.
+    pub(crate) lists: Lists,
     pub(crate) written: BTreeMap<String, Write<Digest>>,
     /// The files that a store names. It wins their conflicts on every node.
     pub(crate) stored: BTreeSet<String>,

@@ -52,7 +52,7 @@ impl Write<Blob> {
         let Self::Difference { from, to } = self else { return None };
         Some(
             List::parse_or_empty(from.as_ref(), kind)?
-                .changed_keys(&List::parse_or_empty(to.as_ref(), kind)?),
+                .written_keys(&List::parse_or_empty(to.as_ref(), kind)?),
         )
     }
 }

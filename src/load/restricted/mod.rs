@@ -350,7 +350,9 @@ impl<'a> Policy<'a> {
             let is_unchanged =
                 || self.may_read(&path) && haproxy_cfg_parser::file::read(&path).ok() == *content;
             let is_allowed = outside_path(name).is_none() && (self.may_write(&path) || is_unchanged());
-            if !is_allowed {
+            if !is_allowed && path.is_symlink() {
+                violations.push(format!("write '{name}', which is a symbolic link; use its target instead"));
+            } else if !is_allowed {
                 violations.push(format!(
                     "write '{name}', which is not a regular data file such as NAME.lst, NAME.pem or maps/NAME"
                 ));

@@ -287,9 +287,15 @@ impl Files {
             Refusal::Conflict { versioned, edited } => {
                 let place = if self.node_name().is_some() { "all nodes" } else { "this node" };
                 let versioned = versioned.iter().map(|name| in_version(name, None));
-                conflict_error(
-                    versioned.chain(edited.iter().map(|name| format!("{name}: edited on {place}"))),
-                )
+                let lines = versioned.chain(edited.iter().map(|name| format!("{name}: edited on {place}")));
+                if !matches!(change.intent, Intent::RollBack(_) | Intent::Undo(_)) {
+                    return conflict_error(lines);
+                }
+                Conflict(format!(
+                    "Nothing was changed, because the rollback would also undo later changes:\n{}Push the configuration \
+                     that you want instead; 'lb cluster history VERSION' prints it. To discard those changes, use --force.",
+                    indented(lines)
+                ))
             }
             Refusal::Stale(names) => Conflict(format!(
                 "Nothing was changed, because your copy lacks another push:\n{}Update your copy, and push again. 'lb cluster \
@@ -373,7 +379,11 @@ fn describe(composed: &Composed, change: &Change) -> String {
         .merged
         .iter()
         .map(|name| format!("Note: {name} differs from your copy, because others have changed it too."));
-    let mut lines = [abbreviated(counts), abbreviated(merged)].concat();
+    let overwritten = composed
+        .overwritten
+        .iter()
+        .map(|name| format!("Note: --force overwrites others' changes to {name}."));
+    let mut lines = [abbreviated(counts), abbreviated(merged), abbreviated(overwritten)].concat();
     if matches!(change.intent, Intent::Push(_)) {
         lines.extend(abbreviated(composed.deleted.iter().map(|name| format!("The push deletes {name}."))));
     }

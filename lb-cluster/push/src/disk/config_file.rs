@@ -7,6 +7,7 @@ mod compose;
 mod edits;
 mod installation;
 mod loaded;
+mod replacement;
 
 pub(crate) use compose::{Action, TlsWrite, Upload, VersionRef};
 pub use compose::{Composed, Refusal, Request, Situation};
@@ -106,7 +107,9 @@ impl ConfigFile {
     }
 
     /// Records that the files of `usage` have just been loaded from the disk, except those that `load` has retained.
-    pub fn record_load(&mut self, usage: Usage, load: Option<&Load>) {
+    pub fn record_load(&mut self, mut usage: Usage, load: Option<&Load>) {
+        // A list that is out of use for a while must still merge by key.
+        usage.lists.add_missing(self.installed_document().map(|document| document.lists).unwrap_or_default());
         self.loaded = Loaded::read(&self.tree, usage);
         if let Some(load) = load {
             self.loaded.retain(&load.retained);

@@ -5,17 +5,21 @@
 
 use crate::MAX_TEXT;
 use crate::merge::pem::has_private_key;
+use crate::merge::{CONFIG, FileTree};
 use lb_proxy::change::deploy::{Bundle, Files, OUTSIDE, is_file_name, outside_path, path_of};
 use lb_wire::file::{Resolution, StagedFile, open, sync_parent};
 use nix::fcntl::{AT_FDCWD, OFlag};
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use std::collections::HashMap;
 use std::fs::{self, File, Permissions};
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+
+/// Maximum size of a replaced file that is read in order to find late edits.
+const MAX_REPLACED_SIZE: u64 = 64 << 20;
 
 /// An I/O error during the replacement of files.
 #[derive(Debug, thiserror::Error)]
@@ -122,16 +126,19 @@ impl Tree {
     /// Fails if a file cannot be written. All are written before the first is renamed, so a full disk changes nothing.
     pub fn replace(&self, bundle: &Bundle, others: &Files) -> Result<(), String> {
         let files = bundle.files.clone().into_iter().chain(others.clone()).collect();
-        self.update(Some(&bundle.config), bundle.files.keys(), &files).map_err(|error| error.to_string())
+        self.update(Some(&bundle.config), bundle.files.keys(), &files)
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 
-    /// Writes `files` and, if given, the configuration, and lists `pushed` in the manifest.
+    /// Writes `files` and, if given, the configuration, and lists `pushed` in the manifest. Returns what the replaced files
+    /// contained in the end, because another program may have written to them since the caller read them.
     pub(super) fn update<'a>(
         &self,
         config: Option<&[u8]>,
         pushed: impl Iterator<Item = &'a String>,
         files: &Files,
-    ) -> Result<(), FileError> {
+    ) -> Result<FileTree, FileError> {
         let manifest: String = pushed.map(|name| format!("{name}\n")).collect();
         let manifest_name =
             self.hidden("files").file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -143,33 +150,56 @@ impl Tree {
         self.commit(config, &writes)
     }
 
-    fn commit(&self, config: Option<&[u8]>, files: &Files) -> Result<(), FileError> {
+    fn commit(&self, config: Option<&[u8]>, files: &Files) -> Result<FileTree, FileError> {
         let staged = self.stage_changes(config, files)?;
         // A single rename is atomic without a journal.
         if staged.len() > 1 {
             self.write_journal(config, files)?;
         }
-        for change in &staged {
-            change.commit()?;
+        let mut replaced = FileTree::new();
+        for (name, change) in staged {
+            if let Some(content) = change.commit()? {
+                replaced.insert(name, content.into());
+            }
         }
-        self.remove_journal()
+        self.remove_journal()?;
+        Ok(replaced)
     }
 
-    /// Writes the new contents of the files that change to temporary files.
-    fn stage_changes(&self, config: Option<&[u8]>, files: &Files) -> Result<Vec<Staged>, FileError> {
+    /// Appends `text` to the file `name`. Unlike a replacement, this loses nothing that others append.
+    pub(super) fn append(&self, name: &str, text: &[u8]) -> Result<(), FileError> {
+        let path = path_of(&self.resolved_directory(), name);
+        let append = || {
+            let (directory, name) = self.staging().resolve(&path, false)?;
+            let mut file =
+                File::from(open(&directory, &name, OFlag::O_WRONLY | OFlag::O_APPEND | OFlag::O_NONBLOCK)?);
+            file.write_all(text)?;
+            file.sync_all()
+        };
+        append().map_err(|error| FileError::new(&path, error))
+    }
+
+    /// Writes the new contents of the files that change to temporary files, and returns those with the files' names.
+    fn stage_changes(
+        &self,
+        config: Option<&[u8]>,
+        files: &Files,
+    ) -> Result<Vec<(String, Staged)>, FileError> {
         let directory = self.resolved_directory();
-        let mut targets: Vec<_> =
-            files.iter().map(|(name, content)| (path_of(&directory, name), content.as_deref())).collect();
+        let mut targets: Vec<_> = files
+            .iter()
+            .map(|(name, content)| (name.as_str(), path_of(&directory, name), content.as_deref()))
+            .collect();
         if config.is_some() {
-            targets.push((self.resolved_path(), config));
+            targets.push((CONFIG, self.resolved_path(), config));
         }
 
         let mut staging = self.staging();
         let mut staged = Vec::new();
-        for (path, content) in targets {
+        for (name, path, content) in targets {
             if differs(&path, content) {
                 let change = staging.stage(&path, content).map_err(|error| FileError::new(&path, error))?;
-                staged.push(change);
+                staged.push((name.to_owned(), change));
             }
         }
         Ok(staged)
@@ -220,7 +250,7 @@ impl Tree {
             postcard::from_bytes(&journal).map_err(|error| format!("{}: {error}", path.display()))?;
         // A journal of version 0.4 lacks the manifest, which is the only file whose name starts with a dot.
         if others.keys().any(|name| name.starts_with('.')) {
-            self.commit(Some(&bundle.config), &others).map_err(|error| error.to_string())
+            self.commit(Some(&bundle.config), &others).map(drop).map_err(|error| error.to_string())
         } else {
             self.replace(&bundle, &others)
         }
@@ -293,12 +323,11 @@ struct Staging {
 /// The new content of a file, in a temporary file beside it, or its deletion.
 struct Staged {
     path: PathBuf,
-    change: Change,
-}
-
-enum Change {
-    Write(StagedFile<Rc<File>>),
-    Delete(Rc<File>, PathBuf),
+    directory: Rc<File>,
+    /// The file's name in `directory`.
+    name: PathBuf,
+    /// `None` for a deletion.
+    content: Option<StagedFile<Rc<File>>>,
 }
 
 impl Staging {
@@ -309,7 +338,7 @@ impl Staging {
             // Resolve a sibling's name to open the directory, so that a symbolic link is deleted instead of its target.
             let (directory, _) = self.resolve(&hidden(path, "new"), false)?;
             let name = path.file_name().unwrap_or_default().into();
-            return Ok(Staged { path: path.into(), change: Change::Delete(directory, name) });
+            return Ok(Staged { path: path.into(), directory, name, content: None });
         };
 
         let (directory, name) = self.resolve(path, true)?;
@@ -318,9 +347,9 @@ impl Staging {
             Ok(previous) => copy_attributes(&previous, file, content),
             Err(_) => Ok(()),
         };
-        let file =
-            StagedFile::new(directory, &name, &hidden(&name, "new"))?.write(content, keep_attributes)?;
-        Ok(Staged { path: path.into(), change: Change::Write(file) })
+        let file = StagedFile::new(Rc::clone(&directory), &name, &hidden(&name, "new"))?
+            .write(content, keep_attributes)?;
+        Ok(Staged { path: path.into(), directory, name, content: Some(file) })
     }
 
     /// Opens the directory of `path`, following only trusted links, and returns it with the file's name in it.
@@ -346,14 +375,18 @@ fn copy_attributes(from: &File, to: &File, content: &[u8]) -> io::Result<()> {
 }
 
 impl Staged {
-    fn commit(&self) -> Result<(), FileError> {
-        let result = match &self.change {
-            Change::Write(file) => file.commit(),
-            Change::Delete(directory, name) => unlinkat(directory, name, UnlinkatFlags::NoRemoveDir)
+    /// Replaces or deletes the file, and returns its last content.
+    fn commit(&self) -> Result<Option<Vec<u8>>, FileError> {
+        let Self { directory, name, .. } = self;
+        let old = open(directory, name, OFlag::O_RDONLY | OFlag::O_NONBLOCK).map(File::from);
+        let result = match &self.content {
+            Some(file) => file.commit(),
+            None => unlinkat(directory, name, UnlinkatFlags::NoRemoveDir)
                 .map_err(io::Error::from)
                 .and_then(|()| sync_parent(directory.as_fd(), name)),
         };
-        result.map_err(|error| FileError::new(&self.path, error))
+        result.map_err(|error| FileError::new(&self.path, error))?;
+        Ok(old.ok().and_then(|old| haproxy_cfg_parser::file::read_up_to(old, MAX_REPLACED_SIZE).ok()))
     }
 }
 

@@ -5,16 +5,18 @@
 
 use super::Blob;
 use haproxy_cfg_parser::raw;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Stored as JSON, so rename no variant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListKind {
     Acl,
     Map,
 }
 
 /// The files that a configuration reads as ACL lists or maps.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Lists(BTreeMap<String, ListKind>);
 
 impl Lists {
@@ -24,6 +26,16 @@ impl Lists {
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
         self.0.keys()
+    }
+
+    pub(crate) fn add_missing(&mut self, other: Self) {
+        for (name, kind) in other.0 {
+            self.0.entry(name).or_insert(kind);
+        }
+    }
+
+    pub(crate) fn select<'a>(&self, names: impl IntoIterator<Item = &'a String>) -> Self {
+        names.into_iter().filter_map(|name| Some((name.clone(), self.kind(name)?))).collect()
     }
 }
 
@@ -129,6 +141,22 @@ impl List {
         }
     }
 
+    /// Returns the changed keys, and those whose line `edited` has once more, as after a second ban of one address.
+    pub(crate) fn written_keys(&self, edited: &Self) -> Keys {
+        let mut remaining: HashMap<&[u8], usize> = HashMap::new();
+        for line in self.lines() {
+            *remaining.entry(line.key).or_default() += 1;
+        }
+        let mut keys = self.changed_keys(edited);
+        for line in edited.lines().filter(|line| !line.key.is_empty()) {
+            match remaining.get_mut(line.key) {
+                Some(count @ 1..) => *count -= 1,
+                _ => _ = keys.names.insert(line.key.to_vec()),
+            }
+        }
+        keys
+    }
+
     /// Returns this list, with the lines that `source` has for `keys`. A new key goes before the next one that both lists
     /// have, or else last.
     pub(crate) fn with_keys_of(&self, source: &Self, keys: &Keys) -> Blob {
@@ -180,7 +208,7 @@ impl List {
 }
 
 /// The numbers of keys that a change has added to a list, removed from it, and given other values.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EntryCounts {
     pub(crate) added: usize,
     pub(crate) removed: usize,

@@ -313,3 +313,44 @@ fn bans_of_several_nodes_outlast_reloads_and_lifted_ones_do_not_return() {
     fleet.await_served(&["10.3.0.1", "10.1.0.1"]);
     fleet.await_refused(&clients[1..]);
 }
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_stored_ban_is_in_force_although_the_version_had_it_before() {
+    let fleet = Fleet::start(3);
+    let node = &fleet.nodes[1];
+    let ban = format!("echo {INTRUDER} >> lists/banned");
+    node.run(&ban);
+    deploy(node, "store lists/banned");
+
+    // A command has lifted the ban.
+    ctl(node, &format!("del acl lists/banned {INTRUDER}"));
+    fleet.await_served(&[INTRUDER]);
+    node.run(&ban);
+    deploy(node, "store lists/banned");
+    fleet.await_refused(&[INTRUDER]);
+
+    // An edit has lifted it on one node.
+    node.run(&format!("sed -i /{INTRUDER}/d lists/banned"));
+    fleet.reload();
+    node.run(&ban);
+    deploy(node, "store lists/banned");
+    fleet.await_refused(&[INTRUDER]);
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_list_keeps_its_stored_bans_while_it_is_out_of_use() {
+    let fleet = Fleet::start(1);
+    let node = &fleet.nodes[0];
+    node.run(&format!("echo {INTRUDER} >> lists/banned"));
+    deploy(node, "store lists/banned");
+    node.run("sed -i 's|src -f lists/banned|always_false|' checkout/haproxy.cfg");
+    push(node, "");
+    fleet.await_served(&[INTRUDER]);
+
+    node.run("sed -i 's|always_false|src -f lists/banned|' checkout/haproxy.cfg");
+    node.run("echo 10.3.0.1 >> checkout/lists/banned");
+    push(node, "");
+    fleet.await_refused(&[INTRUDER, "10.3.0.1"]);
+}

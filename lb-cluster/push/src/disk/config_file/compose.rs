@@ -128,6 +128,8 @@ pub struct Composed {
     /// The files that differ from the sent copies.
     pub(crate) merged: Vec<String>,
     pub(crate) deleted: Vec<String>,
+    /// The files in which `--force` has won a conflict with another version.
+    pub(crate) overwritten: Vec<String>,
     pub(crate) tls_writes: Vec<TlsWrite>,
 }
 
@@ -226,6 +228,8 @@ impl ConfigFile {
             nodes.iter().any(|node| node.are_affected_by(name, write, &self.loaded.usage))
         };
 
+        let ends_own_edits = nodes.first().is_some_and(|own| draft.read.keys().any(|name| own.has(name)));
+
         let labels = |names: BTreeSet<String>| Vec::from_iter(names.iter().map(|name| self.label(name)));
         let merged = draft.sent.iter().filter(|(name, content)| next.tree.get(*name) != content.as_ref());
         Ok(Ok(Composed {
@@ -235,12 +239,16 @@ impl ConfigFile {
                 .recorded
                 .map(|recorded| (recorded.digest, labels(changed_names(&accepted.tree, &state.tree)))),
             original: document.original,
-            is_unchanged: is_repetition && are_all_current && !written.iter().any(has_effect),
+            is_unchanged: is_repetition
+                && are_all_current
+                && !ends_own_edits
+                && !written.iter().any(has_effect),
             changed: self.count_changes(&state.tree, &next.tree),
             merged: labels(merged.map(|(name, _)| name.clone()).collect()),
             deleted: labels(
                 state.tree.keys().filter(|name| !next.tree.contains_key(*name)).cloned().collect(),
             ),
+            overwritten: labels(&draft.change.conflicts | &draft.change.stale),
             tls_writes: self.tls_writes(&next.tree, written, &nodes)?,
         }))
     }
@@ -458,6 +466,7 @@ impl ConfigFile {
                 };
                 Ok(Document {
                     site: site.clone(),
+                    lists: self.loaded.usage.lists.select(names),
                     files: self.archive.add_files(&after.tree, names)?,
                     before: self.archive.add_files(&before.tree, names)?,
                     head: push(&after.head)?,

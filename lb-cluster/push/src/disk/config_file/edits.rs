@@ -34,9 +34,13 @@ pub(crate) struct NodeCommands {
 }
 
 impl Edits {
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.loaded.contains_key(name) || self.disk.contains_key(name)
+    }
+
     /// Returns whether `write`, to the file `name`, meets an edit or ends a command.
     pub(super) fn are_affected_by(&self, name: &str, write: &Write<Blob>, usage: &Usage) -> bool {
-        if self.loaded.contains_key(name) || self.disk.contains_key(name) {
+        if self.has(name) {
             return true;
         }
         if let Some(file) = usage.tls_files.get(name) {

@@ -208,15 +208,21 @@ impl ConfigFile {
 
     fn load_between(&self, current: &NodeFiles, next: &NodeFiles) -> Load {
         let changed = changed_names(&current.loaded, &next.loaded);
+        let is_full = changed.iter().any(|name| self.loaded.is_config(name) || name.ends_with(".cfg"));
+        let retained = self.files_to_retain(&next.loaded, &next.disk);
+        Load { is_full, changed: changed.into_iter().collect(), retained, notes: Vec::new() }
+    }
+
+    /// Returns those of the files `loaded` that must be loaded from memory, because they have edits on the `disk`.
+    fn files_to_retain(&self, loaded: &FileTree, disk: &FileTree) -> BTreeMap<String, LoadedFile> {
         let mut retained = BTreeMap::new();
-        for name in changed_names(&next.loaded, &next.disk) {
-            if let Some(content) = next.loaded.get(&name).cloned() {
+        for name in changed_names(loaded, disk) {
+            if let Some(content) = loaded.get(&name).cloned() {
                 let modified = self.loaded.files.get(&name).and_then(|file| file.modified);
                 retained.insert(name, LoadedFile { content, modified });
             }
         }
-        let is_full = changed.iter().any(|name| self.loaded.is_config(name) || name.ends_with(".cfg"));
-        Load { is_full, changed: changed.into_iter().collect(), retained, notes: Vec::new() }
+        retained
     }
 
     /// Writes the files of `plan` as version `number`.
@@ -266,11 +272,13 @@ impl ConfigFile {
         };
         self.write_atomic(UNDO_FILE, &serde_json::to_vec(&undo).unwrap_or_default())?;
         self.write_install_record(Some(&record))?;
-        if let Err(error) = self.write_files(&plan.current.disk, &plan.after.disk, &plan.document) {
-            // If this fails too, the new record looks like that of an interrupted installation, which is ignored.
-            _ = self.write_install_record(old.as_ref());
-            return Err(error);
-        }
+        let replaced =
+            self.replace_files(&plan.current.disk, &plan.after.disk, &plan.document).inspect_err(|_| {
+                // If this fails too, the new record looks like that of an interrupted installation, which is ignored.
+                _ = self.write_install_record(old.as_ref());
+            })?;
+        load.retained = self.files_to_retain(&plan.after.loaded, &replaced.disk);
+        load.notes.extend(replaced.note);
         self.record_in_directory(&plan.document, number);
 
         let manifests = [&undo.loaded_before, &undo.loaded_after, &undo.disk_before, &undo.disk_after];
@@ -303,14 +311,6 @@ impl ConfigFile {
                 .collect(),
             ..UndoRecord::default()
         })
-    }
-
-    fn write_files(&self, old: &FileTree, new: &FileTree, version: &Document) -> Result<(), String> {
-        let names = changed_names(old, new);
-        let Bundle { config, files } = bundle(new, &names);
-        let config = names.contains(CONFIG).then_some(&config[..]);
-        let managed = version.files.keys().filter(|name| *name != CONFIG);
-        self.tree.update(config, managed, &files).map_err(|error| error.to_string())
     }
 
     /// Gives the installed directory a record, so that a copy of it can serve as a checkout.
@@ -434,9 +434,11 @@ impl ConfigFile {
             .save_discarded(&withdrawn.map(|(name, _)| name.clone()).collect(), &current, &restored)
             .unwrap_or_else(|error| vec![format!("an edit in place was not saved: {error}.")]);
 
-        self.write_files(&current.disk, &restored.disk, &previous)?;
+        let replaced = self.replace_files(&current.disk, &restored.disk, &previous)?;
+        load.retained = self.files_to_retain(&restored.loaded, &replaced.disk);
+        load.notes.extend(replaced.note);
         for (name, time) in
-            undo.times.iter().filter(|(name, _)| restored.disk.get(*name) == before.disk.get(*name))
+            undo.times.iter().filter(|(name, _)| replaced.disk.get(*name) == before.disk.get(*name))
         {
             // A failure must not stop the rollback.
             _ = self.tree.set_modified(name, *time);
