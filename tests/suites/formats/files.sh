@@ -3,7 +3,7 @@
 # Recording needs Pebble.
 net=127.49.$format
 
-applies() { [ "$format" -ne 9 ]; }
+applies() { [ "$format" -lt 9 ]; }
 
 # configuration [GLOBAL_LINE...]
 configuration() {

@@ -3,7 +3,7 @@
 # maintenance, the Raft groups of spread VIPs, a pushed configuration, timers, and a command that waits for a quorum.
 net=127.48.$format
 
-applies() { true; }
+applies() { [ "$format" -ne 10 ]; }
 
 # configuration WORD: prints a file whose responses start with WORD.
 configuration() {

@@ -11,7 +11,8 @@
 //! | 3 | b1ff2f0f (0.3) | 7 | 157c3a90 (before 0.6) |
 //! | 4 | efb92b9e (0.4) | 8 | 3a8c16d37 (0.7) |
 //!
-//! Format 9 is from after 0.7. It has changed only the data of the scenario `listed`, and has no other recording.
+//! Formats 9 and 10 are from after 0.7, and have only the recordings of what they have changed: `listed` for format 9,
+//! and `history` and `invited` for format 10.
 
 use lb_harness::wait;
 use std::fs;

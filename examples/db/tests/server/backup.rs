@@ -53,8 +53,8 @@ async fn restore_replaces_the_database_with_the_backup() {
 async fn the_file_of_every_release_opens() {
     let formats: Vec<_> = fs::read_dir(RECORDED).unwrap().map(|entry| entry.unwrap().path()).collect();
     assert!(!formats.is_empty());
-    // Format 9 is no release, and has no database.
-    for format in formats.into_iter().filter(|format| !format.ends_with("9")) {
+    // Formats 9 and 10 are no releases, and have no database.
+    for format in formats.into_iter().filter(|format| !format.ends_with("9") && !format.ends_with("10")) {
         let folder = tempfile::tempdir().unwrap();
         let mut tar = Command::new("tar");
         tar.arg("-xzf").arg(format.join("database.tar.gz")).current_dir(&folder);
