@@ -148,13 +148,24 @@ async fn list(
     Ok(Json(with_retries(&app.reads, select).await?))
 }
 
+#[derive(Debug, Deserialize)]
+struct NewNote {
+    #[serde(flatten)]
+    draft: Draft,
+    /// A client that chooses the ID can safely repeat its request.
+    id: Option<String>,
+}
+
 async fn create(
     State(app): State<App>,
-    draft: Result<Json<Draft>, JsonRejection>,
+    note: Result<Json<NewNote>, JsonRejection>,
 ) -> Result<Response, Problem> {
-    let Json(draft) = draft?;
+    let Json(NewNote { draft, id }) = note?;
     draft.check()?;
-    let id = &notes::new_id();
+    let id = &id.unwrap_or_else(notes::new_id);
+    if !is_id(id) {
+        return Err(Problem::Invalid("id: must be 32 lowercase hexadecimal digits".into()));
+    }
     let draft = &draft;
     let insert = |database: Client, _: Attempt| async move { notes::create(&database, id, draft).await };
     let note = with_retries(&app.writes, insert).await?;

@@ -2,7 +2,7 @@
 //!
 //! | request | response |
 //! |---|---|
-//! | `POST /api/notes` `{"title", "body"}` | 201, the note, and its URL in `Location` |
+//! | `POST /api/notes` `{"title", "body", "id"}` | 201, the note, and its URL in `Location`; 409 if another note has the ID |
 //! | `GET /api/notes?limit=&after=&q=` | `{"notes": [...], "next": ...}`, newest first; pass `next` as `after` for the next page |
 //! | `GET /api/notes/{id}` | the note |
 //! | `PUT /api/notes/{id}` `{"title", "body", "version"}` | the note; 409 if the version is stale |
@@ -12,7 +12,8 @@
 //!
 //! Errors have the body `{"error": {"code", "message"}}`: 400 `invalid`, 404 `not_found`, 409
 //! `conflict`, 413 `too_large`, 503 `unavailable` with `Retry-After`. A write that returned 503 may
-//! or may not have been applied.
+//! or may not have been applied. `id` is optional: a client that sends one, such as a UUIDv7 without its
+//! hyphens, can repeat the request, and the note is stored once.
 //!
 //! A request outlasts a restart of the database: the load balancer holds the new connection until the database is
 //! back, and the application repeats a query whose connection has failed.

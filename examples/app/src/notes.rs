@@ -26,7 +26,7 @@ macro_rules! columns {
 /// A stored note.
 #[derive(Debug, Serialize)]
 pub struct Note {
-    /// UUIDv7 as 32 hexadecimal digits, so IDs sort by creation time.
+    /// 32 hexadecimal digits, by which the notes are sorted. A UUIDv7 sorts them by creation time.
     pub id: String,
     pub title: String,
     pub body: String,
@@ -64,6 +64,12 @@ pub enum Attempt {
     Repeated,
 }
 
+impl Note {
+    fn has(&self, draft: &Draft) -> bool {
+        self.title == draft.title && self.body == draft.body
+    }
+}
+
 impl Draft {
     /// Validates the title and the body.
     ///
@@ -92,7 +98,7 @@ pub fn new_id() -> String {
 /// Inserts a new note. If an earlier attempt has inserted it, returns that note.
 ///
 /// # Errors
-/// Fails if the database query fails.
+/// Fails if another note has this ID, or the database query fails.
 pub async fn create(database: &Client, id: &str, draft: &Draft) -> Result<Note, Problem> {
     let time = now();
     // The update changes nothing, but `DO NOTHING` would return no row.
@@ -110,7 +116,8 @@ pub async fn create(database: &Client, id: &str, draft: &Draft) -> Result<Note, 
     ];
     let rows = database.query_typed(sql, &values).await?;
     let row = rows.first().ok_or_else(|| Problem::Broken("INSERT returned no row".into()))?;
-    note_from_row(row)
+    let note = note_from_row(row)?;
+    if note.has(draft) { Ok(note) } else { Err(Problem::Conflict(note.version)) }
 }
 
 /// Returns up to `limit` notes that are older than `after` and contain `search`, newest first.
@@ -121,7 +128,8 @@ pub async fn list(database: &Client, after: Option<&str>, search: &str, limit: u
     let sql = concat!(
         "SELECT ",
         columns!(),
-        r" FROM notes WHERE id < $1 AND (lower(title) LIKE $2 ESCAPE '\' OR lower(body) LIKE $2 ESCAPE '\')",
+        " FROM notes WHERE id < $1",
+        r" AND (lower(title) LIKE lower($2) ESCAPE '\' OR lower(body) LIKE lower($2) ESCAPE '\')",
         " ORDER BY id DESC LIMIT $3"
     );
     // Without a cursor, start at the newest note: IDs are hexadecimal, so every ID sorts before "g".
@@ -179,7 +187,7 @@ pub async fn update(
     }
 
     let note = read(database, id).await?;
-    let is_applied = note.version - 1 == version && note.title == draft.title && note.body == draft.body;
+    let is_applied = note.version - 1 == version && note.has(draft);
     if attempt == Attempt::Repeated && is_applied { Ok(note) } else { Err(Problem::Conflict(note.version)) }
 }
 
@@ -204,10 +212,10 @@ fn note_from_row(row: &Row) -> Result<Note, Problem> {
     })
 }
 
-/// Builds a lowercase `LIKE` pattern that matches `search` as a literal substring.
+/// Builds a `LIKE` pattern that matches `search` as a literal substring.
 fn like_pattern(search: &str) -> String {
     let mut pattern = String::from("%");
-    for character in search.to_lowercase().chars() {
+    for character in search.chars() {
         if matches!(character, '%' | '_' | '\\') {
             pattern.push('\\');
         }
@@ -229,7 +237,7 @@ mod tests {
     #[test]
     fn like_wildcards_are_escaped() {
         assert_eq!(like_pattern(""), "%%");
-        assert_eq!(like_pattern(r"50%_\ Ä"), r"%50\%\_\\ ä%");
+        assert_eq!(like_pattern(r"50%_\ Ä"), r"%50\%\_\\ Ä%");
     }
 
     #[test]

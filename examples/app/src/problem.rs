@@ -66,12 +66,13 @@ impl From<deadpool_postgres::PoolError> for Problem {
 
 impl From<tokio_postgres::Error> for Problem {
     /// Classifies a database error. These errors are transient and become 503: connection failures, lock and
-    /// serialisation conflicts, and SQLSTATE classes 08, 53, 57 and 58 (e.g. disk full or server shutdown).
+    /// serialisation conflicts, a write to a standby, and SQLSTATE classes 08, 53, 57 and 58 (e.g. disk full or server shutdown).
     fn from(error: tokio_postgres::Error) -> Self {
         let text = error.as_db_error().map_or_else(|| error.to_string(), ToString::to_string);
         let is_transient = |state: &SqlState| {
             ["08", "53", "57", "58"].iter().any(|class| state.code().starts_with(class))
                 || *state == SqlState::LOCK_NOT_AVAILABLE
+                || *state == SqlState::READ_ONLY_SQL_TRANSACTION
                 || *state == SqlState::T_R_SERIALIZATION_FAILURE
         };
         if error.code().is_none_or(is_transient) { Self::Unavailable(text) } else { Self::Broken(text) }

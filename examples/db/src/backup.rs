@@ -1,5 +1,6 @@
 //! Online backup and restore of the whole database. Both operations block the calling thread.
 
+use crate::file::create_private;
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::{Connection, OpenFlags};
 use std::fs::{self, File};
@@ -27,6 +28,7 @@ pub fn take(database: &Path, to: &Path) -> Result<(), String> {
         fs::remove_file(&part).map_err(|error| fail(&error))?;
     }
 
+    create_private(&part)?;
     let text = part.to_str().ok_or_else(|| fail(&"the path is not valid UTF-8"))?;
     source.execute("VACUUM INTO ?1", [text]).map_err(|error| fail(&error))?;
     File::open(&part).and_then(|file| file.sync_all()).map_err(|error| fail(&error))?;
@@ -36,7 +38,7 @@ pub fn take(database: &Path, to: &Path) -> Result<(), String> {
 /// Atomically replaces the contents of the database with a backup.
 ///
 /// # Errors
-/// Fails if the backup is missing or corrupt, in which case nothing is changed, or if the database
+/// Fails if the backup is missing, empty or corrupt, in which case nothing is changed, or if the database
 /// cannot be written.
 pub fn restore(from: &Path, database: &Path) -> Result<(), String> {
     let source = open(from, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
@@ -48,7 +50,16 @@ pub fn restore(from: &Path, database: &Path) -> Result<(), String> {
         return Err(fail(from, &verdict));
     }
 
-    let mut target = open(database, OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE)?;
+    // SQLite takes an empty file for a valid database.
+    let has_tables: bool = source
+        .query_row("SELECT EXISTS (SELECT 1 FROM sqlite_schema)", (), |row| row.get(0))
+        .map_err(|error| fail(from, &error))?;
+    if !has_tables {
+        return Err(fail(from, &"the backup has no tables"));
+    }
+
+    create_private(database)?;
+    let mut target = open(database, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
     let copy = Backup::new(&source, &mut target).map_err(|error| fail(database, &error))?;
     let begin = Instant::now();
     // `step(-1)` copies everything in one transaction, which locks out writers.

@@ -13,6 +13,7 @@
 mod auth;
 mod backup;
 mod cancel;
+mod file;
 mod limited;
 mod scram;
 mod server;
@@ -112,7 +113,11 @@ async fn main() -> ExitCode {
 
 async fn run(options: Options) -> Result<(), Box<dyn Error>> {
     let password = std::env::var("DB_PASSWORD").map_err(|_| "DB_PASSWORD is not set")?;
+    if password.is_empty() {
+        return Err("DB_PASSWORD is empty".into());
+    }
     let account = auth::Account::new(&options.user, &password)?;
+    file::create_private(&options.file)?;
     // Opening the file at startup reports errors early and runs crash recovery.
     let startup_session = session::Session::open(&options.file)
         .map_err(|error| format!("cannot open {}: {error}", options.file.display()))?;

@@ -7,6 +7,7 @@ use pgwire::api::portal::Format;
 use pgwire::api::results::{DataRowEncoder, FieldInfo};
 use pgwire::error::{PgWireError, PgWireResult};
 use pgwire::messages::data::DataRow;
+use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::limits::Limit;
 use rusqlite::types::Value;
 use rusqlite::{CachedStatement, Connection, InterruptHandle};
@@ -79,6 +80,12 @@ pub struct Session {
     start: Instant,
 }
 
+/// Replaces SQLite's `lower`, which converts only ASCII. As in PostgreSQL, each character is converted on its own.
+fn lower(arguments: &Context<'_>) -> rusqlite::Result<Option<String>> {
+    let text: Option<String> = arguments.get(0)?;
+    Ok(text.map(|text| text.chars().flat_map(char::to_lowercase).collect()))
+}
+
 impl Session {
     /// Opens the database file, creating it if necessary.
     ///
@@ -94,6 +101,10 @@ impl Session {
         database.busy_timeout(BUSY_TIMEOUT)?;
         database.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)?;
         database.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
+        let flags = FunctionFlags::SQLITE_UTF8
+            | FunctionFlags::SQLITE_DETERMINISTIC
+            | FunctionFlags::SQLITE_INNOCUOUS;
+        database.create_scalar_function("lower", 1, flags, lower)?;
 
         let start = Instant::now();
         let deadline = Arc::new(AtomicU64::new(u64::MAX));

@@ -10,6 +10,7 @@
  * @property {boolean} is_waiting Whether the current request is still without a response after half a second.
  * @property {number} longest_gap Longest time between two successes, in seconds.
  * @property {[number, number][]} history Successes and failures per second, oldest first.
+ * @property {?{lost: number, doubled: number}} damage The confirmed notes that a writer did not find exactly once.
  */
 /** @typedef {{name: string, state: "running" | "stopping" | "stopped" | "restarting"}} Process */
 /**
@@ -67,7 +68,7 @@ function instance(id, template, parent) {
 }
 
 /** @param {Client} client */
-function showClient({ name, requests, failures, error, is_waiting, longest_gap, history }) {
+function showClient({ name, requests, failures, error, is_waiting, longest_gap, history, damage }) {
   const card = instance(name, "#client", "#clients");
   setText(find("h3", card), name);
   setText(find(".state", card), is_waiting ? "waiting" : (error ?? "served"));
@@ -75,6 +76,8 @@ function showClient({ name, requests, failures, error, is_waiting, longest_gap, 
   setText(find(".requests", card), requests.toLocaleString());
   setText(find(".failures", card), failures.toLocaleString());
   setText(find(".gap", card), `${longest_gap.toFixed(1)} s`);
+  setText(find(".damage", card), damage ? `${damage.lost} lost, ${damage.doubled} doubled` : "");
+  find(".damage", card).classList.toggle("bad", damage !== null && damage.lost + damage.doubled > 0);
   const peak = Math.max(1, ...history.flat());
   /** @param {number[]} counts */
   const bars = (counts) => counts.map((count, x) => `M${x} 0v${count / peak}h.8V0z`).join("");

@@ -31,5 +31,10 @@ pub fn copy(folder: &Path, flag: &str, file: &Path) -> Result<(), Box<dyn Error>
     };
 
     let status = command.arg(flag).arg(&file).env("DB_PASSWORD", read("password")?.trim()).status()?;
-    if status.success() { Ok(()) } else { Err(format!("database {flag} failed ({status})").into()) }
+    if !status.success() {
+        return Err(format!("database {flag} failed ({status})").into());
+    }
+    let action = if flag == "--backup" { "saved the database as" } else { "restored the database from" };
+    println!("{action} {}", file.display());
+    Ok(())
 }

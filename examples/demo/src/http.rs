@@ -18,19 +18,37 @@ pub const USER_AGENT: &str = "lb-demo";
 /// # Errors
 /// Returns a short description of any outcome other than status 200.
 pub fn get(address: SocketAddr, path: &str, response_timeout: Duration) -> Result<(), String> {
-    let send = || -> io::Result<String> {
+    send(address, &format!("GET {path}"), "", &[200], response_timeout).map(drop)
+}
+
+/// Sends `request`, which is a method and a path, with a JSON `body`. Returns the body of the response.
+///
+/// # Errors
+/// Returns a short description of any outcome other than one of the `expected` statuses.
+pub fn send(
+    address: SocketAddr,
+    request: &str,
+    body: &str,
+    expected: &[u16],
+    response_timeout: Duration,
+) -> Result<String, String> {
+    let exchange = || -> io::Result<String> {
         let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
         stream.set_read_timeout(Some(response_timeout))?;
-        let headers = format!("Host: {address}\r\nUser-Agent: {USER_AGENT}\r\nConnection: close\r\n");
-        stream.write_all(format!("GET {path} HTTP/1.1\r\n{headers}\r\n").as_bytes())?;
+        let mut headers = format!("Host: {address}\r\nUser-Agent: {USER_AGENT}\r\nConnection: close\r\n");
+        if !body.is_empty() {
+            headers += &format!("Content-Type: application/json\r\nContent-Length: {}\r\n", body.len());
+        }
+        stream.write_all(format!("{request} HTTP/1.1\r\n{headers}\r\n{body}").as_bytes())?;
         read(stream)
     };
-    let response = send().map_err(|error| match error.kind() {
+    let response = exchange().map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => "timed out".to_owned(),
         kind => kind.to_string(),
     })?;
-    match response.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3)) {
-        Some("200") => Ok(()),
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
+    match head.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3)?.parse::<u16>().ok()) {
+        Some(status) if expected.contains(&status) => Ok(body.to_owned()),
         Some(status) => Err(format!("status {status}")),
         None => Err("no response".to_owned()),
     }

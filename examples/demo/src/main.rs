@@ -2,7 +2,7 @@
 //! without privileges. Shows their live status and stops everything on Ctrl-C.
 //!
 //! A process that exits is restarted after a few seconds, so that the user can watch the site stay
-//! up in the meantime. The control page (`page`) ends processes and shows the effect on two clients (`traffic`).
+//! up in the meantime. The control page (`page`) ends processes and shows the effect on three clients (`traffic`).
 
 mod address;
 mod backup;
@@ -16,6 +16,7 @@ mod supervisor;
 mod sys;
 mod tier;
 mod traffic;
+mod writer;
 
 use options::{Command, Options};
 use show::{Addresses, Links, View};

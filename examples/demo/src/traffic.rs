@@ -1,17 +1,21 @@
 //! Clients that send a steady trickle of requests to the site, and record the outcomes.
 
 use crate::http;
+use crate::writer::{Damage, Writer};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
-/// Name and path of each client. A page needs only a web server, whereas the API needs every tier.
-const CLIENTS: [(&str, &str); 2] = [("Pages", "/"), ("API", "/api/notes?limit=5")];
+/// Name and path of each client that reads. A page needs only a web server, whereas the API needs every tier.
+const READERS: [(&str, &str); 2] = [("Pages", "/"), ("API", "/api/notes?limit=5")];
+const WRITER: &str = "Notes";
+/// Time after the control page's last poll for which notes are written. They are visible in the notebook meanwhile.
+const WRITING_TIME: Duration = Duration::from_secs(5);
 /// Number of seconds for which the outcomes are kept.
 const HISTORY_SECONDS: usize = 60;
 /// Response timeout. It exceeds the site's `timeout server`, because requests wait while a tier is down.
@@ -21,7 +25,7 @@ const WAITING_THRESHOLD: Duration = Duration::from_millis(500);
 
 /// Handle to the clients, which stop when it is dropped.
 #[derive(Debug)]
-pub struct Traffic(Vec<Arc<Mutex<Record>>>);
+pub struct Traffic(Vec<(&'static str, Arc<Mutex<Record>>)>);
 
 impl Traffic {
     /// Starts the clients, unless `rate` is 0. Each sends up to `rate` requests per second, one at a time.
@@ -33,36 +37,80 @@ impl Traffic {
         let Some(interval) = Duration::from_secs(1).checked_div(rate.into()) else {
             return Ok(Self(records));
         };
-        for (_, path) in CLIENTS {
-            let record = Arc::new(Mutex::new(Record::new(Instant::now())));
+        let mut add_record = |name, damage| {
+            let record = Arc::new(Mutex::new(Record { damage, ..Record::new(Instant::now()) }));
             let weak = Arc::downgrade(&record);
-            records.push(record);
-            thread::Builder::new().name("client".into()).spawn(move || {
-                while let Some(record) = weak.upgrade() {
-                    let begin = Instant::now();
-                    record.lock().pending_since = Some(begin);
-                    let outcome = http::get(site, path, RESPONSE_TIMEOUT);
-                    record.lock().add(Instant::now(), outcome);
-                    thread::sleep(interval.saturating_sub(begin.elapsed()));
-                }
+            records.push((name, record));
+            weak
+        };
+        for (name, path) in READERS {
+            repeat(add_record(name, None), interval, move |record| {
+                record.lock().pending_since = Some(Instant::now());
+                let outcome = http::get(site, path, RESPONSE_TIMEOUT);
+                record.lock().add(Instant::now(), outcome);
             })?;
         }
+
+        let seconds = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let mut writer = Writer::new(seconds * 1000);
+        repeat(add_record(WRITER, Some(Damage::default())), interval, move |record| {
+            write(&mut writer, site, record)
+        })?;
         Ok(Self(records))
     }
 
     /// Discards everything that the clients have recorded.
     pub fn reset(&self) {
-        for record in &self.0 {
+        for (_, record) in &self.0 {
             let mut record = record.lock();
-            *record = Record { pending_since: record.pending_since, ..Record::new(Instant::now()) };
+            *record = Record {
+                pending_since: record.pending_since,
+                damage: record.damage.and(Some(Damage::default())),
+                ..Record::new(Instant::now())
+            };
         }
     }
 
     /// Returns each client's figures, for the control page.
     pub fn report(&self) -> Vec<Value> {
-        let clients = CLIENTS.iter().zip(&self.0);
-        clients.map(|((name, _), record)| record.lock().report(name, Instant::now())).collect()
+        self.0.iter().map(|(name, record)| record.lock().report(name, Instant::now())).collect()
     }
+}
+
+/// Calls `visit` in a new thread, at most once per `interval`, until `record` is dropped.
+fn repeat(
+    record: Weak<Mutex<Record>>,
+    interval: Duration,
+    mut visit: impl FnMut(&Mutex<Record>) + Send + 'static,
+) -> io::Result<()> {
+    thread::Builder::new().name("client".into()).spawn(move || {
+        while let Some(record) = record.upgrade() {
+            let begin = Instant::now();
+            visit(&record);
+            thread::sleep(interval.saturating_sub(begin.elapsed()));
+        }
+    })?;
+    Ok(())
+}
+
+/// Sends the next request of `writer`, if it has one.
+fn write(writer: &mut Writer, site: SocketAddr, record: &Mutex<Record>) {
+    let is_watched = record.lock().last_report.is_some_and(|time| time.elapsed() < WRITING_TIME);
+    let Some(request) = writer.next_request(is_watched) else {
+        // A pause is no gap in the service.
+        record.lock().last_success = Instant::now();
+        return;
+    };
+
+    record.lock().pending_since = Some(Instant::now());
+    let response = http::send(site, &request.line, &request.body, request.expected, RESPONSE_TIMEOUT);
+    let outcome = response.and_then(|body| writer.handle_response(&body));
+    let mut record = record.lock();
+    if let (Ok(found), Some(damage)) = (&outcome, &mut record.damage) {
+        damage.lost += found.lost;
+        damage.doubled += found.doubled;
+    }
+    record.add(Instant::now(), outcome.map(drop));
 }
 
 /// The outcomes of one client's requests.
@@ -82,6 +130,9 @@ struct Record {
     /// Successes and failures since `second_start`.
     current: (u32, u32),
     second_start: Instant,
+    /// `None` for a client that only reads.
+    damage: Option<Damage>,
+    last_report: Option<Instant>,
 }
 
 impl Record {
@@ -96,6 +147,8 @@ impl Record {
             history: vec![(0, 0); HISTORY_SECONDS].into(),
             current: (0, 0),
             second_start: now,
+            damage: None,
+            last_report: None,
         }
     }
 
@@ -127,6 +180,7 @@ impl Record {
 
     fn report(&mut self, name: &str, now: Instant) -> Value {
         self.advance(now);
+        self.last_report = Some(now);
         let is_waiting =
             self.pending_since.is_some_and(|start| now.duration_since(start) >= WAITING_THRESHOLD);
         json!({
@@ -137,6 +191,7 @@ impl Record {
             "is_waiting": is_waiting,
             "longest_gap": self.longest_gap.as_secs_f64(),
             "history": self.history,
+            "damage": self.damage.map(|Damage { lost, doubled }| json!({"lost": lost, "doubled": doubled})),
         })
     }
 }

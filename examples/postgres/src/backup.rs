@@ -4,6 +4,7 @@
 use crate::installation::bin_dir;
 use std::fs;
 use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -15,10 +16,11 @@ pub fn take(database: SocketAddr, to: &Path) -> Result<(), String> {
     let mut name = to.file_name().ok_or("the --backup path has no file name")?.to_owned();
     name.push(".part");
     let part = to.with_file_name(name);
+    let fail = |error: std::io::Error| format!("{}: {error}", to.display());
+    let file = fs::OpenOptions::new().append(true).create(true).mode(0o600).open(&part).map_err(fail)?;
     run(database, "pg_dump", |command| command.args(["-F", "custom", "-f"]).arg(&part).arg("notes"))?;
 
-    let fail = |error: std::io::Error| format!("{}: {error}", to.display());
-    fs::File::open(&part).and_then(|file| file.sync_all()).map_err(fail)?;
+    file.sync_all().map_err(fail)?;
     fs::rename(&part, to).map_err(fail)
 }
 

@@ -88,7 +88,18 @@ impl PostgreSql {
         }
 
         let initdb = as_user("initdb")
-            .args(["--no-sync", "-A", "scram-sha-256", "-U", "app", "--pwfile"])
+            .args([
+                "--no-sync",
+                "-E",
+                "UTF8",
+                "--locale",
+                "C.UTF-8",
+                "-A",
+                "scram-sha-256",
+                "-U",
+                "app",
+                "--pwfile",
+            ])
             .arg(&password_file)
             .arg("-D")
             .arg(&data)

@@ -17,6 +17,11 @@ fn the_notebook_works_over_the_examples_database() {
 fn the_notebook_works_over_postgresql() {
     if let Some(database) = PostgreSql::start() {
         notebook(&database.url());
+
+        // A standby refuses writes in the same way.
+        let app =
+            App::start(&format!("{}?options=-c%20default_transaction_read_only%3Don", database.url()), &[]);
+        assert_eq!(app.request("POST /api/notes", r#"{"title": "a"}"#).status, 503);
     }
 }
 
@@ -89,12 +94,15 @@ fn notebook(url: &str) {
     }
     assert_eq!(put(2, "gone").status, 404);
 
+    assert_repeated_note_is_stored_once_and_found(one, two);
+
     let long = value!({"title": "x".repeat(201)}).to_string();
     for (request, body) in [
         ("POST /api/notes", ""),
         ("POST /api/notes", "{}"),
         ("POST /api/notes", r#"{"title": " "}"#),
         ("POST /api/notes", r#"{"title": "a\u0000"}"#),
+        ("POST /api/notes", r#"{"title": "a", "id": "1"}"#),
         ("POST /api/notes", &long),
         ("GET /api/notes?limit=0", ""),
         ("GET /api/notes?limit=many", ""),
@@ -122,4 +130,17 @@ fn notebook(url: &str) {
     let response = http_request(one.addr, "GET /api/notes", &["X-Request-ID: seven"], "").unwrap();
     assert_eq!(response.header("x-request-id"), Some("seven"));
     assert!(one.request("GET /api/notes", "").header("x-request-id").unwrap().len() > 20);
+}
+
+fn assert_repeated_note_is_stored_once_and_found(one: &App, two: &App) {
+    let with_id = |title: &str| value!({"id": "0".repeat(32), "title": title}).to_string();
+    for (app, title, status) in [(one, "École ΟΔΟΣ", 201), (two, "École ΟΔΟΣ", 201), (one, "other", 409)]
+    {
+        assert_eq!(app.request("POST /api/notes", &with_id(title)).status, status, "{title}");
+    }
+    // École, éCOLE and ΟΔΟΣ.
+    for search in ["%C3%89cole", "%C3%A9COLE", "%CE%9F%CE%94%CE%9F%CE%A3"] {
+        let page = json(&two.request(&format!("GET /api/notes?q={search}"), ""));
+        assert_eq!(page["notes"].as_array().unwrap().len(), 1, "{search}");
+    }
 }

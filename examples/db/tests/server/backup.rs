@@ -4,6 +4,7 @@
 use crate::{Database, EXIT_TIMEOUT, PASSWORD, connect, launch};
 use lb_harness::loopback;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Command, Output};
 use tokio_postgres::SimpleQueryMessage;
@@ -27,6 +28,9 @@ async fn restore_replaces_the_database_with_the_backup() {
         let taken = copy(&database, "--backup", &file);
         assert!(taken.status.success(), "{taken:?}");
     }
+    for name in ["backup", "test.db", "test.db-wal"] {
+        assert_eq!(database.dir.path().join(name).metadata().unwrap().mode() & 0o777, 0o600, "{name}");
+    }
     client.batch_execute("DELETE FROM n; CREATE TABLE later (a BIGINT)").await.unwrap();
     assert_eq!(count().await, 0);
     let restored = copy(&database, "--restore", &file);
@@ -37,7 +41,9 @@ async fn restore_replaces_the_database_with_the_backup() {
     // Restoring from an invalid or missing file changes nothing.
     fs::write(&file, "no database, but a text that is long enough to be taken for a header".repeat(20))
         .unwrap();
-    for wrong in [file, database.dir.path().join("absent")] {
+    let empty = database.dir.path().join("empty");
+    fs::write(&empty, "").unwrap();
+    for wrong in [file, empty, database.dir.path().join("absent")] {
         let refused = copy(&database, "--restore", &wrong);
         assert_eq!(refused.status.code(), Some(1), "{refused:?}");
         assert!(!refused.stderr.is_empty());

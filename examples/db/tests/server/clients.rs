@@ -93,3 +93,12 @@ fn haproxy_pgsql_check_reports_up_then_down() {
     database.program.stop();
     wait::for_text(",DOWN,", status);
 }
+
+#[test]
+fn an_empty_password_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut server = std::process::Command::new(env!("CARGO_BIN_EXE_lb-example-db"));
+    let output =
+        server.args(["--listen", "none"]).env("DB_PASSWORD", "").current_dir(&folder).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stderr), "lb-example-db: DB_PASSWORD is empty\n");
+}

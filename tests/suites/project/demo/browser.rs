@@ -55,6 +55,54 @@ fn notes_can_be_created_listed_and_deleted_in_a_browser() {
     assert_eq!(browser.texts("#status"), [""]);
 }
 
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_note_is_saved_once_and_typed_text_stays_while_the_database_is_down() {
+    let Some(browser) = Browser::start() else { return };
+    let Some(demo) = Demo::start_with(&proxy(), &["--restart-after", "600"]) else { return };
+    browser.command("POST", "/url", &json!({"url": format!("http://{}/", demo.address("SITE"))}));
+    let title = "#draft [name=title]";
+    let typed = || browser.evaluate(&format!("document.querySelector('{title}').value"));
+    let shows = |expected: &[&str]| wait::until("the list", || browser.texts("#notes h2") == expected);
+    // The first response to each write is lost after the write has succeeded.
+    browser.evaluate(
+        "void (window.fetch = ((real, seen) => async (path, options) => {
+            const response = await real(path, options);
+            if (!options.method || seen.has(path + options.body)) return response;
+            seen.add(path + options.body);
+            throw new TypeError('lost');
+        })(window.fetch.bind(window), new Set()))",
+    );
+
+    demo.control("--kill", "db1");
+    browser.type_into(title, "first");
+    browser.click("#draft button");
+    browser.click("#draft button");
+    assert!(browser.texts("#status")[0].starts_with("Saving"));
+    browser.type_into(title, " and second");
+    demo.start_tier("db1");
+    wait::for_value([""], || browser.texts("#status"));
+    shows(&["first"]);
+    assert_eq!(typed(), "first and second");
+    browser.click("#draft button");
+    wait::for_value(json!(""), typed);
+    shows(&["first and second", "first"]);
+
+    // The second click of a double click deletes nothing.
+    browser.click("#notes .delete");
+    shows(&["first"]);
+    wait::for_value([""], || browser.texts("#status"));
+    browser.evaluate("document.querySelector('.delete').dispatchEvent(new MouseEvent('click', {bubbles: true, detail: 2}))");
+    assert_eq!(browser.texts("#status"), [""]);
+
+    let long = "x".repeat(201);
+    browser.type_into(title, &long);
+    browser.click("#draft button");
+    wait::for_text("Not saved: title: must be 1 to 200", || browser.texts("#status").concat());
+    assert_eq!(typed(), long);
+    shows(&["first"]);
+}
+
 /// Fills the stats page with large counter values, as after a day of traffic, to test the layout with its
 /// widest columns.
 #[test]

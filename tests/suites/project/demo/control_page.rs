@@ -14,9 +14,7 @@ fn control_page_shows_a_rollback_and_survives_all_nodes() {
     let modified = || fs::metadata(source).unwrap().modified().unwrap();
     let before = modified();
     let Some(demo) = Demo::start_with(&proxy(), &["--rate", "20"]) else { return };
-    let address = demo.address("CONTROL");
-    let path = demo.url("control page").replace(&format!("http://{address}"), "");
-    let page = Page { address, path };
+    let page = Page::of(&demo);
     assert_refuses_strangers(&page);
     assert_console_accepts_the_printed_password(&demo);
 
@@ -51,6 +49,30 @@ fn control_page_shows_a_rollback_and_survives_all_nodes() {
         let state = page.state();
         is_served(&state) && state["holder"].is_string()
     });
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn no_note_is_lost_or_doubled_when_each_tier_crashes() {
+    let Some(demo) = Demo::start_with(&proxy(), &["--rate", "50"]) else { return };
+    let page = Page::of(&demo);
+    let writer = || page.state()["clients"][2].clone();
+    let await_writes = || {
+        let successes =
+            |client: Value| client["requests"].as_u64().unwrap() - client["failures"].as_u64().unwrap();
+        let before = successes(writer());
+        wait::until("notes are saved and checked", || successes(writer()) > before + 9);
+    };
+
+    for tier in ["web1", "app1", "db1", "holder"] {
+        await_writes();
+        let name =
+            if tier == "holder" { wait::for_some("a holder", || demo.holder()) } else { tier.to_owned() };
+        assert_eq!(page.post(&format!("kill/{name}"), &[]), 200);
+        wait::for_text(&format!("{name} restarted"), || page.state()["events"].to_string());
+    }
+    await_writes();
+    assert_eq!(writer()["damage"], serde_json::json!({"lost": 0, "doubled": 0}));
 }
 
 fn assert_refuses_strangers(page: &Page) {
@@ -96,6 +118,11 @@ struct Page {
 }
 
 impl Page {
+    fn of(demo: &Demo) -> Self {
+        let address = demo.address("CONTROL");
+        Self { address, path: demo.url("control page").replace(&format!("http://{address}"), "") }
+    }
+
     fn post(&self, command: &str, headers: &[&str]) -> u16 {
         http_request(self.address, &format!("POST {}do/{command}", self.path), headers, "").unwrap().status
     }
