@@ -203,7 +203,7 @@ impl ConfigWriter {
             Order::Check { digest, participation } => {
                 self.file()?.check_replaceable()?;
                 let plan = self.plan(&digest, participation)?;
-                if plan.is_imported() {
+                if plan.is_change_of_earlier_release() {
                     return Err("This node runs a newer version of lb. Upgrade the other nodes first."
                         .to_owned()
                         .into());

@@ -148,7 +148,11 @@ impl Upgrade {
         let is_mixed = self.is_upgraded.contains(&true) && self.is_upgraded.contains(&false);
         if is_mixed {
             let refusal = self.site.push_config(host, &config).unwrap_err();
-            assert!(!self.is_upgraded[host] || refusal.contains("needs a newer version of lb"), "{refusal}");
+            if self.is_upgraded[host] {
+                assert!(refusal.contains("needs a newer version of lb"), "{refusal}");
+                // A pipeline that repeats its last push still succeeds.
+                self.site.push_config(host, &self.config()).unwrap();
+            }
             return;
         }
 

@@ -104,11 +104,6 @@ async fn push(node: &Node, files: &Files, me: &str, change: Change) -> Result<Ac
     let _ = catch_up(node, files).await;
     let register = files.register();
     super::config_store::check_base(&change.options, register.accepted_number())?;
-    if let Some(name) = files.replica().and_then(|replica| replica.member_below(FeatureLevel::V0_8)) {
-        let text =
-            format!("Nothing was changed: {name} needs a newer version of lb. Upgrade it, or remove it.");
-        return Err(Unavailable(text).into());
-    }
     if let Some(running) = &register.trial {
         // A repeated push waits for the outcome of the first.
         if files.repeats(&change, &register, running).await {
@@ -126,6 +121,17 @@ async fn push(node: &Node, files: &Files, me: &str, change: Change) -> Result<Ac
         }
         Err(error) => return Err(error.into()),
     };
+    // An older member cannot read the version, not even in order to confirm that it runs it.
+    if let Some(name) = files.replica().and_then(|replica| replica.member_below(FeatureLevel::V0_8)) {
+        if prepared.is_unchanged {
+            let version = prepared.register.accepted_number();
+            return Ok(Accepted { version, report: format!("Version {version} runs on {me} already.\n") });
+        }
+        let text =
+            format!("Nothing was changed: {name} needs a newer version of lb. Upgrade it, or remove it.");
+        return Err(Unavailable(text).into());
+    }
+
     let notes = prepared.notes.clone();
     let (start, warnings) = validate_and_start(node, files, me, prepared, change.is_store()).await?;
     let result = match start {

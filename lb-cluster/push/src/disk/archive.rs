@@ -1,6 +1,6 @@
 //! The directory `config.history`, which has the contents of the recent versions.
 //!
-//! Each content and each [`Document`] is a file that is named after its digest. Version 0 is a single file. The archive
+//! Each content and each `Document` is a file that is named after its digest. Version 0 is a single file. The archive
 //! also has copies of the edits that a version has overwritten. Only the privileged process can read it, because it may
 //! contain private keys.
 

@@ -28,8 +28,7 @@ pub(super) fn write(checkout: &Path, target: &Target, description: NodeDescripti
     let description =
         if description.inventory.site.is_some() { Ok(description) } else { describe(target, "") };
     let result = description.and_then(|description| {
-        let site = site(&description.inventory).ok_or("the node does not run it yet")?;
-        write_record(checkout, site, version)
+        write_record(checkout, site(&description.inventory).unwrap_or(UNNAMED_SITE), version)
     });
     if let Err(error) = result {
         note(&format!(

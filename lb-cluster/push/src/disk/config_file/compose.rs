@@ -221,9 +221,11 @@ impl ConfigFile {
 
         let document = self.describe(&current, &accepted, &state, &draft, situation)?;
         let Change { state: next, written, .. } = &draft.change;
-        let is_repetition = document.files == current.files
+        let is_repetition = next.tree == accepted.tree
+            && state.tree == accepted.tree
+            && draft.sent.keys().all(|name| current.files.contains_key(name))
             && (document.head.id, document.unrecorded.id) == (current.head.id, current.unrecorded.id)
-            && current.site.is_some();
+            && situation.accepted.is_some();
         let has_effect = |(name, write): (&String, &Write<Blob>)| {
             nodes.iter().any(|node| node.are_affected_by(name, write, &self.loaded.usage))
         };

@@ -101,9 +101,9 @@ struct UndoRecord {
 }
 
 impl Plan {
-    /// Returns whether the version is from lb 0.7 or older.
-    pub fn is_imported(&self) -> bool {
-        self.document.site.is_none()
+    /// Returns whether the version is from lb 0.7 or older, and does not just repeat the installed one.
+    pub fn is_change_of_earlier_release(&self) -> bool {
+        self.document.site.is_none() && self.after.version != self.current.version
     }
 
     /// Returns the names of all files that the version mentions.
