@@ -129,7 +129,9 @@ class Machine:
     def installed_version(self) -> int:
         response = self.command("show cluster config json")
         try:
-            return int(json.loads(response)["pushed"]["runs"])
+            # A cluster reports no push before its first version.
+            pushed = json.loads(response)["pushed"]
+            return int(pushed["runs"]) if pushed else 0
         except ValueError:
             raise Failure(f"the version is unavailable: {response}") from None
 
