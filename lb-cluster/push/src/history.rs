@@ -179,8 +179,8 @@ impl History {
 
     /// Returns the last accepted version that lists the file `name` as changed, and that is of `kind` if that is given.
     pub(super) fn last_change_of(&self, name: &String, kind: Option<ChangeKind>) -> Option<&Revision> {
-        let revisions = self.0.iter().rev().filter(|entry| entry.is_accepted()).map(|entry| &entry.revision);
-        revisions.into_iter().find(|revision| {
+        let revisions = self.0.iter().filter(|entry| entry.is_accepted()).map(|entry| &entry.revision);
+        revisions.rev().find(|revision| {
             let summary = revision.summary.as_ref();
             summary.is_some_and(|summary| {
                 summary.files.contains(name) && kind.is_none_or(|kind| kind == summary.kind)

@@ -189,7 +189,10 @@ pub(crate) fn record_grants(plan: &Plan) {
     USAGE.lock().tls_files =
         tls_paths(plan).into_iter().map(|(path, file)| (absolute(&path), file)).collect();
     for path in lb_proxy::compile::state_files(&plan.config) {
-        USAGE.lock().state_files.insert(absolute(&path));
+        let state_files = &mut USAGE.lock().state_files;
+        if state_files.len() < MAX_KNOWN_PATHS {
+            state_files.insert(absolute(&path));
+        }
     }
     for (path, access) in runtime_paths(plan) {
         record_use(&path, access);

@@ -149,9 +149,11 @@ impl List {
         }
         let mut keys = self.changed_keys(edited);
         for line in edited.lines().filter(|line| !line.key.is_empty()) {
-            match remaining.get_mut(line.key) {
-                Some(count @ 1..) => *count -= 1,
-                _ => _ = keys.names.insert(line.key.to_vec()),
+            let count = remaining.entry(line.key).or_default();
+            if *count == 0 {
+                keys.names.insert(line.key.to_vec());
+            } else {
+                *count -= 1;
             }
         }
         keys

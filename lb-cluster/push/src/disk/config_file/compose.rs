@@ -232,25 +232,23 @@ impl ConfigFile {
 
         let ends_own_edits = nodes.first().is_some_and(|own| draft.read.keys().any(|name| own.has(name)));
 
-        let labels = |names: BTreeSet<String>| Vec::from_iter(names.iter().map(|name| self.label(name)));
         let merged = draft.sent.iter().filter(|(name, content)| next.tree.get(*name) != content.as_ref());
         Ok(Ok(Composed {
             digest: self.archive.add_document(&document)?,
             length: document.encode().len(),
             recorded: document
                 .recorded
-                .map(|recorded| (recorded.digest, labels(changed_names(&accepted.tree, &state.tree)))),
+                .map(|recorded| (recorded.digest, self.labels(changed_names(&accepted.tree, &state.tree)))),
             original: document.original,
             is_unchanged: is_repetition
                 && are_all_current
                 && !ends_own_edits
                 && !written.iter().any(has_effect),
             changed: self.count_changes(&state.tree, &next.tree),
-            merged: labels(merged.map(|(name, _)| name.clone()).collect()),
-            deleted: labels(
-                state.tree.keys().filter(|name| !next.tree.contains_key(*name)).cloned().collect(),
-            ),
-            overwritten: labels(&draft.change.conflicts | &draft.change.stale),
+            merged: self.labels(merged.map(|(name, _)| name.clone()).collect()),
+            deleted: self
+                .labels(state.tree.keys().filter(|name| !next.tree.contains_key(*name)).cloned().collect()),
+            overwritten: self.labels(&draft.change.conflicts | &draft.change.stale),
             tls_writes: self.tls_writes(&next.tree, written, &nodes)?,
         }))
     }
@@ -433,15 +431,18 @@ impl ConfigFile {
         Ok(Step { before, tree, head_before, head })
     }
 
+    fn labels(&self, names: BTreeSet<String>) -> Vec<String> {
+        names.into_iter().map(|name| self.label(&name)).collect()
+    }
+
     fn objection(&self, change: &Change, accepted: &State, state: &State) -> Option<Refusal> {
-        let labels = |names: BTreeSet<String>| Vec::from_iter(names.iter().map(|name| self.label(name)));
         if !change.stale.is_empty() {
-            return Some(Refusal::Stale(labels(change.stale.clone())));
+            return Some(Refusal::Stale(self.labels(change.stale.clone())));
         }
         let recorded = changed_names(&accepted.tree, &state.tree);
         let refusal = Refusal::Conflict {
-            versioned: labels(&change.conflicts - &recorded),
-            edited: labels(&change.conflicts & &recorded),
+            versioned: self.labels(&change.conflicts - &recorded),
+            edited: self.labels(&change.conflicts & &recorded),
         };
         (!change.conflicts.is_empty()).then_some(refusal)
     }
