@@ -15,7 +15,8 @@ use xxhash_rust::xxh3::Xxh3;
 /// Number of earlier pushes that a push names. It exceeds the number of pushes in the history.
 const MAX_ANCESTORS: usize = 64;
 
-/// An accepted push from a checkout, as it was sent. `T` is its tree, or the manifest of that.
+/// An accepted push from a checkout, as it was sent, but without the stored changes that the checkout has copied from a
+/// node. `T` is its tree, or the manifest of that.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Push<T> {
     /// 0 stands for version 0.
@@ -74,6 +75,8 @@ pub(crate) struct Checkout {
     pub(crate) files: Replacements,
     /// The push that the checkout's record names.
     pub(crate) record: Option<Push<FileTree>>,
+    /// The files that the checkout had in place of those of `record`, because it is a copy of an installed directory.
+    pub(crate) copied: Replacements,
 }
 
 /// A new version.
@@ -91,8 +94,8 @@ impl State {
         Change { state: Self { tree, ..self.clone() }, written, conflicts, stale: BTreeSet::new() }
     }
 
-    /// Applies the difference between `checkout` and the last push. `is_config` recognises the `-f` files, in which the
-    /// checkout must contain every change.
+    /// Applies the difference between `checkout` and its origin, which is the last push plus the stored changes that it
+    /// has copied. `is_config` recognises the `-f` files, in which the checkout must contain every change.
     pub(crate) fn push(
         &self,
         lists: &Lists,
@@ -101,8 +104,11 @@ impl State {
         is_config: impl Fn(&str) -> bool,
     ) -> Change {
         let last = &self.head.files;
-        let sent = overlay(last, &checkout.files);
-        let base = overlay(last, &select(&installed.version, installed.files.keys()));
+        let seen = checkout.record.as_ref().unwrap_or(&self.unrecorded);
+        let copied = overlay(&seen.files, &checkout.copied);
+        let origin = merge(lists, &seen.files, &copied, last, &Writes::new()).tree;
+        let sent = overlay(&origin, &checkout.files);
+        let base = overlay(&origin, &select(&installed.version, installed.files.keys()));
         let mine = overlay(&sent, &installed.files);
 
         let mut written = difference(&base, &mine);
@@ -113,12 +119,12 @@ impl State {
             return change;
         }
 
-        let seen = checkout.record.as_ref().unwrap_or(&self.unrecorded);
         if !seen.follows(&self.head) {
             change.stale = merge(lists, &seen.files, last, &sent, &difference(&seen.files, last)).conflicts;
         }
-        if sent != *last {
-            change.state.head = self.head.successor(sent);
+        let pushed = merge(lists, &origin, last, &sent, &change.written).tree;
+        if pushed != *last {
+            change.state.head = self.head.successor(pushed);
         }
         if checkout.record.is_none() {
             change.state.unrecorded = change.state.head.clone();

@@ -36,6 +36,9 @@ pub(crate) struct Document {
     pub(crate) head: Push<Manifest>,
     pub(crate) head_before: Push<Manifest>,
     pub(crate) unrecorded: Push<Manifest>,
+    /// The sent files that the checkout has copied from a node. They are the base of its next push.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) copied: Manifest,
     /// Those of `files` that are lists, or were when they were last in use.
     pub(crate) lists: Lists,
     pub(crate) written: BTreeMap<String, Write<Digest>>,
@@ -77,13 +80,14 @@ impl Document {
         is_valid.then_some(document)
     }
 
-    fn manifests(&self) -> [&Manifest; 6] {
+    fn manifests(&self) -> [&Manifest; 7] {
         [
             &self.files,
             &self.before,
             &self.head.files,
             &self.head_before.files,
             &self.unrecorded.files,
+            &self.copied,
             &self.read,
         ]
     }

@@ -1,5 +1,6 @@
 //! The part of a request from `lb cluster push` or `store` that describes the files beyond their contents. No I/O.
 
+use crate::document::Manifest;
 use lb_proxy::change::deploy::Bundle;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -22,6 +23,9 @@ pub struct Scope {
     pub prunes: bool,
     /// The version up to which the checkout has all pushes.
     pub record: Option<u64>,
+    /// The digests that the checkout has recorded for the files that came from a node with stored changes.
+    #[serde(default)]
+    pub copied: Manifest,
 }
 
 impl Scope {

@@ -2,7 +2,7 @@
 
 1. A version is a complete tree. Every change is merged into the current version, and then put on trial.
 2. There is one merge. `--force` wins its conflicts, and nothing else.
-3. A push applies the difference between its checkout and the last push.
+3. A push applies the difference between its checkout and the last push, plus the stores that the checkout has copied.
 4. A store applies the difference between one file and the node's version, and wins its conflicts.
 5. A rollback gives the earlier version plus the stores since.
 6. An edit stays on its node, on top of each version. If it is in force on every node, the next change records it.
@@ -41,7 +41,7 @@ class Refused(Exception):
 
 @dataclass(eq=False)
 class Push:
-    """An accepted push from a checkout, as it was sent."""
+    """An accepted push from a checkout, as it was sent, but without the stores that the checkout has copied."""
 
     tree: Tree
     parent: "Push | None" = None
@@ -55,6 +55,8 @@ class Checkout:
     files: Tree
     # The push that `.lb/` names. A fresh clone has none.
     record: Push | None = None
+    # The files that it had in place of those of `record`, because it is a copy of a node's directory.
+    copied: Files = field(default_factory=dict)
 
 
 @dataclass
@@ -201,20 +203,24 @@ class Cluster:
         """Rule 3."""
         with self.recording_edits():
             last = self.last_push.tree
-            sent = overlay(last, checkout.files)
             seen = checkout.record or self.unrecorded
+            origin, _ = merge(seen.tree, overlay(seen.tree, checkout.copied), last)
+            sent = overlay(origin, checkout.files)
             if not options.is_forced and not seen.follows(self.last_push):
                 _, stale = merge(seen.tree, last, sent, difference(seen.tree, last))
                 if stale:
                     raise Refused("the checkout lacks another push of", stale)
-            outcome = self.deploy(self.merge_push(last, sent), options)
+            change = self.merge_push(origin, sent)
+            outcome = self.deploy(change, options)
 
         if outcome is not Outcome.ROLLED_BACK:
-            if sent != last:
-                self.last_push = Push(sent, self.last_push)
+            pushed, _ = merge(origin, last, sent, change.written)
+            if pushed != last:
+                self.last_push = Push(pushed, self.last_push)
             if checkout.record is None:
                 self.unrecorded = self.last_push
             checkout.record = self.last_push
+            checkout.copied = select(sent, checkout.copied)
         return outcome
 
     def push_in_place(self, node: Node, options: Options) -> Outcome:

@@ -17,7 +17,7 @@ import clients
 import pki
 from formats import BANS, CERTIFICATE, CONFIG, CRL, INITIAL, ROLES, STAFF, changed, config_start, render
 from lab.certificates import public_blocks
-from merge import WHOLE, Lines, entries, is_list, overlay
+from merge import WHOLE, Lines, difference, entries, is_list, overlay, select
 from model import Checkout, Cluster, Node, Options, Outcome, Refused
 from nodes import Client, Failure, Machine, Revision, wait
 
@@ -122,6 +122,7 @@ class Player:
         """Replaces a checkout by one without a record."""
         self.pull(checkout, source)
         self.checkout(checkout).record = None
+        self.checkout(checkout).copied = {}
         shutil.rmtree(self.directory / checkout / RECORD, ignore_errors=True)
 
     def copy(self, checkout: str, number: str) -> None:
@@ -133,6 +134,7 @@ class Player:
         for name, content in node.disk.items():
             self.write_checkout(checkout, name, content)
         self.checkout(checkout).record = self.model.last_push
+        self.checkout(checkout).copied = select(node.version, set(difference(self.model.last_push.tree, node.version)))
         record = self.machine(node).directory / RECORD
         if record.exists():
             shutil.copytree(record, self.directory / checkout / RECORD)

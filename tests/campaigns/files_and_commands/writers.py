@@ -181,11 +181,25 @@ class Writers:
             yield f"pull git {name}"
 
     def copy(self) -> Steps:
-        """Someone copies the installed directory, with its bans and renewals, and pushes a change from there."""
-        if self.chance(0.3):
-            yield f"copy backup {self.node()}"
-            yield self.commit("backup", CONFIG)
+        """Someone copies the installed directory, with its bans and renewals, and pushes changes from there.
+
+        In between, a hook reverses what it had stored before the copy, which the pushes must not repeat.
+        """
+        number = self.node()
+        if number not in self.current():
+            return
+        key = self.random.choice(SHARED_KEYS)
+        yield from self.toggle_ban(number, key)
+        yield f"copy backup {number}"
+        for _ in range(self.random.randint(1, 2)):
+            yield from self.toggle_ban(number, key)
+            yield self.commit("backup", self.random.choice([CONFIG, BANS, ""]))
             yield from self.attempt(f"push {self.node()} backup")
+
+    def toggle_ban(self, number: str, key: str) -> Steps:
+        sign = "-" if key in self.player.node(number).disk[BANS] else "+"
+        yield f"edit {number} {BANS} {sign}{key}"
+        yield from self.hook(f"store {number} {BANS}")
 
     def sync(self) -> Steps:
         yield f"sync git {self.node()}"

@@ -64,12 +64,13 @@ const CRATES: &[(&str, &[&str])] = &[
             "disk disk::writer",
             // The privileged process runs the layers from here on.
             "disk::config_file",
-            "disk::archive disk::import",
+            "disk::archive disk::import disk::record",
             "disk::tree",
             // These perform no I/O.
             "deploy::step trial",
             "history register",
-            "document scope",
+            "scope",
+            "document",
             "change",
             "disk::tls_paths",
             "trial::availability freshness::ledger merge names",

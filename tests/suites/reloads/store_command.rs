@@ -183,6 +183,22 @@ fn only_another_push_makes_a_checkout_stale() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_copy_of_the_installed_directory_does_not_repeat_the_stores_that_it_contains() {
+    let node = start();
+    let store = "lb cluster store --watch 1 --rollback-on none banned.lst";
+    node.run(&format!("echo 192.0.2.9 > banned.lst; {store}; cp -r .lb banned.lst checkout"));
+    node.run(&format!("echo 192.0.2.1 > banned.lst; {store}"));
+
+    node.run("echo 192.0.2.2 >> checkout/banned.lst");
+    node.expect(PUSH, 0, "banned.lst: 1 entry added, 0 removed, 0 changed.");
+    assert_eq!(node.run("sort banned.lst"), "192.0.2.1\n192.0.2.2\n");
+    node.run("echo 192.0.2.9 > checkout/banned.lst");
+    node.expect(PUSH, 0, "banned.lst: 0 entries added, 1 removed, 0 changed.");
+    assert_eq!(node.run("cat banned.lst"), "192.0.2.1\n");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn a_rollback_after_a_store_needs_a_version() {
     let node = start();
     node.run("echo 192.0.2.2 >> checkout/banned.lst");

@@ -15,7 +15,17 @@ fn start() -> State {
 }
 
 fn push(state: &State, record: Option<&State>, sent: &[(&str, &str)]) -> Change {
-    let checkout = Checkout { files: files(sent), record: record.map(|seen| seen.head.clone()) };
+    push_copy(state, record, &[], sent)
+}
+
+fn push_copy(
+    state: &State,
+    record: Option<&State>,
+    copied: &[(&str, &str)],
+    sent: &[(&str, &str)],
+) -> Change {
+    let record = record.map(|seen| seen.head.clone());
+    let checkout = Checkout { files: files(sent), record, copied: files(copied) };
     state.push(&lists(), checkout, &Installed::default(), |name| name == CONFIG)
 }
 
@@ -58,6 +68,25 @@ fn a_checkout_must_contain_hot_fixes_and_other_pushes() {
         assert!(push(&second, record, &[(CONFIG, "a,b,C"), ("bans", "old,new")]).stale.is_empty());
     }
     assert!(push(&second, Some(&second), &[(CONFIG, "a,b,c"), ("bans", "old")]).stale.is_empty());
+}
+
+#[test]
+fn a_copy_of_the_installed_directory_pushes_only_its_own_changes() {
+    let copied = [("bans", "lifted,mine"), ("site.pem", "2")];
+    let source = store(&store(&start(), "bans", "lifted,mine"), "site.pem", "2");
+    let later = store(&store(&source, "bans", "mine,old"), "site.pem", "3");
+    let sent = [(CONFIG, "a,B,c"), ("bans", "lifted,new"), ("site.pem", "2")];
+    let change = push_copy(&later, Some(&source), &copied, &sent);
+    assert!(change.conflicts.is_empty() && change.stale.is_empty());
+    let pushed = change.state;
+    assert_eq!(pushed.tree, tree(&[(CONFIG, "a,B,c"), ("bans", "old,new"), ("site.pem", "3")]));
+
+    // Other checkouts need not contain what the copy has taken from the node.
+    assert_eq!(pushed.head.files, tree(&[(CONFIG, "a,B,c"), ("bans", "old,new"), ("site.pem", "1")]));
+
+    let banned_again = store(&pushed, "bans", "old,new,mine");
+    let again = push_copy(&banned_again, Some(&pushed), &sent[1..], &sent).state;
+    assert_eq!((again.tree, again.head), (banned_again.tree, banned_again.head));
 }
 
 #[test]

@@ -302,6 +302,12 @@ impl Files {
                  history VERSION' prints a configuration. To undo that push instead, use --force.",
                 indented(names.iter().map(|name| in_version(name, Some(ChangeKind::Push))))
             )),
+            Refusal::Forgotten(names) => Conflict(format!(
+                "Nothing was changed, because the history no longer has the version from which you copied these \
+                 files:\n{}Copy the node's directory again, including .lb, and repeat your edits. To compare them with \
+                 the last push instead, use --force.",
+                indented(names.into_iter())
+            )),
             Refusal::LastIsStore { is_recorded } => {
                 let number = if is_recorded { register.next_number() } else { register.accepted_number() };
                 if number == 0 {

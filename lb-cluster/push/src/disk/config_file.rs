@@ -18,7 +18,8 @@ pub use loaded::{LoadedFile, Usage};
 
 use super::archive::{Archive, ArchiveError};
 use super::import;
-use super::tree::{Tree, path_error, read, write_private, write_readable};
+use super::record::{Record, UNNAMED_SITE};
+use super::tree::{Tree, path_error, read, write_private};
 use crate::change::node::NodeFiles;
 use crate::deploy::step::{FileStatus, InstallRecord};
 use crate::document::Document;
@@ -36,10 +37,6 @@ use std::{fs, io};
 const INSTALL_RECORD_FILE: &str = "config.mark";
 /// The history and the running trial of a node without a cluster.
 const STATE_FILE: &str = "config.state";
-/// The directory in which a checkout records the version of its last push to each site.
-pub const RECORD_DIRECTORY: &str = ".lb";
-/// The name of the record for a site without a name. A site gets one with its first version.
-pub const UNNAMED_SITE: &str = "0";
 
 #[derive(Debug)]
 pub struct ConfigFile {
@@ -74,19 +71,6 @@ pub fn directory_id(directory: &Path) -> Option<String> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let metadata = directory.metadata().ok()?;
     Some(format!("{}:{}:{}", boot.trim(), metadata.dev(), metadata.ino()))
-}
-
-/// Records in `directory` that it has the last push up to `version` of `site`.
-pub fn write_record(directory: &Path, site: &str, version: u64) -> Result<(), String> {
-    let records = directory.join(RECORD_DIRECTORY);
-    fs::create_dir_all(&records).map_err(|error| path_error(&records, &error))?;
-    if records.is_symlink() {
-        return Err(format!("{}: not a directory", records.display()));
-    }
-    if !records.join(".gitignore").exists() {
-        write_readable(&records.join(".gitignore"), b"*\n")?;
-    }
-    write_readable(&records.join(site), format!("{version}\n").as_bytes())
 }
 
 impl ConfigFile {
@@ -140,17 +124,21 @@ impl ConfigFile {
             self.archive.add(&on_disk)?;
         }
 
-        // Without a record, a copy of the directory would count as a fresh clone, which may undo other pushes.
-        _ = write_record(
-            self.tree.directory(),
-            UNNAMED_SITE,
-            record.as_ref().map_or(0, |record| record.number),
-        );
-
+        let number = record.as_ref().map_or(0, |record| record.number);
         let installed = record.and_then(|record| self.archive.document(&record.digest).ok());
+        self.record_in_directory(UNNAMED_SITE, number, &installed.clone().unwrap_or_default());
+
         let original =
             import::original(&self.archive, &self.data_dir, &self.loaded.tree(), installed.as_ref());
         self.archive.save_original(original)
+    }
+
+    /// Records in the configuration's directory that it has version `number` of `site`. A witness's site is empty.
+    fn record_in_directory(&self, site: &str, number: u64, version: &Document) {
+        if !site.is_empty() {
+            // After a failure, a copy of the directory counts as older, or as a fresh clone.
+            _ = Record::of_installed(number, version).write(self.tree.directory(), site);
+        }
     }
 
     /// Returns the files that a load takes from memory, by path. For a refresh, those are all that `load` does not change.

@@ -24,6 +24,7 @@ use haproxy_cfg_parser::raw;
 use lb_proxy::change::deploy::{Bundle, MAX_FILES, RollbackOn, Stored};
 use lb_push::MAX_TEXT;
 use lb_push::commands::{NodeDescription, Outcome};
+use lb_push::disk::record::Record;
 use lb_push::disk::tree::Tree;
 use std::path::Path;
 use std::time::Duration;
@@ -199,7 +200,7 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
     let description = describe(&args.target, "")?;
     args.options += &author_option();
     let file = Tree::new(&raw::path(&args.operand));
-    let payload = payload(&text, &file, &args, &description)?;
+    let (payload, next_record) = payload(&text, &file, &args, &description)?;
 
     let command = args.push_command();
     if args.is_dry_run {
@@ -211,7 +212,12 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
     if let PushOutcome::Done(Outcome { version: Some(version), .. }) = &outcome
         && !files::is_installed(file.directory(), &description)
     {
-        record::write(file.directory(), &args.target, description, *version);
+        record::write(
+            file.directory(),
+            &args.target,
+            description,
+            &Record { version: *version, ..next_record },
+        );
     }
     finish(outcome)
 }
@@ -248,13 +254,14 @@ fn read_config(file: &str) -> Result<String, String> {
     }
 }
 
-/// Encodes the configuration `text` of `file` with the files that it needs.
+/// Encodes the configuration `text` of `file` with the files that it needs. Also returns the checkout's next record, without
+/// its version.
 fn payload(
     text: &str,
     file: &Tree,
     args: &PushArgs,
     description: &NodeDescription,
-) -> Result<String, String> {
+) -> Result<(String, Record), String> {
     let NodeDescription { node, inventory } = description;
     let config = raw::bytes(text).into_owned();
     let mut collected = files::Collected::default();
@@ -276,8 +283,16 @@ fn payload(
 
     let mut scope = collected.scope(file, description, args.is_dry_run);
     scope.prunes = args.prunes && args.sends_files == Some(true);
-    scope.record = record::read(file.directory(), inventory);
     let mut bundle = collected.bundle;
+    let record = record::read(file.directory(), inventory);
+    scope.record = record.as_ref().map(|record| record.version);
+    let mut record = record.unwrap_or_default();
+    // The installed directory's record describes the installed configuration, and not another file beside it.
+    if !files::is_installed(file.directory(), description) {
+        scope.copied.clone_from(&record.copied);
+    }
+    record.advance(file.directory(), &bundle);
+
     if files::is_too_large(&bundle) {
         scope.omitted =
             files::omit_installed(&mut bundle, &describe(&args.target, " digests")?.node.bundle.files);
@@ -289,7 +304,7 @@ fn payload(
             args.operand
         ));
     }
-    Ok(raw::text(&payload).into_owned())
+    Ok((raw::text(&payload).into_owned(), record))
 }
 
 fn report_unsent(path: &Path, node: &Stored) {

@@ -98,6 +98,8 @@ pub enum Refusal {
         edited: Vec<String>,
     },
     Stale(Vec<String>),
+    /// The checkout has changed these files, and the history no longer has the contents that it has copied.
+    Forgotten(Vec<String>),
     LastIsStore {
         is_recorded: bool,
     },
@@ -138,6 +140,10 @@ struct Draft {
     change: Change,
     /// The files that the sender has named, which all nodes get.
     sent: Replacements,
+    /// Those of `sent` that the checkout has copied from a node.
+    copied: Replacements,
+    /// See [`Refusal::Forgotten`].
+    forgotten: BTreeSet<String>,
     read: Replacements,
     withdraws_edits: bool,
     stored: BTreeSet<String>,
@@ -148,6 +154,8 @@ impl From<Change> for Draft {
         Self {
             change,
             sent: Replacements::new(),
+            copied: Replacements::new(),
+            forgotten: BTreeSet::new(),
             read: Replacements::new(),
             withdraws_edits: false,
             stored: BTreeSet::new(),
@@ -165,7 +173,8 @@ impl ConfigFile {
         let Action::Push { upload, .. } = &request.action else { return Ok(false) };
         let document = self.archive.document(digest)?;
         let is_same = |(name, content): (&String, &Option<Vec<u8>>)| {
-            document.head.files.get(name) == Some(&content.as_deref().map(Digest::of))
+            let sent = document.copied.get(name).or_else(|| document.head.files.get(name));
+            sent == Some(&content.as_deref().map(Digest::of))
         };
         let is_new_push = document.head.id != document.head_before.id;
         Ok(is_new_push && upload.scope.installed.is_empty() && upload.files.iter().all(is_same))
@@ -213,7 +222,7 @@ impl ConfigFile {
             Ok(draft) => draft,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        if let Some(refusal) = self.objection(&draft.change, &accepted, &state)
+        if let Some(refusal) = self.objection(&draft, &accepted, &state)
             && !request.force
         {
             return Ok(Err(refusal));
@@ -329,10 +338,11 @@ impl ConfigFile {
                 && written.contains_key(name)
                 && lb_proxy::change::deploy::outside_path(name).is_none()
         };
-        // Stored files are no part of the last push, so a checkout never deletes them.
+        // Stored files are no part of the last push, so a checkout deletes only those that it has copied.
         let is_in_place = scope.installed.contains(CONFIG);
         let earlier = if is_in_place { &installed.version } else { &state.head.files };
-        let deletions = earlier.keys().filter(|name| (is_listed(name) || is_pruned(name)) && is_unused(name));
+        let earlier = earlier.keys().chain(scope.copied.keys().filter(|name| state.tree.contains_key(*name)));
+        let deletions = earlier.filter(|name| (is_listed(name) || is_pruned(name)) && is_unused(name));
         let deletions = Replacements::from_iter(deletions.map(|name| (name.clone(), None)));
         if is_in_place {
             installed.files.extend(deletions);
@@ -345,9 +355,37 @@ impl ConfigFile {
             Some(None) => Some(self.archive.push(&Push::default())?),
             None => None,
         };
+        let origins = self.copied_contents(&scope.copied, &files);
+        let mut copied = files.clone();
+        copied.retain(|name, _| scope.copied.contains_key(name));
+        let forgotten = copied.keys().filter(|name| !origins.contains_key(*name)).cloned().collect();
+
+        let checkout = Checkout { files, record, copied: origins };
         let is_config = |name: &str| self.loaded.is_config(name);
-        let change = state.push(&self.loaded.usage.lists, Checkout { files, record }, &installed, is_config);
-        Ok(Draft { change, sent, read: installed.files, withdraws_edits: true, stored: BTreeSet::new() })
+        let change = state.push(&self.loaded.usage.lists, checkout, &installed, is_config);
+        Ok(Draft {
+            sent,
+            copied,
+            forgotten,
+            read: installed.files,
+            withdraws_edits: true,
+            ..Draft::from(change)
+        })
+    }
+
+    /// Returns the contents that a checkout's `files` had when it `copied` them, as far as they are still available.
+    fn copied_contents(&self, copied: &Manifest, files: &Replacements) -> Replacements {
+        let mut contents = Replacements::new();
+        for (name, digest) in copied {
+            let Some(sent) = files.get(name) else { continue };
+            let content = match digest {
+                None => Some(None),
+                Some(digest) if sent.as_ref().map(Blob::digest) == Some(digest) => Some(sent.clone()),
+                Some(digest) => self.archive.get(digest).map(Some),
+            };
+            contents.extend(content.map(|content| (name.clone(), content)));
+        }
+        contents
     }
 
     fn draft_store(
@@ -368,7 +406,7 @@ impl ConfigFile {
 
         let change = state.store(&self.loaded.usage.lists, &installed, force);
         let stored = installed.files.keys().cloned().collect();
-        Ok(Draft { change, sent: installed.files, read, withdraws_edits, stored })
+        Ok(Draft { sent: installed.files, read, withdraws_edits, stored, ..Draft::from(change) })
     }
 
     /// Separates the files of `upload` that come from elsewhere from those in this node's directory.
@@ -435,7 +473,11 @@ impl ConfigFile {
         names.into_iter().map(|name| self.label(&name)).collect()
     }
 
-    fn objection(&self, change: &Change, accepted: &State, state: &State) -> Option<Refusal> {
+    fn objection(&self, draft: &Draft, accepted: &State, state: &State) -> Option<Refusal> {
+        if !draft.forgotten.is_empty() {
+            return Some(Refusal::Forgotten(self.labels(draft.forgotten.clone())));
+        }
+        let change = &draft.change;
         if !change.stale.is_empty() {
             return Some(Refusal::Stale(self.labels(change.stale.clone())));
         }
@@ -499,6 +541,7 @@ impl ConfigFile {
         Ok(Document {
             written: self.add_writes(written)?,
             stored: draft.stored.clone(),
+            copied: self.archive.add_files(&overlay(&FileTree::new(), &draft.copied), draft.copied.keys())?,
             read: self.archive.add_files(
                 &overlay(&FileTree::new(), &draft.read),
                 draft.read.keys().filter(|name| names.contains(*name)),

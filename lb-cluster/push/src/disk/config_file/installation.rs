@@ -5,7 +5,7 @@
 //!    version's number.
 //! 3. The files are replaced together, and the caller performs the [`Load`].
 
-use super::{ConfigFile, LoadedFile, bundle, write_record};
+use super::{ConfigFile, LoadedFile, bundle};
 use crate::change::node::NodeFiles;
 use crate::deploy::step::InstallRecord;
 use crate::disk::archive::ArchiveError;
@@ -279,7 +279,7 @@ impl ConfigFile {
             })?;
         load.retained = self.files_to_retain(&plan.after.loaded, &replaced.disk);
         load.notes.extend(replaced.note);
-        self.record_in_directory(&plan.document, number);
+        self.record_in_directory(plan.document.site.as_deref().unwrap_or_default(), number, &plan.document);
 
         let manifests = [&undo.loaded_before, &undo.loaded_after, &undo.disk_before, &undo.disk_after];
         let documents = [Some(&record), record.previous.as_deref(), old.as_ref()].into_iter().flatten();
@@ -311,14 +311,6 @@ impl ConfigFile {
                 .collect(),
             ..UndoRecord::default()
         })
-    }
-
-    /// Gives the installed directory a record, so that a copy of it can serve as a checkout.
-    fn record_in_directory(&self, version: &Document, number: u64) {
-        if let Some(site) = version.site.as_ref().filter(|site| !site.is_empty()) {
-            // Such a copy would then count as a checkout without a record.
-            _ = write_record(self.tree.directory(), site, number);
-        }
     }
 
     /// Archives the files `names` as far as they lose edits, and returns a message for each. The messages are logged, so
@@ -444,7 +436,8 @@ impl ConfigFile {
             _ = self.tree.set_modified(name, *time);
         }
         self.write_install_record(record.previous.as_deref())?;
-        self.record_in_directory(&installed, record.previous.map_or(0, |previous| previous.number));
+        let number = record.previous.map_or(0, |previous| previous.number);
+        self.record_in_directory(installed.site.as_deref().unwrap_or_default(), number, &previous);
         Ok(load)
     }
 
