@@ -44,6 +44,9 @@ pub(crate) struct Document {
     pub(crate) written: BTreeMap<String, Write<Digest>>,
     /// The files that a store names. It wins their conflicts on every node.
     pub(crate) stored: BTreeSet<String>,
+    /// The files in which `--force` has won a conflict with another version. Each node keeps a copy of them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) overwritten: BTreeSet<String>,
     /// The files that the change has found on the disk of its sender, whose edits it includes or replaces.
     pub(crate) read: Manifest,
     /// Whether a failed trial takes those edits off that disk. The next reload would otherwise load them.
@@ -93,7 +96,8 @@ impl Document {
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
-        self.manifests().into_iter().flat_map(Manifest::keys).chain(self.written.keys()).chain(&self.stored)
+        let listed = self.manifests().into_iter().flat_map(Manifest::keys);
+        listed.chain(self.written.keys()).chain(&self.stored).chain(&self.overwritten)
     }
 
     /// Returns the digests of the contents that the document names.

@@ -217,6 +217,18 @@ fn a_rollback_after_a_store_needs_a_version() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_forced_rollback_saves_the_stored_file_that_it_deletes() {
+    let node = start();
+    node.run("echo 192.0.2.2 > checkout/added.lst; sed -i s/read.lst/added.lst/ checkout/haproxy.cfg");
+    node.run(PUSH);
+    node.run("echo 192.0.2.3 >> added.lst; lb cluster store --watch 1 --rollback-on none added.lst");
+
+    node.expect(&format!("{ROLLBACK} --force 1"), 0, "discarded changes to added.lst; the file was saved as");
+    assert_eq!(node.run("cat .*.state/config.history/replaced/added.lst.*"), "192.0.2.2\n192.0.2.3\n");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn a_rollback_of_one_store_keeps_the_later_changes() {
     let node = start();
     node.expect(BAN, 0, "Version 2 ");

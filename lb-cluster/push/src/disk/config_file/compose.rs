@@ -541,6 +541,7 @@ impl ConfigFile {
         Ok(Document {
             written: self.add_writes(written)?,
             stored: draft.stored.clone(),
+            overwritten: draft.change.conflicts.clone(),
             copied: self.archive.add_files(&overlay(&FileTree::new(), &draft.copied), draft.copied.keys())?,
             read: self.archive.add_files(
                 &overlay(&FileTree::new(), &draft.read),

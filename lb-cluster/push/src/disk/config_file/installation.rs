@@ -241,7 +241,8 @@ impl ConfigFile {
         let mut load = self.load_of(plan);
         load.is_full |= options.is_full;
         let ended_commands = self.ended_commands(plan, &options.commands);
-        load.notes = self.save_discarded(&plan.overwritten, &plan.current, &plan.after)?;
+        let overwritten = &plan.overwritten | &plan.document.overwritten;
+        load.notes = self.save_discarded(&overwritten, &plan.current, &plan.after)?;
         load.notes.extend(self.save_ended(&ended_commands, &plan.after.loaded)?);
 
         let old = self.install_record()?.map(|record| InstallRecord { previous: None, ..record });
@@ -313,7 +314,7 @@ impl ConfigFile {
         })
     }
 
-    /// Archives the files `names` as far as they lose edits, and returns a message for each. The messages are logged, so
+    /// Archives the files `names` as far as they lose changes, and returns a message for each. The messages are logged, so
     /// they do not quote the files' contents.
     fn save_discarded(
         &self,
