@@ -1,6 +1,7 @@
 //! The steps of a deployment, which all extend [`Files`](crate::Files).
 //!
 //! - `config_store` receives a change, and `compose` makes a version of it, whose certificates `tls_checks` validates.
+//! - `turns` orders the changes that wait.
 //! - `push` coordinates the validation and the commit, on the node that received the command.
 //! - `step` compares the register with a node's version to choose the node's next action, and `follow` takes it.
 //! - `contents` fetches a version's files, `install` loads them, and `lists` keeps the runtime commands on top.
@@ -17,4 +18,5 @@ pub(crate) mod staging;
 pub(crate) mod step;
 pub(crate) mod tls_checks;
 pub(crate) mod tls_edits;
+pub(crate) mod turns;
 pub(crate) mod witness;

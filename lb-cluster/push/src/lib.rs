@@ -130,6 +130,7 @@ struct Inner {
     push_tx: OnceLock<mpsc::Sender<PushRequest>>,
     /// Held during a rehearsal, because the privileged process runs only one at a time.
     rehearsal_lock: tokio::sync::Mutex<()>,
+    turns: deploy::turns::Queue,
 }
 
 /// This node as a member of a cluster.
@@ -385,6 +386,7 @@ impl Files {
             ConfigRequest::Digests(_) => ConfigResponse::Piece(None),
             ConfigRequest::LocalEdits(offset) => self.edits_chunk(offset).await,
             ConfigRequest::ListHistory(offset) => push::chunk_response(self.encode_list_history(), offset),
+            ConfigRequest::OldestChange(offset) => push::chunk_response(self.0.turns.encode_age(), offset),
             ConfigRequest::RestoreNotes(offset) => {
                 let restored = self.staging().restored.clone();
                 push::chunk_response(postcard::to_allocvec(&restored).ok(), offset)

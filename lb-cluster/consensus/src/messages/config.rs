@@ -122,6 +122,10 @@ pub enum ConfigRequest {
     ///
     /// Response: a single `Piece`.
     Observations(u64),
+    /// Downloads the time since the receiver's oldest unfinished change arrived.
+    ///
+    /// Response: the `Piece` that starts at the given byte offset, which is `None` if there is no such change.
+    OldestChange(usize),
 }
 
 /// Response to a peer's request during a configuration push. Variant order is part of the wire format.

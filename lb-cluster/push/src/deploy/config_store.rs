@@ -23,9 +23,8 @@ use std::time::Duration;
 const MAX_TASK_WITH_STATE: usize = MAX_TEXT * 3 / 4;
 /// Time for which a change waits for its turn.
 const TURN_TIMEOUT: Duration = Duration::from_secs(2 * WATCH);
-/// Delays between the attempts of a waiting change. That of a store is shorter, so that stores go first.
-const STORE_RETRY_DELAY: Duration = Duration::from_millis(150);
-const PUSH_RETRY_DELAY: Duration = Duration::from_millis(400);
+/// Delay between the attempts of a waiting change.
+const RETRY_DELAY: Duration = Duration::from_millis(150);
 
 /// The part of a change that depends on where the register is kept: in the Raft log, or in a single node's file.
 #[async_trait]
@@ -52,19 +51,30 @@ pub struct Store(pub(crate) Arc<dyn Deployer>);
 impl Store {
     /// Deploys `change` when it is its turn.
     pub(crate) async fn submit(&self, change: Change) -> Result<Accepted, DeployError> {
-        let started = now();
+        let files = self.0.files();
+        let ticket = files.0.turns.join();
         loop {
-            match self.0.attempt(change.clone()).await {
-                Ok(accepted) => return Ok(accepted),
-                Err(ChangeError::Failed(error)) => return Err(error),
-                Err(ChangeError::Busy(reason)) if since(started) >= TURN_TIMEOUT => {
-                    return Err(DeployError::Conflict(reason));
-                }
-                Err(ChangeError::Busy(_)) => {
-                    sleep(if change.is_store() { STORE_RETRY_DELAY } else { PUSH_RETRY_DELAY }).await
+            let is_last_attempt = ticket.age() >= TURN_TIMEOUT;
+            if is_last_attempt || ticket.is_first(files).await || self.is_excluded_by_trial(&change).await? {
+                match self.0.attempt(change.clone()).await {
+                    Ok(accepted) => return Ok(accepted),
+                    Err(ChangeError::Failed(error)) => return Err(error),
+                    Err(ChangeError::Busy(reason)) if is_last_attempt => {
+                        return Err(DeployError::Conflict(reason));
+                    }
+                    Err(ChangeError::Busy(_)) => {}
                 }
             }
+            sleep(RETRY_DELAY).await;
         }
+    }
+
+    /// Returns whether a trial is running for which `change` does not wait.
+    async fn is_excluded_by_trial(&self, change: &Change) -> Result<bool, DeployError> {
+        if change.is_store() {
+            return Ok(false);
+        }
+        Ok(self.0.versions().await?.trial.is_some_and(|running| !running.version.is_store()))
     }
 
     /// Merges `change` and validates it on this node. Returns the new document's digest, and the warnings.
