@@ -13,6 +13,8 @@ use lb_proxy::base::sample::{Sample, Type};
 use lb_proxy::model::recorder::{printable, sample_text};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// A shorter secret would mask unrelated text.
@@ -34,6 +36,24 @@ pub(crate) struct Secrets {
 
 fn is_in_word(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '-' | '_')
+}
+
+/// Extends `range` of `text` in both directions, over the characters that satisfy `belongs`.
+fn extend<'a>(text: &'a str, range: &Range<usize>, belongs: fn(char) -> bool) -> &'a str {
+    let start = text[..range.start].trim_end_matches(belongs).len();
+    let end = text.len() - text[range.end..].trim_start_matches(belongs).len();
+    &text[start..end]
+}
+
+/// Returns whether `range` of `text` begins or ends within a number of an IP address, as `10.0.0.1` does in `10.0.0.12`.
+fn splits_address(text: &str, range: &Range<usize>) -> bool {
+    let is_digit = |c: char| c.is_ascii_hexdigit();
+    let is_in_number =
+        |index: usize| text[..index].ends_with(is_digit) && text[index..].starts_with(is_digit);
+    let word = extend(text, range, |c| c.is_ascii_hexdigit() || matches!(c, '.' | ':'));
+    let address = word.trim_end_matches(['.', ':']);
+    (is_in_number(range.start) || is_in_number(range.end))
+        && (address.parse::<IpAddr>().is_ok() || address.parse::<SocketAddr>().is_ok())
 }
 
 /// Lists the environment variables whose values can reach a report, each with whether it expands to several words.
@@ -193,9 +213,9 @@ impl Secrets {
         let mut found = Vec::new();
         for (secret, mask) in masks.iter() {
             let ranges = text.match_indices(secret.as_str()).map(|(start, _)| start..start + secret.len());
-            found.extend(
-                ranges.filter(|range| !self.is_in_written_word(text, range)).map(|range| (range, mask)),
-            );
+            let ranges =
+                ranges.filter(|range| !self.is_in_written_word(text, range) && !splits_address(text, range));
+            found.extend(ranges.map(|range| (range, mask)));
         }
         // Of the secrets that start at one position, the longest one contains the others.
         found.sort_by_key(|(range, _)| (range.start, std::cmp::Reverse(range.end)));
@@ -213,10 +233,9 @@ impl Secrets {
     }
 
     /// Returns whether `range` of `text` is only a part of a word that the configuration has literally.
-    fn is_in_written_word(&self, text: &str, range: &std::ops::Range<usize>) -> bool {
-        let start = text[..range.start].trim_end_matches(is_in_word).len();
-        let end = text.len() - text[range.end..].trim_start_matches(is_in_word).len();
-        end - start > range.len() && self.written_words.contains(&text[start..end])
+    fn is_in_written_word(&self, text: &str, range: &Range<usize>) -> bool {
+        let word = extend(text, range, is_in_word);
+        word.len() > range.len() && self.written_words.contains(word)
     }
 
     fn mask_json(&self, value: &mut Value) {
@@ -236,5 +255,26 @@ impl Secrets {
             }
             _ => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_address_that_contains_a_value_stays_intact() {
+        let secrets = Secrets::default();
+        secrets.add("10.0.0.1", "${OWN}");
+        secrets.add("fd00::1", "${OWN6}");
+        secrets.add("10.9.8", "${NET}");
+        secrets.add("4711", "${PIN}");
+
+        let others = "10.0.0.12:80: 110.0.0.1, [fd00::1a]:80 and 10.9.87.6.";
+        assert_eq!(secrets.mask_text(others), others);
+        assert_eq!(
+            secrets.mask_text("10.0.0.1:80: [fd00::1]:80, 10.9.8.7 and 047112"),
+            "${OWN}:80: [${OWN6}]:80, ${NET}.7 and 0${PIN}2"
+        );
     }
 }
