@@ -229,6 +229,15 @@ fn a_forced_rollback_saves_the_stored_file_that_it_deletes() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn the_history_names_the_file_of_a_store_whose_ban_was_in_force() {
+    let node = start();
+    node.run("lb ctl add acl banned.lst 192.0.2.9");
+    node.expect(&format!("{BAN} --watch 1 --rollback-on none -m Scraper"), 0, "Version 3 runs.");
+    node.expect("lb cluster history", 0, "store of banned.lst: Scraper");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn a_rollback_of_one_store_keeps_the_later_changes() {
     let node = start();
     node.expect(BAN, 0, "Version 2 ");

@@ -85,7 +85,7 @@ fn describe(summary: &ChangeSummary) -> String {
 
     let files = summary.files.join(", ");
     text += &match (files.is_empty(), summary.unlisted_files) {
-        (true, 0) => " of unchanged files".to_owned(),
+        (true, 0) => String::new(),
         (true, count) => format!(" of {count} files"),
         (false, 0) => format!(" of {files}"),
         (false, count) => format!(" of {files} and {count} more"),

@@ -231,8 +231,10 @@ impl Files {
             force: change.options.force && !change.is_store(),
             ..Version::new(register.next_number(), me, is_store)
         };
-        let changed_files = Vec::from_iter(composed.changed.into_iter().map(|(name, _)| name));
-        version.summarise(kind, &change.options.message, &changed_files);
+        // A store's content may have been recorded just before it, or may only end commands.
+        let files =
+            BTreeSet::from_iter(composed.changed.into_iter().map(|(name, _)| name).chain(composed.stored));
+        version.summarise(kind, &change.options.message, &Vec::from_iter(files));
 
         let mut options = change.options.clone();
         self.apply_default_level(&mut options);

@@ -127,6 +127,8 @@ pub struct Composed {
     pub(crate) is_unchanged: bool,
     /// The files that differ from the accepted version, each with the changes to its entries if it is a list.
     pub(crate) changed: Vec<(String, Option<EntryCounts>)>,
+    /// The files that a store names.
+    pub(crate) stored: Vec<String>,
     /// The files that differ from the sent copies.
     pub(crate) merged: Vec<String>,
     pub(crate) deleted: Vec<String>,
@@ -254,6 +256,7 @@ impl ConfigFile {
                 && !ends_own_edits
                 && !written.iter().any(has_effect),
             changed: self.count_changes(&state.tree, &next.tree),
+            stored: self.labels(draft.stored.clone()),
             merged: self.labels(merged.map(|(name, _)| name.clone()).collect()),
             deleted: self
                 .labels(state.tree.keys().filter(|name| !next.tree.contains_key(*name)).cloned().collect()),
