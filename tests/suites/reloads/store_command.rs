@@ -162,6 +162,18 @@ fn a_push_waits_for_the_trial_of_a_store() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_log_gets_the_progress_and_standard_output_only_the_result() {
+    let node = start();
+    let mut push =
+        spawn(&node, &format!("{} > result 2> progress", PUSH.replace("--watch 1", "--watch 600")));
+    node.wait_for("cat progress", 0, " s; trying version 2.");
+    node.run(ROLLBACK);
+    assert_eq!(push.wait().unwrap().code(), Some(1));
+    assert_eq!(node.run("cat result"), "");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn only_another_push_makes_a_checkout_stale() {
     let node = start();
     node.run("echo 192.0.2.3 >> checkout/banned.lst");
