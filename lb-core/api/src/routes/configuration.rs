@@ -10,7 +10,7 @@ use crate::route::{Body, Route, Scope, change, read};
 use crate::shape::Shape::Choice;
 use crate::shape::{Fields, Shape};
 use crate::state::ApiState;
-use lb_proxy::change::deploy::{DeployError, Deployment, RevisionState, RollbackOn, Selection};
+use lb_proxy::change::deploy::{DeployError, Deployment, RevisionState, Selection};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -42,20 +42,11 @@ const DEPLOY: Fields = fields! {
     rollback_on: Option<String> = ROLLBACK_ON,
 };
 
-/// The values of the parameters `watch` and `min_up` for a request that omits them.
-struct TrialDefaults {
-    /// The length of the trial.
-    watch_seconds: u64,
-    /// The share of each changed backend's servers that must stay up.
-    min_up_percent: u64,
-}
-
-/// The trial of a configuration. It is shorter than for `lb cluster push`, because HTTP clients time out.
-const CONFIGURATION_TRIAL: TrialDefaults = TrialDefaults { watch_seconds: 3, min_up_percent: 50 };
-/// The trial of a single stored file, such as a map or a certificate.
-const FILE_TRIAL: TrialDefaults = TrialDefaults { watch_seconds: 3, min_up_percent: 0 };
-/// The trial of a map that `force_sync` saves. Clients save each entry separately.
-const MAP_SYNC_TRIAL: TrialDefaults = TrialDefaults { watch_seconds: 1, min_up_percent: 0 };
+/// The default length of every trial, in seconds. It is that of `lb cluster store`, and shorter than that of `lb cluster
+/// push`, because HTTP clients time out.
+const DEFAULT_WATCH: u64 = 3;
+/// The default percentage of each changed backend's servers that must stay up under a new configuration.
+const DEFAULT_MIN_UP: u64 = 50;
 
 /// Start of the author of a push that saves a running map. Nodes recognise such a push only by it.
 const MAP_SYNC: &str = "force_sync by ";
@@ -134,13 +125,13 @@ fn base(call: &Call) -> Option<u64> {
 
 /// Returns a change without contents, with the request's author and options.
 pub(super) fn options(call: &Call) -> Deployment {
-    options_or(call, &CONFIGURATION_TRIAL)
+    options_or(call, DEFAULT_MIN_UP)
 }
 
-fn options_or(call: &Call, defaults: &TrialDefaults) -> Deployment {
+fn options_or(call: &Call, default_min_up: u64) -> Deployment {
     Deployment {
-        watch: call.query["watch"].as_u64().unwrap_or(defaults.watch_seconds),
-        min_up: call.query["min_up"].as_u64().unwrap_or(defaults.min_up_percent) as u8,
+        watch: call.query["watch"].as_u64().unwrap_or(DEFAULT_WATCH),
+        min_up: call.query["min_up"].as_u64().unwrap_or(default_min_up) as u8,
         rollback_on: text(&call.query, "rollback_on").parse().ok(),
         force: call.flag("force"),
         by: call.request.user.to_string(),
@@ -160,10 +151,9 @@ pub(super) async fn deploy_file(
     content: Option<Vec<u8>>,
     version: u64,
 ) -> Result<Deployed> {
-    let mut options = options_or(call, &FILE_TRIAL);
+    // As in `lb cluster store`, the health of the servers does not count.
+    let mut options = options_or(call, 0);
     if call.flag("force_sync") {
-        options = options_or(call, &MAP_SYNC_TRIAL);
-        options.rollback_on = options.rollback_on.or(Some(RollbackOn::None));
         options.by.insert_str(0, MAP_SYNC);
     }
     let change =
