@@ -295,9 +295,10 @@ class Cluster:
         for name in tree:
             if all(node.loaded[name] == nodes[0].loaded[name] for node in nodes):
                 tree[name] = nodes[0].loaded[name]
+            common = tree[name]
             for files in self.loaded_and_disks():
                 edited = entries(name, files[name])
-                keys = changed_keys(name, self.tree[name], files[name]) - {ORDER}
+                keys = changed_keys(name, common, files[name]) - {ORDER}
                 keys = {key for key in keys if all(values.get((name, key)) == edited.get(key) for values in in_force)}
                 tree[name] = copy_keys(name, tree[name], files[name], keys)
         return tree
