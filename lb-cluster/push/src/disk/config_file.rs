@@ -90,13 +90,13 @@ impl ConfigFile {
         file
     }
 
-    /// Records that the files of `usage` have just been loaded from the disk, except those that `load` has retained.
+    /// Records that the files of `usage` have just been loaded from the disk, except those that `load` has in memory.
     pub fn record_load(&mut self, mut usage: Usage, load: Option<&Load>) {
         // A list that is out of use for a while must still merge by key.
         usage.lists.add_missing(self.installed_document().map(|document| document.lists).unwrap_or_default());
         self.loaded = Loaded::read(&self.tree, usage);
         if let Some(load) = load {
-            self.loaded.retain(&load.retained);
+            self.loaded.retain(load);
         }
         if !self.archive.has_original() {
             // Without the file, no change can be stored either, and reports that.
@@ -107,7 +107,7 @@ impl ConfigFile {
     /// Records that only the changed files of `load` were loaded again.
     pub fn record_refresh(&mut self, load: &Load) {
         self.loaded.update(&self.tree, load.changed.clone());
-        self.loaded.retain(&load.retained);
+        self.loaded.retain(load);
     }
 
     /// Records that `text` was loaded instead of the configuration on the disk.
@@ -145,7 +145,8 @@ impl ConfigFile {
     pub fn retained(&self, load: &Load, is_refresh: bool) -> BTreeMap<PathBuf, LoadedFile> {
         let unchanged =
             self.loaded.files.iter().filter(|(name, _)| is_refresh && !load.changed.contains(name));
-        unchanged.chain(&load.retained).map(|(name, file)| (self.path_of(name), file.clone())).collect()
+        let files = unchanged.chain(&load.pinned).chain(&load.retained);
+        files.map(|(name, file)| (self.path_of(name), file.clone())).collect()
     }
 
     fn path_of(&self, name: &str) -> PathBuf {

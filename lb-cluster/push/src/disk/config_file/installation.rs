@@ -71,6 +71,9 @@ pub struct Load {
     pub changed: Vec<String>,
     /// The contents to load instead of the files that have further edits on the disk.
     pub(super) retained: BTreeMap<String, LoadedFile>,
+    /// The contents of the other loaded files that it reads. A hook may edit them during the load, and it would then be
+    /// unknown whether that edit is in force.
+    pub(super) pinned: BTreeMap<String, LoadedFile>,
     /// Messages for the operator about the edits that were discarded.
     pub notes: Vec<String>,
 }
@@ -210,7 +213,7 @@ impl ConfigFile {
         let changed = changed_names(&current.loaded, &next.loaded);
         let is_full = changed.iter().any(|name| self.loaded.is_config(name) || name.ends_with(".cfg"));
         let retained = self.files_to_retain(&next.loaded, &next.disk);
-        Load { is_full, changed: changed.into_iter().collect(), retained, notes: Vec::new() }
+        Load { is_full, changed: changed.into_iter().collect(), retained, ..Load::default() }
     }
 
     /// Returns those of the files `loaded` that must be loaded from memory, because they have edits on the `disk`.
@@ -223,6 +226,19 @@ impl ConfigFile {
             }
         }
         retained
+    }
+
+    /// Makes `load` read the files `loaded` from memory, now that the disk has the files `disk`.
+    fn pin(&self, load: &mut Load, loaded: &FileTree, disk: &FileTree) {
+        load.retained = self.files_to_retain(loaded, disk);
+        for (name, content) in loaded {
+            let is_read =
+                self.loaded.files.contains_key(name) && (load.is_full || load.changed.contains(name));
+            if is_read && !load.retained.contains_key(name) {
+                let modified = self.path_of(name).metadata().and_then(|file| file.modified()).ok();
+                load.pinned.insert(name.clone(), LoadedFile { content: content.clone(), modified });
+            }
+        }
     }
 
     /// Writes the files of `plan` as version `number`.
@@ -278,7 +294,7 @@ impl ConfigFile {
                 // If this fails too, the new record looks like that of an interrupted installation, which is ignored.
                 _ = self.write_install_record(old.as_ref());
             })?;
-        load.retained = self.files_to_retain(&plan.after.loaded, &replaced.disk);
+        self.pin(&mut load, &plan.after.loaded, &replaced.disk);
         load.notes.extend(replaced.note);
         self.record_in_directory(plan.document.site.as_deref().unwrap_or_default(), number, &plan.document);
 
@@ -428,7 +444,6 @@ impl ConfigFile {
             .unwrap_or_else(|error| vec![format!("an edit in place was not saved: {error}.")]);
 
         let replaced = self.replace_files(&current.disk, &restored.disk, &previous)?;
-        load.retained = self.files_to_retain(&restored.loaded, &replaced.disk);
         load.notes.extend(replaced.note);
         for (name, time) in
             undo.times.iter().filter(|(name, _)| replaced.disk.get(*name) == before.disk.get(*name))
@@ -436,6 +451,7 @@ impl ConfigFile {
             // A failure must not stop the rollback.
             _ = self.tree.set_modified(name, *time);
         }
+        self.pin(&mut load, &restored.loaded, &replaced.disk);
         self.write_install_record(record.previous.as_deref())?;
         let number = record.previous.map_or(0, |previous| previous.number);
         self.record_in_directory(installed.site.as_deref().unwrap_or_default(), number, &previous);
@@ -456,5 +472,32 @@ impl ConfigFile {
             disk_after: installed.files.clone(),
             ..UndoRecord::default()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::disk::config_file::Usage;
+    use std::fs;
+
+    #[test]
+    fn a_line_that_is_appended_during_a_load_is_not_loaded() {
+        let home = tempfile::tempdir().unwrap();
+        let config = home.path().join("haproxy.cfg");
+        let bans = home.path().join("bans");
+        fs::write(&config, "old\n").unwrap();
+        fs::write(&bans, "a\n").unwrap();
+        let usage = || Usage { files: vec!["bans".to_owned()], ..Usage::default() };
+        let mut file = ConfigFile::new(&config, &home.path().join("data"));
+        file.record_load(usage(), None);
+
+        let plan = file.plan(&file.compose_config(b"new\n".into()).unwrap(), Participation::Peer).unwrap();
+        let load = file.install(1, &plan, &InstallOptions::default()).unwrap();
+        fs::write(&bans, "a\nlate\n").unwrap();
+        assert_eq!(*file.retained(&load, false)[&bans].content, *b"a\n");
+        file.record_load(usage(), Some(&load));
+        assert_eq!(*file.loaded.files["bans"].content, *b"a\n");
     }
 }

@@ -2,6 +2,7 @@
 //! since, and let a version be loaded without those edits.
 
 use super::super::tree::Tree;
+use super::Load;
 use crate::MAX_TEXT;
 use crate::merge::{Blob, CONFIG, FileTree, Lists, TlsFiles};
 use haproxy_cfg_parser::file;
@@ -75,9 +76,14 @@ impl Loaded {
         }
     }
 
-    /// Records that these files were loaded from memory.
-    pub(super) fn retain(&mut self, files: &BTreeMap<String, LoadedFile>) {
-        self.files.extend(files.clone());
+    /// Records the files that `load` has taken from memory.
+    pub(super) fn retain(&mut self, load: &Load) {
+        for (name, file) in &mut self.files {
+            if let Some(pinned) = load.pinned.get(name) {
+                file.clone_from(pinned);
+            }
+        }
+        self.files.extend(load.retained.clone());
     }
 
     /// Returns the loaded files that can belong to a version.
