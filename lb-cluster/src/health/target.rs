@@ -265,9 +265,12 @@ impl Target {
         if self.local.is_some() || self.ruling.is_up() != Some(false) {
             return None;
         }
+        // The result behind the ruling is as old as the outage, so any peer's result is newer.
+        if self.peer_results.is_empty() {
+            return Some(&self.found);
+        }
         let failures = self.peer_results.values().filter(|peer| !peer.view.good);
-        let latest = failures.max_by_key(|peer| peer.at).map_or(&self.found, |peer| &peer.view.found);
-        Some(latest)
+        failures.max_by_key(|peer| peer.at).map(|peer| &peer.view.found)
     }
 
     /// Discards local results, which go stale once this node stops checking the server.
@@ -323,23 +326,29 @@ impl Target {
         } else {
             self.suspicion = None;
         }
-        self.broadcast_result(out);
+        self.broadcast_result(group, out);
         is_new_failure
     }
 
     /// Sends the local check result to all peers in three cases: the result has changed, it answers a new
     /// request to recheck the server, or it contradicts the cluster's decision on the server's health.
-    fn broadcast_result(&mut self, out: &mut Outputs) {
+    ///
+    /// The prober also repeats each failure of a server that is down, because its peers report that result as the
+    /// reason. A peer may have discarded the first copy, or have received another node's delayed result after it.
+    fn broadcast_result(&mut self, group: &ProbeGroup, out: &mut Outputs) {
         let Some(LocalResult { view, round, .. }) = &self.local else { return };
         let is_sent =
             self.last_sent.as_ref().is_some_and(|(previous, at)| view.repeats(previous) && at >= round);
-        // Do not resend an unchanged check result that agrees with the cluster's decision on the server's
-        // health.
-        if is_sent && self.ruling.is_up() == Some(view.standing.is_up()) {
-            return;
+        let agrees = self.ruling.is_up() == Some(view.standing.is_up());
+        let note = || Note::View { target: self.id, round: *round, view: view.clone() };
+
+        if !is_sent || !agrees {
+            out.notes.push((None, note()));
+            self.last_sent = Some((view.clone(), *round));
+        } else if group.is_prober() && view.confirmed_state() == Some(false) {
+            // Repetitions would pile up in the queue of an unreachable peer.
+            out.notes.extend(group.others().map(|node| (Some(node), note())));
         }
-        self.last_sent = Some((view.clone(), *round));
-        out.notes.push((None, Note::View { target: self.id, round: *round, view: view.clone() }));
     }
 
     /// Requests that peers recheck the server after its first failed local check, and again when the
@@ -463,7 +472,7 @@ impl Target {
             }
             // The nodes disagree, so each needs a result of its own, and must share it.
             None if self.local.is_none() => out.wakes.push((self.id, Wake::Now)),
-            None => self.broadcast_result(out),
+            None => self.broadcast_result(group, out),
         }
         out.wakes.push((self.id, Wake::Look));
         failing

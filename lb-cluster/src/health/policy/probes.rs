@@ -194,7 +194,8 @@ fn peer_report(locked: &LockedState, id: TargetId, server: &Server, last: &Repor
     // Show the peer's reason too. It distinguishes a dead server from one that fails by design, as a database replica
     // does.
     let failure = locked.core.peer_failure(id)?;
-    let is_new = failure.status != last.status as u8 || failure.code != last.code;
+    let is_new =
+        failure.status != last.status as u8 || failure.code != last.code || failure.info != last.info;
     if !is_new || server.up() {
         return None;
     }

@@ -570,3 +570,51 @@ fn disable_on_404_stops_and_restores_a_server_on_every_node() {
         }
     }
 }
+
+/// Runs one check on `core`, which fails with `status`.
+fn fail_with(core: &mut Core, status: u8, now: Duration) {
+    core.start_check(ID);
+    let found = Found { status, ..Found::default() };
+    core.on_check_result(ID, View { found, ..view(false) }, Standing::Down, now);
+}
+
+#[test]
+fn reason_for_a_down_server_follows_the_prober_after_a_partition() {
+    const DECLINED: u8 = 13;
+    const UNREACHABLE: u8 = 8;
+    let reason = |core: &Core| core.peer_failure(ID).map(|found| found.status);
+    let mut nodes = nodes_with_ruling(Ruling::Down);
+    fail_with(&mut nodes[0], DECLINED, at(10));
+    exchange(&mut nodes, at(20));
+    assert_eq!(reason(&nodes[2]), Some(DECLINED));
+
+    // The last node is cut off. It discards the prober's result, and queues its own failure for its peers.
+    keep_contact(&mut nodes[..2], 500..3000);
+    nodes[2].tick(9, 0, at(2500));
+    fail_with(&mut nodes[2], UNREACHABLE, at(2500));
+    exchange(&mut nodes, at(3000));
+    assert!(!nodes[2].should_check(ID, Standing::Down, at(3010)));
+
+    fail_with(&mut nodes[0], DECLINED, at(3020));
+    exchange(&mut nodes, at(3030));
+    assert_eq!(reason(&nodes[1]), Some(DECLINED), "the delayed result is replaced");
+    assert_eq!(reason(&nodes[2]), Some(DECLINED), "the discarded result is restored");
+
+    nodes[0].on_check_result(ID, View { good: true, ..view(false) }, Standing::Down, at(3040));
+    exchange(&mut nodes, at(3050));
+    assert_eq!(reason(&nodes[2]), None, "the ruling's reason does not return while the server rises");
+}
+
+#[test]
+fn repeated_failures_are_not_queued_for_an_unreachable_peer() {
+    let mut nodes = nodes_with_ruling(Ruling::Down);
+    check(&mut nodes[0], false, at(10));
+    exchange(&mut nodes, at(20));
+    keep_contact(&mut nodes[..2], 500..3000);
+    check(&mut nodes[0], false, at(2600));
+
+    let reachable = nodes[1].me();
+    let unreachable = nodes[2].me();
+    assert_eq!(nodes[0].frame(reachable).notes.len(), 1);
+    assert!(nodes[0].frame(unreachable).notes.is_empty());
+}
