@@ -272,6 +272,7 @@ impl Applier {
 
         // An entry can become several edits. Its result is that of the last one.
         let mut results = change::settle_patterns(plan, list, edits.iter().flatten()).into_iter();
+        self.shared.edit_differences(|local| local.follow_edits(plan, list, edits.iter().flatten()));
         for (ListEdit { entry, is_new, .. }, parts) in effective.into_iter().zip(&edits) {
             let result = results.by_ref().take(parts.len()).last().unwrap_or(Ok(()));
             // Ignore errors from replayed edits. An edit that failed originally is expected to fail again.

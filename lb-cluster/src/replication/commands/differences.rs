@@ -4,8 +4,11 @@
 //! A runtime API command with the prefix `@local` changes only this node. It is listed as a difference until the
 //! setting has its original value again, a replicated command overrides it, or a reload discards it.
 
+mod edited_keys;
+
+use edited_keys::EditedKeys;
 use haproxy_cfg_parser::raw;
-use lb_proxy::change::{Applied, Change, PatternEdit, Value};
+use lb_proxy::change::{Applied, Change, PatternEdit, Value, find_list};
 use lb_proxy::compile::{Plan, sections};
 use lb_proxy::model::written::Key;
 use serde::{Deserialize, Serialize};
@@ -31,6 +34,15 @@ pub(super) struct LocalChange {
     /// Hashes of the value before the first `@local` command and after the last one. `None` if the value has no hash.
     original: Option<u64>,
     current: Option<u64>,
+    /// The keys in which a list differs. `None` for other settings, and if the keys are unknown.
+    #[serde(default)]
+    keys: Option<EditedKeys>,
+}
+
+impl LocalChange {
+    fn is_edit_of(&self, list: &str) -> bool {
+        self.change.as_patterns().is_some_and(|(edited, _)| edited == list)
+    }
 }
 
 impl Differences {
@@ -62,6 +74,7 @@ impl Differences {
     /// Applies and records a change that is not replicated.
     pub(super) fn apply(&mut self, plan: &Plan, change: &Change) -> Applied {
         let before = change.setting(plan);
+        let keys = before.as_ref().and_then(|(name, _)| self.keys_with(plan, name, change));
         change.apply(plan)?;
         mark_frontend(plan, change);
         let Some((name, before)) = before else { return Ok(()) };
@@ -70,10 +83,51 @@ impl Differences {
         let original = self.local.remove(&name).map_or(before, |local| local.original);
         self.forget_deleted(change);
         if (current.is_none() || current != original) && self.local.len() < MAX_LOCAL_CHANGES {
-            self.local.insert(name, LocalChange { change: without_data(change), original, current });
+            self.local.insert(name, LocalChange { change: without_data(change), original, current, keys });
+        }
+        if let Some((list, _)) = change.as_patterns() {
+            self.forget_equal_keys(plan, list);
         }
         self.is_changed = true;
         Ok(())
+    }
+
+    /// Returns the keys in which the list of the setting `name` may differ once the local `change` is applied.
+    fn keys_with(&self, plan: &Plan, name: &str, change: &Change) -> Option<EditedKeys> {
+        let (list, edit) = change.as_patterns()?;
+        let keys = match self.local.get(name) {
+            Some(local) => local.keys.clone()?,
+            None => EditedKeys::default(),
+        };
+        let reference = find_list(plan, list).ok()?;
+        keys.with_local_edit(edit, &reference.versions())
+    }
+
+    /// Records that the replicated `edits` of `list` have been applied, which may have ended its difference.
+    pub(super) fn follow_edits<'a>(
+        &mut self,
+        plan: &Plan,
+        list: &str,
+        edits: impl IntoIterator<Item = &'a PatternEdit>,
+    ) {
+        let local = self.local.values_mut().find(|local| local.is_edit_of(list));
+        let Some(keys) = local.and_then(|local| local.keys.as_mut()) else { return };
+        for edit in edits {
+            keys.follow(edit);
+        }
+        self.forget_equal_keys(plan, list);
+    }
+
+    /// Forgets the keys of `list` that are as on the other nodes, and the whole difference if none remains.
+    fn forget_equal_keys(&mut self, plan: &Plan, list: &str) {
+        let Ok(reference) = find_list(plan, list) else { return };
+        let local = self.local.values_mut().find(|local| local.is_edit_of(list));
+        let Some(keys) = local.and_then(|local| local.keys.as_mut()) else { return };
+        keys.forget_equal(&reference.versions());
+        if keys.is_empty() {
+            self.local.retain(|_, local| !local.is_edit_of(list));
+            self.is_changed = true;
+        }
     }
 
     /// Forgets the local changes that the replicated `change` overrides.

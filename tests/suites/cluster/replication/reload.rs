@@ -49,6 +49,17 @@ fn reload_replays_nothing_on_live_servers_and_local_changes_are_reported() {
     trio.command(0, "@local set weight b/added 1");
     trio.command(1, "set server b/s3 state maint");
     wait_for("alike: yes");
+
+    // A list differs until each edited key is as on the other nodes, even across a change of the worker.
+    let map = trio.map();
+    trio.command(0, &format!("@local add map {map} undone 1"));
+    trio.command(0, &format!("@local add map {map} spread 1"));
+    trio.set_backend_lines(0, &line(0, "a"));
+    trio.reload(0);
+    wait_for("lb1 added @local list ");
+    assert_eq!(trio.command(0, &format!("@local del map {map} undone")), "\n");
+    trio.command(1, &format!("add map {map} spread 1"));
+    wait_for("alike: yes");
 }
 
 #[test]

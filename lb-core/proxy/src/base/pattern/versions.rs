@@ -178,7 +178,7 @@ impl Versions {
     }
 
     /// Returns the values of the entries of the current version that have the key.
-    pub(crate) fn values_of(&self, key: &str) -> Vec<Option<String>> {
+    pub fn values_of(&self, key: &str) -> Vec<Option<String>> {
         let Some(entries) = self.current_entries() else { return Vec::new() };
         let found = entries.ids(key).filter_map(|id| entries.get(id));
         found.map(|entry| entry.value.as_deref().map(str::to_owned)).collect()
@@ -360,7 +360,7 @@ impl Versions {
 
     /// Converts an entry ID such as `#0x1f` to `(key, n)`: the entry is the `n`th with that key in the
     /// current version, counting from 0. Unlike an ID, this pair is valid on every cluster node.
-    pub(crate) fn ordinal(&self, id: &str) -> Option<(String, u32)> {
+    pub fn ordinal(&self, id: &str) -> Option<(String, u32)> {
         let id = parse_id(id)?;
         let entries = self.current_entries()?;
         let key = &entries.get(id)?.key;
