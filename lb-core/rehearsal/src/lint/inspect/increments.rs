@@ -26,6 +26,14 @@ fn increased_data(expr: &Expr) -> Option<&'static str> {
     calls.find_map(|call| Some(call.name.split_once("_inc_")?.1))
 }
 
+/// Returns the data type whose value or rate `expr` yields, as `sc0_get_gpc0` and `src,table_gpc0_rate` do for `gpc0`.
+fn read_data(expr: &Expr) -> Option<&'static str> {
+    let call = expr.converters.last().unwrap_or(&expr.fetch);
+    let (_, operation) = call.name.split_once('_')?;
+    let data = operation.trim_start_matches("get_").trim_end_matches("_rate");
+    data.starts_with("gpc").then_some(data)
+}
+
 /// Returns whether two data types can be one counter. The array also provides the numbered types.
 fn may_be_same_counter(one: &str, other: &str) -> bool {
     one == other || one == "gpc" || other == "gpc"
@@ -33,7 +41,7 @@ fn may_be_same_counter(one: &str, other: &str) -> bool {
 
 /// Returns the lowest value that matches a test such as `sc0_get_gpc0 gt 3`.
 fn minimum(test: &AclTest) -> Option<i64> {
-    if !test.expr.converters.is_empty() || matcher(test) != "int" {
+    if matcher(test) != "int" {
         return None;
     }
     let words = Vec::from_iter(test.patterns.iter().flat_map(|pattern| pattern.split(' ')));
@@ -46,7 +54,9 @@ fn minimum(test: &AclTest) -> Option<i64> {
 
 /// Returns whether `test` increases a counter and then matches whatever its value, as in `sc0_inc_gpc0 gt 0`.
 fn only_counts(test: &AclTest) -> bool {
-    increased_data(&test.expr).is_some() && minimum(test).is_some_and(|minimum| minimum <= 1)
+    test.expr.converters.is_empty()
+        && increased_data(&test.expr).is_some()
+        && minimum(test).is_some_and(|minimum| minimum <= 1)
 }
 
 fn is_same_term(one: &Term, other: &Term) -> bool {
@@ -150,8 +160,8 @@ impl<'a> Inspector<'a> {
         // Operators use the runtime API to set a counter to 1, as a flag.
         let threshold = if self.subject.config.has_runtime_socket() { 2 } else { 1 };
         let needs_count = |test: &AclTest| {
-            let data = test.expr.fetch.name.split_once("_get_").map(|(_, data)| data);
-            data == Some(increment.data) && minimum(test).is_some_and(|minimum| minimum >= threshold)
+            read_data(&test.expr) == Some(increment.data)
+                && minimum(test).is_some_and(|minimum| minimum >= threshold)
         };
 
         let line = &self.lines[increment.rule];

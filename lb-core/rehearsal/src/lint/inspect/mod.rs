@@ -11,6 +11,7 @@
 //! - `protocols`: TLS, PROXY protocol and mode at both ends of a connection.
 //! - `rules`: rules that never run, or whose work is undone.
 //! - `samples`: fetches that have no value where they are evaluated.
+//! - `scheme`: cleartext requests that are announced to the server as HTTPS.
 //! - `sections` and `settings`: lines that are overridden, unused or lack a prerequisite.
 //! - `values`: malformed results of rewrites, redirects and header rules.
 //! - `words`: misleading arguments, such as a timeout without a unit.
@@ -23,6 +24,7 @@ mod patterns;
 mod protocols;
 mod rules;
 mod samples;
+mod scheme;
 mod sections;
 mod settings;
 mod values;
@@ -96,11 +98,13 @@ pub(super) fn inspect<'a>(
         findings: RefCell::default(),
     };
     inspector.check_patterns();
+    inspector.check_challenge_paths();
     inspector.check_map_keys();
     inspector.check_samples();
     inspector.check_counters();
     inspector.check_increments();
     inspector.check_values();
+    inspector.check_announced_scheme();
     inspector.check_misread_arguments();
     inspector.check_access();
     inspector.check_rules();

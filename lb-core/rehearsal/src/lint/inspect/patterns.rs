@@ -3,12 +3,12 @@
 //! For example, `path /a or /b` takes `or` for a third pattern, and `path_beg admin` lacks the leading slash. The helper
 //! functions return the explanation of a mistake, or `None` if they find none.
 
-use super::Inspector;
+use super::{ExprUse, Inspector};
 use crate::derive::edit::{Field, first_argument};
 use crate::derive::rule_index::matcher;
 use crate::derive::values::network;
 use crate::lint::checks;
-use haproxy_cfg_parser::model::{AclTest, Call, Expr};
+use haproxy_cfg_parser::model::{AclTest, Call, Expr, Proxy};
 use haproxy_cfg_parser::tables::{acl, fetch};
 use std::collections::HashSet;
 
@@ -56,6 +56,43 @@ impl Inspector<'_> {
                 self.report(checks::MISREAD_PATTERN, place, format!("The pattern '{word}' {reason}."));
             }
         }
+    }
+
+    /// Reports a test for exactly the directory of the ACME challenges. Their paths end in a token (RFC 8555, 8.3).
+    pub(super) fn check_challenge_paths(&self) {
+        for usage in &self.usages {
+            let Some(test) = usage.test else { continue };
+            let Some(word) = test.patterns.iter().find(|word| is_challenge_directory(test, word)) else {
+                continue;
+            };
+            let place = &test.expr.place;
+            let is_intended = self.layout.words(place).iter().any(|word| word == "--")
+                || self.is_in_refusal(usage)
+                || self.matches_challenges(usage.proxy);
+            if !is_intended {
+                let reason = format!(
+                    "The pattern '{word}' matches no challenge, because a token follows it. Use '-m beg'."
+                );
+                self.report(checks::MISREAD_PATTERN, place, reason);
+            }
+        }
+    }
+
+    /// Returns whether the rule of `usage` rejects the request or sends a constant response.
+    fn is_in_refusal(&self, usage: &ExprUse<'_>) -> bool {
+        let Some(index) = usage.rule else { return false };
+        let line = &self.lines[index];
+        matches!(line.subject, "deny" | "return" | "silent-drop" | "tarpit") && line.expressions.is_empty()
+    }
+
+    /// Returns whether `proxy` has a pattern for the ACME challenges that covers more than their directory.
+    fn matches_challenges(&self, proxy: &Proxy) -> bool {
+        let usages = self.usages.iter().filter(|usage| usage.proxy.place == proxy.place);
+        usages.filter_map(|usage| usage.test).any(|test| {
+            test.patterns
+                .iter()
+                .any(|word| word.contains("acme-challenge") && !is_challenge_directory(test, word))
+        })
     }
 
     pub(super) fn check_map_keys(&self) {
@@ -153,6 +190,16 @@ fn wrong_case(test: &AclTest, word: &str) -> Option<&'static str> {
 
 fn is_literal(test: &AclTest) -> bool {
     matches!(matcher(test), "str" | "beg" | "end" | "sub" | "dir" | "dom")
+}
+
+/// Returns whether the pattern `word` of `test` matches only URLs that end with the directory of the ACME challenges.
+fn is_challenge_directory(test: &AclTest, word: &str) -> bool {
+    let is_url =
+        matches!(Field::from_fetch(&test.expr.fetch), Some(Field::Path | Field::Target | Field::Base));
+    is_url
+        && matches!(matcher(test), "str" | "end")
+        && test.expr.converters.iter().all(|call| matches!(call.name, "lower" | "url_dec"))
+        && word.trim_end_matches('/').ends_with("/acme-challenge")
 }
 
 fn misused_match_method(test: &AclTest) -> Option<&'static str> {

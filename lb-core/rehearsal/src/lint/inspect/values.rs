@@ -102,7 +102,7 @@ fn regex<'a>(line: &RuleLine<'a>) -> Option<&'a str> {
 }
 
 /// Returns the name of a rule's action (or its kind of redirect), and the format of the value that it writes.
-fn written_value<'a>(line: &RuleLine<'a>) -> Option<(&'a str, &'a LogFormat)> {
+pub(super) fn written_value<'a>(line: &RuleLine<'a>) -> Option<(&'a str, &'a LogFormat)> {
     match line.args {
         [ActionArg::Keyed(kind, Some(target)), ..] if line.subject == "redirect" => match &**target {
             ActionArg::Format(format) => Some((*kind, format)),
