@@ -8,6 +8,7 @@ use crate::state::{Member, NodeId};
 use lb_consensus::raft::RelayInbox;
 pub use lb_consensus::raft::View;
 use lb_vip::kernel::InterfaceAddress;
+use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
@@ -37,6 +38,8 @@ pub enum DriverCommand {
     ServeAlone { is_forced: bool, reply: CheckReply },
     /// Revokes `ServeAlone`.
     EndServeAlone(oneshot::Sender<()>),
+    /// Reports that the holder leaves the connection attempts on this port unanswered.
+    SuspectPort(SocketAddr),
     /// Stops the node.
     Stop,
 }

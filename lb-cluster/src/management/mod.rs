@@ -6,8 +6,11 @@
 mod error;
 mod invitation;
 mod pinning;
+mod port_test;
 mod queries;
 mod renewal;
+
+pub(crate) use port_test::{PortTest, request_port_test};
 
 use crate::state::Member;
 use crate::status::Observer;
@@ -52,6 +55,8 @@ enum Message {
     CallBack,
     /// Requests the hash of the configuration as it is written.
     TextHash,
+    /// Requests a test of a port that leaves its clients unanswered on the sender.
+    TestPort(PortTest),
 }
 
 pub(crate) struct Management {
@@ -275,6 +280,7 @@ impl raft::Manager for Management {
                 encode(&!matches!(answer, Err(NoAnswer::Unreachable)))
             }
             Message::TextHash => encode(&self.observer.files.text_hash()),
+            Message::TestPort(test) => encode(&self.test_port(test).await),
             Message::TlsFiles => encode(&self.observer.files.tls_files()),
             Message::Directory => encode(&self.pins()?.trust().directory),
             Message::Admit => encode(&self.admit(&peer.name).await?),

@@ -302,6 +302,11 @@ impl Overview {
             let member = report.nodes.iter().find(|member| member.name == node.name);
             problems.extend(node.warnings(&self.node, member.and_then(|member| member.last_contact_ms)));
         }
+        for problem in problems.iter_mut().filter(|problem| is_unanswered_port(problem)) {
+            if self.vips.iter().all(|vip| vip.holder.as_ref() == Some(&problem.object)) {
+                problem.severity = State::Critical;
+            }
+        }
 
         let proxy_count = self.nodes.iter().filter(|node| node.role != NodeRole::Witness).count();
         if self.nodes.iter().all(|node| node.is_up) && (report.tolerated_failures == 0 || proxy_count < 2) {
@@ -459,7 +464,7 @@ impl Node {
         if self.maintenance {
             warn(codes::NODE_MAINTENANCE, format!("{name} is in maintenance."));
         }
-        if self.is_unhealthy() {
+        if self.is_unhealthy() && !self.findings.problems.iter().any(is_unanswered_port) {
             let cause = if self.is_only_outdated() {
                 "starting, or has older files or state than the other nodes"
             } else if self.findings.defects.services > 0 {
@@ -505,6 +510,10 @@ fn lead_with_refusals(problems: &mut [Problem], node: &str) {
         problem.severity = State::Critical;
     }
     problems.sort_by_key(|problem| !is_own(problem, codes::TOO_OLD.name));
+}
+
+fn is_unanswered_port(problem: &Problem) -> bool {
+    problem.code == codes::PORT_UNANSWERED.name
 }
 
 /// Returns whether a compared `section` is a proxy, as opposed to a list, a VIP or an `@local` change.

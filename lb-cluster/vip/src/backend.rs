@@ -11,7 +11,7 @@
 
 use super::agent::Remote;
 use super::drain::{GracefulDrain, Step};
-use super::kernel::{Connection, InterfaceAddress, VipLocation, quic};
+use super::kernel::{Connection, InterfaceAddress, Unanswered, VipLocation, quic};
 use super::pair::Prober;
 use super::{MAX_PAUSE, SessionParts, VipBackend, VipStatus};
 use crate::runtime::now;
@@ -20,7 +20,7 @@ use crate::track::policy::GroupPolicy;
 use lb_consensus::raft::Defects;
 use lb_proxy::base::lease::ListenLease;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -187,6 +187,20 @@ impl VipBackend for DefaultVipBackend {
 
     fn is_unverified(&self) -> bool {
         self.listen_lease.has_unverified_backend()
+    }
+
+    fn unanswered(&self) -> Option<Unanswered> {
+        self.agent.as_ref()?.unanswered()
+    }
+
+    fn suspect_port(&mut self, port: SocketAddr) {
+        if let Some(agent) = &mut self.agent {
+            agent.suspect_port(port);
+        }
+    }
+
+    fn listen_lease(&self) -> Option<ListenLease> {
+        Some(self.listen_lease.clone())
     }
 
     /// Starts a health check of the listeners.

@@ -1,11 +1,12 @@
 //! The interface between the state machines and the network.
 
-use crate::kernel::{Connection, InterfaceAddress, VipLocation};
+use crate::kernel::{Connection, InterfaceAddress, Unanswered, VipLocation};
 use crate::pair::Prober;
 use crate::track::policy::GroupPolicy;
 use lb_consensus::raft::Defects;
+use lb_proxy::base::lease::ListenLease;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 /// Performs the network operations on the VIPs, such as adding, announcing and removing them. Calls take
@@ -38,6 +39,16 @@ pub trait VipBackend: Send {
     /// Returns whether this node has yet to reach one of the proxy's backends, as after its start or a cut.
     fn is_unverified(&self) -> bool {
         false
+    }
+    /// Returns a port at which connection attempts arrive and none is answered, as of the last [`Self::status`].
+    fn unanswered(&self) -> Option<Unanswered> {
+        None
+    }
+    /// Records that another holder has left the connection attempts on `_port` unanswered.
+    fn suspect_port(&mut self, _port: SocketAddr) {}
+    /// Returns the lease under which the proxy listens on the VIPs.
+    fn listen_lease(&self) -> Option<ListenLease> {
+        None
     }
     /// Starts a check of whether this node can serve traffic. A later `status` reports the result.
     fn check_health(&mut self) {}
@@ -138,7 +149,7 @@ pub trait VipBackend: Send {
 /// The resources of a VIP group's session thread.
 #[derive(Debug)]
 pub struct SessionParts {
-    pub lease: lb_proxy::base::lease::ListenLease,
+    pub lease: ListenLease,
     /// The channel to the session agent.
     pub agent: std::os::fd::OwnedFd,
     pub traffic_threads: usize,

@@ -23,6 +23,7 @@
 //! | `holder`, `handover`, `pair` | State machines without I/O: the lease, planned moves, and two nodes without a quorum. |
 //! | `agent`, `route`, `tie_breaker` | The privileged threads, and their clients in the worker. |
 //! | `kernel` | Addresses, routes, ARP and nftables. The *guard* drops a VIP's packets without a lease, and the *relay* forwards those of a previous holder's connections. |
+//! | `kernel::unanswered` | The rule that finds a port whose SYNs get no answer, from the guard's record of handshakes. |
 //! | `kernel::sessions` | The privileged agent that rebuilds the sockets of another node's sessions. |
 //! | `track`, `notify` | The operator's scripts. |
 //!

@@ -46,5 +46,6 @@ mod sys;
 mod tables;
 mod takeover;
 mod test_network;
+mod unanswered;
 mod uplink;
 mod world;

@@ -42,6 +42,7 @@ impl Driver {
                 // The requester may have disconnected.
                 let _ = reply.send(());
             }
+            DriverCommand::SuspectPort(port) => self.config.backend.suspect_port(port),
             DriverCommand::Recover(reply) => self.reply_with(reply, async move { node.recover().await }),
         }
     }

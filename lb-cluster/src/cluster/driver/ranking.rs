@@ -9,6 +9,7 @@
 
 mod lan;
 mod lapses;
+mod ports;
 mod scripts;
 
 use super::Driver;
@@ -23,6 +24,7 @@ use lb_vip::notify::Progress;
 use lb_vip::{Peer, VipStatus};
 use lb_wire::backoff::Backoff;
 use lb_wire::process::Severity;
+use ports::Ports;
 use scripts::{PeerCall, ScriptState};
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -67,6 +69,7 @@ pub(super) struct Ranking {
     is_disk_stalled: bool,
     /// The recent lease renewals that arrived too late.
     lapses: Lapses,
+    ports: Ports,
     leadership: Option<Leadership>,
     first_contact: Option<FirstContact>,
     /// Local copy of the replicated state, from which the maintenance flags are read.
@@ -117,6 +120,7 @@ impl Ranking {
             lowered_at: now(),
             is_disk_stalled: false,
             lapses: Lapses::default(),
+            ports: Ports::default(),
             leadership: None,
             first_contact: None,
             replica,
@@ -210,6 +214,9 @@ impl Driver {
         // `checks` is the number of failing checks. Count one for a backend that is unfit without reporting a defect.
         if !backend.fit && defects == Defects::default() {
             defects.checks = 1;
+        }
+        if self.check_ports(status) {
+            defects.services = defects.services.saturating_add(1);
         }
         if self.is_cut_off(status) {
             defects.checks = defects.checks.saturating_add(1);

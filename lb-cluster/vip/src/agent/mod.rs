@@ -245,7 +245,8 @@ impl<K: Kernel> VipAgent<K> {
     fn report(&self) -> Report {
         // The node is able to hold the VIPs if the guard could be installed and the link of the VIPs is up.
         let able = self.report.able && (self.report.carrier || self.kernel.vip_carrier());
-        Report { guarded: self.is_installed && !self.failed, able, ..self.report }
+        let unanswered = self.kernel.unanswered();
+        Report { guarded: self.is_installed && !self.failed, able, unanswered, ..self.report }
     }
 
     fn is_open(&self) -> bool {

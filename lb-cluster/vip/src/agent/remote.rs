@@ -9,15 +9,15 @@ use super::wire::{CONNECTIONS_PER_COMMAND, Command};
 use super::{Order, Report, Service};
 use crate::kernel::quic::MAX_QUIC_LOCATIONS;
 use crate::kernel::{
-    Connection, InterfaceAddress, MAX_RELAYED_CONNECTIONS, MAX_VIPS, VipLocation, connections, on_clock,
-    places,
+    Connection, InterfaceAddress, MAX_RELAYED_CONNECTIONS, MAX_VIPS, Unanswered, VipLocation, connections,
+    on_clock, places,
 };
 use crate::lease::MAX_GUARD_DELAY;
 use crate::runtime::{now, since};
 use crate::{VipBackend, VipStatus};
 use lb_wire::channel::Channel;
 use std::collections::{BTreeSet, VecDeque};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 /// Time for which the agent may wait for a kernel lock before this node is unable to hold the VIPs. Until then, a
@@ -302,6 +302,16 @@ impl VipBackend for Remote {
     fn disown(&mut self, connections: &[Connection]) {
         for chunk in connections.chunks(CONNECTIONS_PER_COMMAND) {
             self.send_relay_command(Command::Disown(chunk.to_vec()));
+        }
+    }
+
+    fn unanswered(&self) -> Option<Unanswered> {
+        self.last_report.unanswered
+    }
+
+    fn suspect_port(&mut self, port: SocketAddr) {
+        if self.sent.saturating_sub(self.last_report.done) < MAX_UNACKED_COMMANDS {
+            self.send_now(&Command::SuspectPort(port));
         }
     }
 

@@ -118,6 +118,7 @@ pub fn run_iteration<K: Kernel>(
             Command::MuteResets => agent.run(K::mute_resets),
             Command::SetSparing(is_sparing) => agent.run(|kernel| kernel.set_sparing(is_sparing)),
             Command::Disown(connections) => agent.run(|kernel| kernel.disown(&connections)),
+            Command::SuspectPort(port) => agent.run(|kernel| kernel.suspect_port(port)),
         }
     }
     Ok(())
@@ -146,6 +147,7 @@ struct Readable {
 
 /// Runs the kernel's periodic work, and then blocks until a command or event arrives or the next deadline is due.
 fn wait(socket: &OwnedFd, updates: &VipUpdates, agent: &mut VipAgent<Linux>) -> io::Result<Readable> {
+    agent.kernel().sample_handshakes();
     let cleanup_due = agent.kernel().end_stranded_connections();
     let deadlines = [agent.due(), agent.kernel().keep_armed(), cleanup_due];
     let timeout = match deadlines.into_iter().flatten().min() {

@@ -2,9 +2,10 @@
 //! one machine, so the format is not versioned.
 
 use crate::Moment;
-use crate::kernel::{Connection, VipLocation};
+use crate::kernel::{Connection, Unanswered, VipLocation};
 use lb_wire::channel::{MAX_ATOMIC_SIZE, Message};
 use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
 
 /// Maximum number of TCP connections listed in one command to the VIP agent.
 pub(super) const CONNECTIONS_PER_COMMAND: usize = 500;
@@ -58,6 +59,8 @@ pub(super) enum Command {
     SetSparing(bool),
     /// Extends `Divert` to these established connections.
     Disown(Vec<Connection>),
+    /// Reports that another holder has left the connection attempts on this port unanswered.
+    SuspectPort(SocketAddr),
 }
 
 /// Status report from the VIP agent.
@@ -80,13 +83,16 @@ pub struct Report {
     /// Number of times that a command to let VIP traffic through could not be applied, for example because
     /// it arrived too late. The VIP agent then blocks the traffic instead.
     pub(super) fenced: u64,
+    pub(super) unanswered: Option<Unanswered>,
 }
 
 impl Message for Command {
     const MAX_SIZE: usize = MAX_ATOMIC_SIZE;
 }
 
-impl Message for Report {}
+impl Message for Report {
+    const MAX_SIZE: usize = 192;
+}
 
 #[cfg(test)]
 mod tests {
@@ -101,7 +107,7 @@ mod tests {
 
     #[test]
     fn largest_messages_fit_their_buffers() {
-        let end: std::net::SocketAddr = "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff]:65535".parse().unwrap();
+        let end: SocketAddr = "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff]:65535".parse().unwrap();
         let connections = vec![Connection { client: end, address: end }; CONNECTIONS_PER_COMMAND];
         assert!(encode(&Command::Route(Vec::new(), connections, true)).len() < Command::MAX_SIZE);
         let order = Order::Guard(Moment::MAX);
@@ -117,6 +123,12 @@ mod tests {
             stirred: all,
             claims: all,
             fenced: all,
+            unanswered: Some(Unanswered {
+                first: Connection { client: end, address: end },
+                since: Moment::MAX,
+                attempts: usize::MAX,
+                clients: usize::MAX,
+            }),
         };
         assert!(encode(&report).len() < Report::MAX_SIZE);
         assert_eq!(postcard::from_bytes::<Report>(&encode(&report)).unwrap(), report);

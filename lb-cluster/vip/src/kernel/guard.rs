@@ -15,12 +15,14 @@
 //! other hooks. On a kernel without the egress hook, two more tables use the output hooks of `inet` and `arp`. Tables
 //! cannot share sets, so each has its own timers, and one batch changes them all.
 
+mod handshakes;
 mod renewal;
 mod rules;
 mod scale;
 mod shortcut;
 mod virtual_mac;
 
+pub(super) use handshakes::SAMPLE_INTERVAL;
 pub(super) use renewal::Renewer;
 
 use super::InterfaceAddress;
@@ -31,6 +33,7 @@ use super::nftables::{
     IpFamily, NETDEV, Set, TIMEOUT, Table, batch, changes_table_in, deliver_locally, in_family, jump,
     match_time_before, msg_type, octets, verdict, wall_clock,
 };
+use super::unanswered::Sample;
 use renewal::{Renewable, Renewal, Renewals};
 use scale::Scale;
 use std::collections::{BTreeMap, BTreeSet};
@@ -229,6 +232,14 @@ impl Guard {
         })
     }
 
+    /// Returns the recent TCP [handshakes] on the VIPs. Without the egress hook, the guard records none.
+    pub(super) fn read_handshakes(&self, filter: &mut Socket) -> io::Result<Sample> {
+        if self.uses_output_hooks {
+            return Ok(Sample::default());
+        }
+        handshakes::read(&Table { name: &self.table }, filter)
+    }
+
     /// Returns whether `event` reports a change to an nftables table of the VIP packet filter, made by a
     /// netlink socket whose port ID is not `port`.
     pub(super) fn is_external_change(&self, event: &Message<'_>, port: u32) -> bool {
@@ -297,11 +308,15 @@ impl Guard {
         let mut hooks = vec![("in", Hook::Ingress)];
         if !self.uses_output_hooks {
             hooks.push(("out", Hook::Egress));
+            handshakes::write(table, batch);
         }
         for (number, (interface, macs)) in self.interfaces.iter().enumerate() {
             for &(prefix, hook) in &hooks {
                 let chain = format!("{prefix}{number}");
                 table.chain(batch, &chain, hook.number(), GUARD_PRIORITY, interface);
+                if !self.uses_output_hooks {
+                    handshakes::append_rule(table, batch, &chain, hook);
+                }
                 append_rules(table, batch, &chain, hook, macs);
             }
         }

@@ -28,11 +28,12 @@ mod timers;
 use super::address::{self, InterfaceAddress};
 use super::connections::unfinished_connections;
 use super::frames::{self, Mac};
-use super::guard::{ARMED, DRAIN, Guard, LEASE, Limits, Renewer, VIRTUAL_MAC};
+use super::guard::{ARMED, DRAIN, Guard, LEASE, Limits, Renewer, SAMPLE_INTERVAL, VIRTUAL_MAC};
 use super::netlink::Socket;
 use super::placement::{self, Placement};
 use super::relay::{Connection, Diversion, LocalRoutes, MAX_RELAYED_CONNECTIONS, Relay, VipLocation};
 use super::stranded::Release;
+use super::unanswered::{Detector, Unanswered};
 use super::{GuardKind, Kernel, KernelEvents, MAX_VIPS, VipOptions, clock};
 use crate::Moment;
 use interface::{Interface, packet_socket};
@@ -40,7 +41,7 @@ use nix::errno::Errno;
 use nix::sys::socket::SockProtocol;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 /// Netlink group mask for nftables events (`NFNLGRP_NFTABLES`, group 7).
@@ -102,6 +103,9 @@ pub struct Linux {
     renewer: Option<Renewer>,
     /// The longest lease and drain that `renewer` supports.
     limits: Limits,
+    detector: Detector,
+    /// Time at which `detector` is next given the guard's record of handshakes.
+    next_sample: Moment,
 }
 
 impl Linux {
@@ -177,6 +181,8 @@ impl Linux {
             running_timers: BTreeSet::new(),
             renewer: None,
             limits: Limits::default(),
+            detector: Detector::default(),
+            next_sample: Moment::ZERO,
             table_name,
         };
         linux.configure(addresses, VipOptions::default())?;
@@ -327,6 +333,23 @@ impl Linux {
         self.release = None;
         self.placement.clean_up(release);
         None
+    }
+
+    /// Searches for unanswered ports, if that is due. This needs no timer, because the holder's agent wakes at each
+    /// renewal of the lease.
+    pub(crate) fn sample_handshakes(&mut self) {
+        let now = clock();
+        if self.kind == GuardKind::Weak || self.draining || now >= self.admits_until {
+            self.detector.release();
+        } else if now >= self.next_sample {
+            self.next_sample = now + SAMPLE_INTERVAL;
+            match self.guard.read_handshakes(&mut self.filter) {
+                Ok(sample) => self.detector.observe(now, &sample),
+                Err(error) => {
+                    tracing::debug!("cluster: cannot read the guard's record of handshakes: {error}")
+                }
+            }
+        }
     }
 
     fn add_interface(&mut self, name: &str) {
@@ -512,6 +535,16 @@ impl Kernel for Linux {
         if self.diversion.is_installed() {
             // This fails if another program has deleted the table. Its replacement is filled from the open sockets.
             let _ = self.filter.execute(&self.diversion.forget(connections));
+        }
+    }
+
+    fn unanswered(&self) -> Option<Unanswered> {
+        self.detector.worst()
+    }
+
+    fn suspect_port(&mut self, port: SocketAddr) {
+        if self.vips.contains(&port.ip()) {
+            self.detector.suspect(clock(), port);
         }
     }
 

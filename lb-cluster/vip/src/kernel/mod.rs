@@ -17,6 +17,7 @@ pub(crate) mod routes;
 pub mod sessions;
 mod stranded;
 mod sysctl;
+mod unanswered;
 mod virtual_route;
 
 pub use address::InterfaceAddress;
@@ -29,6 +30,7 @@ pub use options::{VipOptions, VirtualRoute};
 pub(crate) use relay::quic;
 pub use relay::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
 pub use relay::{RelayCheck, RelayVerdict, reset_connections};
+pub use unanswered::Unanswered;
 
 use super::Moment;
 use crate::runtime;
@@ -37,6 +39,7 @@ use nix::sys::socket::SockProtocol;
 use nix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// Maximum number of VIPs on interfaces in one group.
@@ -146,6 +149,12 @@ pub trait Kernel {
     fn set_sparing(&mut self, _is_sparing: bool) {}
     /// Routes these connections of programs on this node to the new holder, which continues them.
     fn disown(&mut self, _connections: &[Connection]) {}
+    /// Returns a port of the VIPs at which connection attempts arrive, and none is answered.
+    fn unanswered(&self) -> Option<Unanswered> {
+        None
+    }
+    /// Records that another holder has left the connection attempts on `_port` unanswered.
+    fn suspect_port(&mut self, _port: SocketAddr) {}
     /// Adds the VIPs to their interfaces or refreshes their lifetime.
     ///
     /// # Errors

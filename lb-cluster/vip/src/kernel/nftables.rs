@@ -66,6 +66,7 @@ pub(super) mod msg_type {
 
 const REQUEST: u16 = 1;
 pub(super) const ACKNOWLEDGE: u16 = 4;
+const DUMP: u16 = 0x300;
 pub(super) const CREATE: u16 = 0x400;
 const APPEND: u16 = 0x800;
 

@@ -55,7 +55,7 @@ pub(super) const ARP_SENDER: PacketMatch = packets(ARP, 14);
 const DESTINATIONS: [PacketMatch; 3] = [packets(IPV4, 16), packets(ARP, 24), packets(IPV6, 24)];
 const SOURCES: [PacketMatch; 3] = [packets(IPV4, 12), ARP_SENDER, packets(IPV6, 8)];
 
-/// Appends the rules of a base chain. While this node holds the lease, the first rule accepts every packet.
+/// Appends the rules of a base chain. While this node holds the lease, the first of them accepts every packet.
 pub(super) fn append(table: &Table<'_>, batch: &mut MessageBuffer, chain: &str, hook: Hook) {
     table.rule(batch, chain, |list| jump(list, LEASE));
 

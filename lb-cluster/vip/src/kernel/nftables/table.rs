@@ -1,10 +1,11 @@
 //! Encodes the messages that create and change a table, with its sets, chains and rules.
 
 use super::{
-    ACCEPT, APPEND, CREATE, DataType, ELEMENTS_PER_MESSAGE, Hook, MAP, MARK_TYPE, TIME, TIME_TYPE, msg_type,
-    nfta, put_data, request,
+    ACCEPT, APPEND, CREATE, DUMP, DataType, ELEMENTS_PER_MESSAGE, Hook, MAP, MARK_TYPE, TIME, TIME_TYPE,
+    msg_type, nfta, put_data, request,
 };
-use crate::kernel::netlink::MessageBuffer;
+use crate::kernel::netlink::{MessageBuffer, Socket, attributes};
+use std::io;
 
 /// Definition of an nftables set or map.
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +76,23 @@ impl Table<'_> {
         request(&mut query, msg_type::GET_ELEMENT, 0, |body| self.element(body, set, key, |_| ()));
         query.set_families(0, family);
         query.0
+    }
+
+    /// Returns the keys of all elements of `set`. Like [`Self::element_query`], this is not a transaction.
+    pub(in crate::kernel) fn read_keys(&self, filter: &mut Socket, set: &str) -> io::Result<Vec<Vec<u8>>> {
+        let mut query = MessageBuffer::default();
+        request(&mut query, msg_type::GET_ELEMENT, DUMP, |body| {
+            body.text(nfta::SET_ELEM_LIST_TABLE, self.name).text(nfta::SET_ELEM_LIST_SET, set);
+        });
+
+        let mut keys = Vec::new();
+        filter.dump(&query.0, |message| {
+            let body = message.body.get(4..).unwrap_or_default();
+            for (_, element) in attributes(attribute(body, nfta::SET_ELEM_LIST_ELEMENTS)) {
+                keys.push(attribute(attribute(element, nfta::SET_ELEM_KEY), nfta::DATA_VALUE).to_vec());
+            }
+        })?;
+        Ok(keys)
     }
 
     /// Appends a message that adds an element with `remaining` of its `timeout` left, both in milliseconds.
@@ -235,6 +253,11 @@ impl Table<'_> {
                 .nest(nfta::RULE_EXPRESSIONS, fill);
         });
     }
+}
+
+/// Returns the value of the attribute `wanted`, which is empty if `bytes` lack it.
+fn attribute(bytes: &[u8], wanted: u16) -> &[u8] {
+    attributes(bytes).find(|(kind, _)| *kind == wanted).map(|(_, value)| value).unwrap_or_default()
 }
 
 /// Returns the user data that `nft` needs to print a set with keys of `key_type` in a form that it can load again.

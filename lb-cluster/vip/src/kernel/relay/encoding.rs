@@ -25,8 +25,8 @@ pub(super) const LOOPBACK_INDEX: u32 = 1;
 /// Meta key for the packet mark.
 pub(super) const MARK: u32 = 3;
 
-pub(super) const SYN: u8 = 2;
-pub(super) const ACK: u8 = 16;
+pub(in crate::kernel) const SYN: u8 = 2;
+pub(in crate::kernel) const ACK: u8 = 16;
 
 /// Returns the `NFPROTO` number of an IP family.
 pub(in crate::kernel) fn family_number(family: IpFamily) -> u8 {
@@ -153,7 +153,7 @@ pub(in crate::kernel) fn load_source(list: &mut MessageBuffer, family: IpFamily)
     payload(list, REGISTER, NETWORK_HEADER, family.destination_offset() - family.length(), family.length());
 }
 
-pub(super) fn load_destination(list: &mut MessageBuffer, family: IpFamily) {
+pub(in crate::kernel) fn load_destination(list: &mut MessageBuffer, family: IpFamily) {
     payload(list, REGISTER, NETWORK_HEADER, family.destination_offset(), family.length());
 }
 
@@ -185,7 +185,7 @@ pub(in crate::kernel) fn load_key(list: &mut MessageBuffer, family: IpFamily) {
 }
 
 /// Like [`load_key`], for a packet to the client.
-pub(super) fn load_reply_key(list: &mut MessageBuffer, family: IpFamily) {
+pub(in crate::kernel) fn load_reply_key(list: &mut MessageBuffer, family: IpFamily) {
     load_endpoints(
         list,
         family,

@@ -41,7 +41,7 @@ use failover::Failover;
 use parking_lot::Mutex;
 use socket2::Socket;
 use std::io;
-use std::net::{IpAddr, Shutdown};
+use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -369,6 +369,22 @@ impl ListenLease {
         self.is_granted() && !self.0.is_refusing.load(Ordering::Acquire)
     }
 
+    /// Returns whether the proxy listens at `address`, and no accept queue there is full. The kernel should then answer
+    /// every SYN. This makes a system call for each of the lease's sockets.
+    pub fn has_room_at(&self, address: SocketAddr) -> bool {
+        let bound: Vec<_> = self.0.sockets.lock().iter().filter_map(|(socket, _)| socket.upgrade()).collect();
+        let mut wildcards: Vec<Arc<SharedSocket>> = Vec::new();
+        for (socket, ips) in &*self.0.wildcard_sockets.lock() {
+            if ips.contains(&address.ip()) {
+                wildcards.extend(socket.upgrade());
+            }
+        }
+
+        let all = bound.iter().map(Arc::as_ref).chain(wildcards.iter().map(|socket| socket.listener()));
+        let listeners: Vec<&Socket> = all.filter(|socket| listens_at(socket, address)).collect();
+        self.is_accepting() && !listeners.is_empty() && listeners.into_iter().all(has_room)
+    }
+
     /// Returns true if the VIPs are being drained for a handover, so that their connections should close
     /// early.
     #[inline]
@@ -543,6 +559,19 @@ impl Drop for UnverifiedGuard {
     }
 }
 
+fn listens_at(socket: &Socket, address: SocketAddr) -> bool {
+    let Some(local) = socket.local_addr().ok().and_then(|local| local.as_socket()) else { return false };
+    let ip = local.ip().to_canonical();
+    local.port() == address.port()
+        && (ip == address.ip() || ip.is_unspecified())
+        && socket.is_listener().unwrap_or(false)
+}
+
+fn has_room(listener: &Socket) -> bool {
+    // For a listener, these fields are the length of the accept queue and its limit.
+    lb_wire::sys::tcp_info(listener).is_ok_and(|info| info.tcpi_unacked <= info.tcpi_sacked)
+}
+
 /// Stops listening on a socket, resetting connections that have not been accepted yet.
 pub fn stop_listening(socket: &Socket) {
     // Shutting down a non-listening socket would mark it as closed for reading, which later
@@ -667,6 +696,21 @@ mod tests {
             }
             assert_eq!(failover.take_abandoned(), [ends]);
         }
+    }
+
+    #[test]
+    fn only_a_listener_whose_queue_is_not_full_has_room() {
+        let lease = ListenLease::default();
+        let socket = Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+        let address = lb_harness::loopback::free_port().unwrap();
+        socket.bind(&address.into()).unwrap();
+        lease.grant(Instant::now() + LONG);
+        let _listening = lease.listen(&socket, 1).unwrap();
+        assert!(lease.has_room_at(address));
+        assert!(!lease.has_room_at(SocketAddr::new(address.ip(), address.port() ^ 1)));
+
+        let _waiting: Vec<_> = (0..2).map(|_| std::net::TcpStream::connect(address).unwrap()).collect();
+        lb_harness::wait::until("the queue is full", || !lease.has_room_at(address));
     }
 
     #[test]

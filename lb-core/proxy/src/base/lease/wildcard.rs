@@ -19,6 +19,10 @@ impl Socket {
         Self { socket: socket.into(), blocked: Mutex::default() }
     }
 
+    pub(super) fn listener(&self) -> &socket2::Socket {
+        &self.socket
+    }
+
     /// Silently drops connection requests addressed to `ips`.
     pub(super) fn block(&self, ips: &[IpAddr]) -> io::Result<()> {
         let mut blocked = self.blocked.lock();

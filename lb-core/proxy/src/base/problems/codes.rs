@@ -76,6 +76,7 @@ codes! { OF_CLUSTER:
     LOG_BEHIND = "log-behind": "Check the node's disk and its link to the leader.";
     WRITES_NOT_SHARED = "writes-not-shared": "Keep such data in a stick table, or clear the list and reload.";
     LAN_CUT_OFF = "lan-cut-off": "Check the VIP's interface and its switch port.";
+    PORT_UNANSWERED = "port-unanswered": "On that node, find the rule that drops the port with 'nft list ruleset' or 'iptables-save', and check 'ip route'.";
     MISPLACED_VIP = "misplaced-vip": "Correct the VIP's address or interface.";
     ADDRESS_CONFLICT = "address-conflict": "Remove the VIP from the machine that the cause names.";
     RELAY_BLOCKED = "relay-blocked": "Open the firewall between the nodes, as the cause describes.";

@@ -1,0 +1,35 @@
+//! Tests that the VIP leaves a holder whose firewall drops every client, but not one that has banned its only client.
+
+use crate::vip::fixture::{LB, Lan};
+use std::thread::sleep;
+use std::time::Duration;
+
+const UNANSWERED: &str = "connections have arrived for 10.77.0.100:80 since";
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn holder_hands_over_only_if_its_firewall_drops_the_other_nodes_too() {
+    let Some(site) = Lan::start("un", LB) else { return };
+    let first = site.holder();
+    let nft = format!("ip netns exec {} nft", site.world.host(first));
+    let add_rule = |rule: &str| {
+        site.world.sh(&format!("{nft} 'insert rule inet firewall input iifname eth0 tcp dport 80 {rule}'"));
+    };
+
+    add_rule("ip saddr 10.77.0.1-10.77.0.3 ct state new counter");
+    add_rule("ip saddr 10.77.0.99 drop");
+    site.wait_until("another node tests the port", || {
+        assert_eq!(site.responder("10.77.0.100"), None, "{}", site.all_logs());
+        site.world.try_sh(&format!("{nft} list chain inet firewall input | grep -q 'packets [1-9]'"))
+    });
+    sleep(Duration::from_secs(2));
+    assert!(!site.log(first).contains(UNANSWERED), "{}", site.all_logs());
+
+    // A reload of the firewall also deletes the guard, with its record of the handshakes.
+    site.world.sh(&format!("{nft} flush ruleset"));
+    site.world.load_firewall(first);
+    add_rule("drop");
+    let second = site.holder_among(|host| host != first);
+    site.wait_for_output(second, "show cluster status", UNANSWERED);
+    site.wait_for_output(second, "show cluster status", "cannot connect either");
+}
