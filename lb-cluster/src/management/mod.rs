@@ -216,7 +216,7 @@ impl Management {
             return Ok((description, Findings { traffic, ..self.findings() }));
         }
 
-        let mut link = self.link(name).map_err(|_| NoAnswer::Unreachable)?;
+        let mut link = self.link(name).map_err(|error| NoAnswer::Unreachable(error.to_string()))?;
         let description = query_description(&mut link).await?;
 
         // The node is up, so a failure of the remaining requests only omits details.
@@ -253,7 +253,7 @@ async fn query_description(link: &mut ManagerLink) -> Result<Description, NoAnsw
     answer.map_err(|error| match error {
         QueryError::TooOld => NoAnswer::TooOld,
         QueryError::Failed(_) if link.is_slow() => NoAnswer::Slow,
-        QueryError::Failed(_) => NoAnswer::Unreachable,
+        QueryError::Failed(cause) => NoAnswer::Unreachable(cause),
     })
 }
 
@@ -277,7 +277,7 @@ impl raft::Manager for Management {
             Message::CallBack => {
                 let mut link = self.link(&peer.name).map_err(|_| "the sender is not a member".to_owned())?;
                 let answer = query_description(&mut link).await;
-                encode(&!matches!(answer, Err(NoAnswer::Unreachable)))
+                encode(&!matches!(answer, Err(NoAnswer::Unreachable(_))))
             }
             Message::TextHash => encode(&self.observer.files.text_hash()),
             Message::TestPort(test) => encode(&self.test_port(test).await),

@@ -41,10 +41,14 @@ impl Management {
 
             // Report only the second failure, because peers that reload at the same time may not have finished yet.
             if has_failed {
-                let text = "no peer accepts the secret or certificate that the last reload has loaded, so this node \
-                            could not rejoin after a restart; restore the file and reload, or reload the other \
-                            nodes with theirs.";
-                events.raise(PROBLEM, "", text.to_owned());
+                let errors = answers.iter().filter_map(|answer| answer.as_ref().err());
+                let error = errors.map(ToString::to_string).next().unwrap_or_default();
+                let text = format!(
+                    "no peer accepts the secret or certificate that the last reload has loaded ({error}), so this \
+                     node could not rejoin after a restart; restore the file and reload, or reload the other nodes \
+                     with theirs."
+                );
+                events.raise(PROBLEM, "", text);
             }
             has_failed = true;
             // Without a quorum, return to the previous credentials until the next attempt.

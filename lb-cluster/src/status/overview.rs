@@ -40,7 +40,8 @@ pub(crate) struct Description {
 
 /// The reason for which a node's [`Description`] is missing.
 pub(crate) enum NoAnswer {
-    Unreachable,
+    /// The query has failed with this error.
+    Unreachable(String),
     /// The node's port accepts connections, but the response was late.
     Slow,
     /// The node is refused for its version of lb.
@@ -112,6 +113,9 @@ struct Node {
     report: Option<Description>,
     #[serde(skip)]
     findings: Findings,
+    /// The error of the status query, if the node is unreachable.
+    #[serde(skip)]
+    error: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -287,13 +291,41 @@ impl Overview {
         let is_forming = self.nodes.iter().any(|node| node.findings.is_provisional);
         let serves_alone = report.pair.is_some_and(|pair| pair.alone);
         if !report.quorum && !is_forming && !serves_alone {
-            let text = format!(
-                "{} has no quorum. Start the other nodes, check the firewall, and check that it was not replaced.",
-                self.node
-            );
-            problems.push(Problem::critical(codes::NO_QUORUM, &self.node, text));
+            let mut problem =
+                Problem::critical(codes::NO_QUORUM, &self.node, format!("{} has no quorum.", self.node));
+            let voters = report.nodes.iter().filter(|member| member.votes && member.id.is_some());
+            let voters: Vec<&str> = voters.map(|member| member.name.as_str()).collect();
+            if let Some(survivor) = self.survivor(&voters) {
+                problem.remedy += &self.advice_for_survivor(survivor);
+            }
+            problems.push(problem);
         }
         problems
+    }
+
+    /// Returns a node that could serve without the others, if too few of the `voters` appear to run for a quorum.
+    fn survivor(&self, voters: &[&str]) -> Option<&str> {
+        let voters: Vec<&Node> =
+            self.nodes.iter().filter(|node| voters.contains(&node.name.as_str())).collect();
+        let running = voters.iter().filter(|node| node.is_up || node.is_heard || node.is_too_old).count();
+        let has_quorum =
+            |node: &&Node| node.report.as_ref().is_some_and(|description| description.has_quorum);
+        if 2 * running > voters.len() || voters.iter().any(has_quorum) {
+            return None;
+        }
+        let candidates = voters.into_iter().filter(|node| node.is_up && node.role != NodeRole::Witness);
+        candidates.max_by_key(|node| node.name == self.node).map(|node| node.name.as_str())
+    }
+
+    fn advice_for_survivor(&self, survivor: &str) -> String {
+        let mut advice = String::new();
+        if self.held_by(None).is_some() {
+            advice += &format!(
+                " If they are really down, and not only cut off, 'lb cluster serve-alone on' lets {survivor} serve \
+                 until they return."
+            );
+        }
+        advice + " If they are lost for good, run 'lb cluster recover' on one remaining node."
     }
 
     fn warnings(&self, observer: &Observer, report: &Report) -> Vec<Problem> {
@@ -310,13 +342,15 @@ impl Overview {
 
         let proxy_count = self.nodes.iter().filter(|node| node.role != NodeRole::Witness).count();
         if self.nodes.iter().all(|node| node.is_up) && (report.tolerated_failures == 0 || proxy_count < 2) {
-            let remedy = match report.pair {
-                _ if proxy_count < 2 => "Add a node",
-                Some(_) => "The pair's tie-breaker does not answer ping",
-                None => "Add a third node or a witness",
-            };
-            let text = format!("The cluster would not survive the failure of a node. {remedy}.");
-            problems.push(Problem::warning(codes::NO_REDUNDANCY, "", text));
+            let text = "The cluster would not survive the failure of a node.";
+            let mut problem = Problem::warning(codes::NO_REDUNDANCY, "", text);
+            if proxy_count >= 2 && report.pair.is_some() {
+                problem.text += " The pair's tie-breaker does not answer ping.";
+                problem.remedy = codes::TIE_BREAKER.remedy.to_owned();
+            } else if proxy_count >= 2 {
+                problem.text += " Add a third node or a witness.";
+            }
+            problems.push(problem);
         }
 
         // `lb -c` cannot count the members that have no `node` line.
@@ -351,6 +385,10 @@ impl Node {
         let is_up = answer.is_ok();
         let is_slow = matches!(answer, Err(NoAnswer::Slow));
         let is_too_old = matches!(answer, Err(NoAnswer::TooOld));
+        let error = match &answer {
+            Err(NoAnswer::Unreachable(error)) => Some(error.trim_end_matches('.').to_owned()),
+            _ => None,
+        };
         let (description, findings) = match answer {
             Ok((description, findings)) => (Some(description), findings),
             Err(_) => (None, Findings::default()),
@@ -383,6 +421,7 @@ impl Node {
             differences: sections,
             report: description,
             findings,
+            error,
         }
     }
 
@@ -438,10 +477,11 @@ impl Node {
             let text = format!("{name} ({}) runs, but responds too slowly to {reporter}.", self.address);
             return vec![warning(codes::NODE_SLOW, text)];
         }
+        let error = self.error.as_ref().map(|error| format!(" Last error: {error}.")).unwrap_or_default();
         if !self.is_up && self.is_heard {
             let causes = "check its firewall, its 'node' line, and both nodes' secrets or certificates";
             let text = format!(
-                "{name} ({}) runs, but accepts no connection from {reporter}; {causes}.",
+                "{name} ({}) runs, but accepts no connection from {reporter}; {causes}.{error}",
                 self.address
             );
             return vec![warning(codes::ONE_WAY, text)];
@@ -450,7 +490,7 @@ impl Node {
             let since = silence.map(|millis| wall_millis().saturating_sub(millis) / 1000);
             return vec![Problem {
                 since,
-                ..warning(codes::NODE_DOWN, format!("{name} ({}) does not answer.", self.address))
+                ..warning(codes::NODE_DOWN, format!("{name} ({}) does not answer.{error}", self.address))
             }];
         }
         self.warnings_while_up(reporter)
@@ -537,9 +577,12 @@ fn join_names(mut all: impl Iterator<Item = impl ToString>) -> Option<String> {
 impl fmt::Display for Overview {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Cluster {}: {}", self.cluster, self.state.word())?;
-        for Problem { text, nodes, .. } in &self.problems {
+        for Problem { text, nodes, remedy, .. } in &self.problems {
             let place = if nodes.is_empty() { String::new() } else { format!(" (on {})", nodes.join(", ")) };
             writeln!(f, "  - {text}{place}")?;
+            if !remedy.is_empty() {
+                writeln!(f, "    {remedy}")?;
+            }
         }
 
         let mut rows =
@@ -575,11 +618,12 @@ impl fmt::Display for Overview {
 mod tests {
     use super::*;
 
-    #[test]
-    fn node_is_dispensable_only_once_others_hold_every_address() {
-        let vip =
-            |holder: Option<&str>| Vip { address: [10, 0, 0, 100].into(), holder: holder.map(str::to_owned) };
-        let mut overview = Overview {
+    fn vip(holder: Option<&str>) -> Vip {
+        Vip { address: [10, 0, 0, 100].into(), holder: holder.map(str::to_owned) }
+    }
+
+    fn empty_overview() -> Overview {
+        Overview {
             cluster: "edge".into(),
             node: "lb1".into(),
             state: State::Ok,
@@ -591,7 +635,12 @@ mod tests {
             vips: Vec::new(),
             scripted: None,
             events: Vec::new(),
-        };
+        }
+    }
+
+    #[test]
+    fn node_is_dispensable_only_once_others_hold_every_address() {
+        let mut overview = empty_overview();
         assert!(overview.is_served_without("lb1"));
         for (holder, expected) in [(Some("lb1"), false), (None, false), (Some("lb3"), true)] {
             overview.vips = vec![vip(Some("lb2")), vip(holder)];
@@ -614,7 +663,38 @@ mod tests {
             differences: Vec::new(),
             report: None,
             findings: Findings::default(),
+            error: None,
         }
+    }
+
+    #[test]
+    fn serving_alone_is_advised_only_if_the_majority_is_down_and_a_vip_is_unheld() {
+        let node = |name: &str, is_up| Node { name: name.into(), is_up, ..silent_node() };
+        let voters = ["lb1", "lb2", "lb3"];
+        let mut overview = empty_overview();
+        overview.nodes = vec![node("lb1", true), node("lb2", false), node("lb3", false)];
+        assert_eq!(overview.survivor(&voters), Some("lb1"));
+        assert_eq!(overview.survivor(&[]), None, "the cluster has not formed");
+
+        overview.nodes[1].is_heard = true;
+        assert_eq!(overview.survivor(&voters), None, "a majority runs");
+        overview.nodes[1].is_heard = false;
+        overview.nodes[0].role = NodeRole::Witness;
+        assert_eq!(overview.survivor(&voters), None);
+
+        for (holder, expected) in [(None, true), (Some("lb1"), false)] {
+            overview.vips = vec![vip(holder)];
+            let advice = overview.advice_for_survivor("lb1");
+            assert_eq!(advice.contains("'lb cluster serve-alone on'"), expected, "{advice}");
+            assert!(advice.contains("'lb cluster recover'"), "{advice}");
+        }
+    }
+
+    #[test]
+    fn silent_node_is_reported_with_the_last_error() {
+        let problems =
+            Node { error: Some("Connection refused".into()), ..silent_node() }.warnings("lb1", None);
+        assert!(problems[0].text.ends_with("does not answer. Last error: Connection refused."));
     }
 
     #[test]

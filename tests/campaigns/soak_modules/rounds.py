@@ -32,7 +32,8 @@ def is_healthy(status: str) -> bool:
     """Returns whether `show cluster status` reports no problem, apart from the server that is broken on purpose."""
     verdict, _, problems = status.partition("\nNODE ")[0].partition("\n")
     if verdict == "Cluster soak: WARNING":
-        return all(line.startswith("  - Server outlier/broken ") for line in problems.split("\n"))
+        causes = [line for line in problems.split("\n") if line.startswith("  - ")]
+        return all(line.startswith("  - Server outlier/broken ") for line in causes)
     return verdict == "Cluster soak: OK"
 
 

@@ -174,7 +174,7 @@ fn status_claims_no_readiness_for_backends_without_health_checks() {
     let mut site = Nodes::new();
     site.append_config(&format!("backend farm\n server s {}\n", server.at));
     site.start_node(0);
-    let expected = "readiness for a failover (not for 1 backend without health checks)";
+    let expected = "the standbys' access to the backends (not for 1 backend without health checks)";
     site.wait_for_output(0, "show problems json", expected);
 }
 

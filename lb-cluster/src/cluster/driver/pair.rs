@@ -112,8 +112,8 @@ impl Driver {
                 None => "there is no route to a tie-breaker",
             };
             let text = format!(
-                "{cause}, so this node cannot serve {addresses} alone; check the default route, set \
-                 'tie-breaker', or run 'cluster serve-alone on'."
+                "{cause}, so this node cannot serve {addresses} alone; check the default route, or set \
+                 'tie-breaker'."
             );
             events.raise(TIE_BREAKER_PROBLEM, addresses, text);
         } else if was_down {
@@ -134,7 +134,7 @@ impl Driver {
                 let claim = describe_claim(findings);
                 format!(
                     "{claim}, so this node cannot serve {addresses} alone; remove the address from that host. \
-                     If it is an ARP proxy, use 'bind-only' or run 'cluster serve-alone on force'."
+                     If it is an ARP proxy, use 'bind-only' or run 'lb cluster serve-alone on force'."
                 )
             }
             Hindrance::PeerSignals => format!(
@@ -147,7 +147,8 @@ impl Driver {
             ),
             Hindrance::TieBreaker => format!(
                 "this node does not take over {addresses}, because the tie-breaker does not answer five pings a \
-                 second within 150 ms; set another 'tie-breaker', or run 'cluster serve-alone on'."
+                 second within 150 ms; set another 'tie-breaker'. If the other node is down, run \
+                 'lb cluster serve-alone on'."
             ),
             Hindrance::NoLease => format!(
                 "the nodes communicate, but neither holds {addresses}; check their logs and the disks of their \

@@ -33,11 +33,11 @@ pub(super) fn checked(plan: &Plan, evidence: Evidence) -> Vec<String> {
     phrases.extend(count(plan.store.names(Kind::Certificate).len(), "certificate"));
     phrases.extend(count(plan.tables.all().len(), "stick table"));
     phrases.extend(count(peers, "peer"));
-    if plan.config.cluster.is_some() {
-        // Only health checks show that a standby reaches a backend.
+    if plan.config.cluster.is_some() && servers > 0 {
+        // Only health checks show that a standby reaches a backend. Nothing shows that clients would reach the standby.
         let gap = count(unverified, "backend")
             .map(|backends| format!(" (not for {backends} without health checks)"));
-        phrases.push(format!("readiness for a failover{}", gap.unwrap_or_default()));
+        phrases.push(format!("the standbys' access to the backends{}", gap.unwrap_or_default()));
     }
     let place = if plan.config.cluster.is_some() { " on this node" } else { "" };
     phrases.push(match count(evidence.total as usize, "request") {

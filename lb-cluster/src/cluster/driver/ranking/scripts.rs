@@ -72,7 +72,7 @@ impl Driver {
                 RunnerEvent::Displaced(true) => {
                     let text = format!(
                         "'notify-verify' fails for {addresses}, but this node leaves the address to its silent \
-                         peer, which may have taken it. If the peer is down, run 'cluster serve-alone on force'."
+                         peer, which may have taken it. If the peer is down, run 'lb cluster serve-alone on force'."
                     );
                     events.raise(DISPLACED_PROBLEM, addresses, text);
                 }
