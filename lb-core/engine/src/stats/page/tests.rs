@@ -17,7 +17,8 @@ fn url_options_are_parsed() {
         status: "DONE".into(),
     };
     assert_eq!(view, expected);
-    assert_eq!(view.suffix(), ";up;no-maint;norefresh;scope=web");
+    assert_eq!(view.suffix(), ";up;no-maint;norefresh?scope=web");
+    assert_eq!(View::parse(&view.suffix()).scope, "web");
     assert_eq!(View::parse(";scope=we%<b").scope, "");
     assert_eq!(View::parse("?x;json").form, OutputFormat::Json);
     assert_eq!(View::parse("=&scope=A"), View { scope: "A".into(), ..View::default() });

@@ -61,7 +61,7 @@ impl View {
         }
     }
 
-    /// Formats the display options as a URL suffix, such as `;up;scope=web`. The export format (`;csv`) and
+    /// Formats the display options as a URL suffix, such as `;up?scope=web`. The export format (`;csv`) and
     /// the form status (`;st=`) are left out.
     pub(super) fn suffix(&self) -> String {
         let mut text = String::new();
@@ -72,7 +72,8 @@ impl View {
             }
         }
         if !self.scope.is_empty() {
-            text.push_str(";scope=");
+            // The scope's form replaces only the query. A scope in the path would outlast it.
+            text.push_str("?scope=");
             text.push_str(&self.scope);
         }
         text
