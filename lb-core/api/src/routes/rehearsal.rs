@@ -8,6 +8,7 @@ use crate::route::{Route, Scope, change, read};
 use lb_engine::admin::tap::{self, MAX_COUNT, MAX_SECONDS};
 use lb_proxy::change::deploy::Deployment;
 use serde_json::{Value, json};
+use std::net::IpAddr;
 use std::time::Duration;
 
 schema! {
@@ -62,7 +63,7 @@ schema! {
 
 pub(super) const ROUTES: &[Route] = &[
     read("POST /lb/v1/explain", "Show what the configuration does with a request", |call| {
-        Box::pin(rehearse(call, "explain"))
+        Box::pin(explain(call))
     })
     .role(Admin)
     .takes::<ExplainRequest>()
@@ -84,6 +85,18 @@ pub(super) const ROUTES: &[Route] = &[
     .query(fields! { "if": Option<Line>, count: Option<UpTo<MAX_COUNT>>, seconds: Option<UpTo<MAX_SECONDS>> })
     .sends(EVENTS),
 ];
+
+async fn explain(call: &Call) -> Result {
+    // The rehearsal would report only a position in the JSON of its task.
+    for name in ["source", "destination", "via"] {
+        if let Some(address) = call.json[name].as_str()
+            && address.parse::<IpAddr>().is_err()
+        {
+            return Err(Error::invalid(format!("'{name}' must be an IP address, not '{address}'.")));
+        }
+    }
+    rehearse(call, "explain").await
+}
 
 async fn rehearse(call: &Call, command: &str) -> Result {
     let mut task = call.json.clone();

@@ -16,6 +16,8 @@ record! {
         file: String,
         storage_name: String,
         count: Option<String>,
+        /// The next time at which a certificate of a CA file expires.
+        next_expiry: Option<String>,
     }
 
     struct Renewal {
@@ -131,8 +133,13 @@ fn describe(call: &Call, kind: Kind, name: &str, is_used: bool) -> Value {
         certificate.status = Some(usage(is_used));
         return json!(certificate);
     }
-    let count = (kind == Authorities).then(|| format!("{} certificate(s)", chain().len()));
-    json!(TlsFile { file: name.into(), storage_name: name.into(), count })
+    let mut file = TlsFile { file: name.into(), storage_name: name.into(), count: None, next_expiry: None };
+    if kind == Authorities {
+        let authorities = chain();
+        file.count = Some(format!("{} certificate(s)", authorities.len()));
+        file.next_expiry = x509::next_expiry(&authorities);
+    }
+    json!(file)
 }
 
 async fn all(call: &Call, kind: Kind) -> Result {

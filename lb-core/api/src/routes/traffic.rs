@@ -23,6 +23,8 @@ use std::sync::atomic::Ordering::Relaxed;
 const MAX_SECTIONS: usize = 30;
 /// Maximum number of servers per backend, and of addresses per frontend, in the topology.
 const MAX_MEMBERS: usize = 8;
+/// Errors per second below which they count as having faded away.
+const MIN_ERROR_RATE: f64 = 0.005;
 const PAGE_SIZE: usize = 50;
 
 record! {
@@ -171,7 +173,13 @@ async fn servers(call: &Call) -> Result {
     let search = text(&call.query, "search").to_lowercase();
     let offset = call.query["offset"].as_u64().unwrap_or(0) as usize;
     let matches_search = |server: &Server| {
-        let line = format!("{}/{} {} state:{}", server.backend, server.name, address(server), state(server))
+        // The console shows the whole word, which starts with the state's short name.
+        let state_word = match state(server) {
+            "drain" => "draining",
+            "maint" => "maintenance",
+            whole => whole,
+        };
+        let line = format!("{}/{} {} state:{state_word}", server.backend, server.name, address(server))
             .to_lowercase();
         // `app/` names one backend, and must not find the servers of `webapp`.
         let is_path = |word: &str| word.find('/').is_some_and(|at| at > 0) && !word.contains('@');
@@ -242,8 +250,12 @@ impl<'a> Health<'a> {
         let Self { backend, usable, down, total } = *self;
         let mut servers = Vec::from_iter(backend.servers.load().iter().cloned());
         if servers.len() > MAX_MEMBERS {
-            // Servers that are down come first.
-            servers.sort_by_cached_key(|server| state(server) != "down");
+            // Servers that are down come first, then those that fail requests.
+            with_history(active_plan, |history| {
+                servers.sort_by_cached_key(|server| {
+                    (state(server) != "down", history.of_server(server).error_rate() < MIN_ERROR_RATE)
+                });
+            });
         }
         let servers = Vec::from_iter(
             servers.iter().take(MAX_MEMBERS).map(|server| describe_server(server, active_plan)),
@@ -275,8 +287,13 @@ async fn topology(call: &Call) -> Result {
         matches_search(&health.backend.name) || reached.contains(health.backend.name.as_str())
     });
     if backends.len() > MAX_SECTIONS {
-        // Backends without a usable server come first, then those with a server that is down.
-        backends.sort_by_key(|health| (health.usable > 0 || health.total == 0, health.down == 0));
+        // Backends without a usable server come first, then those that fail requests or have a server that is down.
+        with_history(&call.context.active_plan, |history| {
+            backends.sort_by_cached_key(|health| {
+                let is_free_of_errors = history.of_backend(health.backend).error_rate() < MIN_ERROR_RATE;
+                (health.usable > 0 || health.total == 0, is_free_of_errors, health.down == 0)
+            });
+        });
     }
     let shown: BTreeSet<&str> =
         backends.iter().take(MAX_SECTIONS).map(|health| health.backend.name.as_str()).collect();

@@ -4,7 +4,7 @@ use super::configuration::{TRIAL, accepted, options, reload_id};
 use crate::access::Role::Admin;
 use crate::call::Call;
 use crate::message::{Error, Result, reply};
-use crate::record::{Described, Report, record};
+use crate::record::{Described, Report, UpTo, fields, record};
 use crate::route::{Route, Scope, change, read};
 use crate::shape::Shape;
 use crate::shape::Shape::Choice;
@@ -77,6 +77,7 @@ pub(super) const ROUTES: &[Route] = &[
         Box::pin(differences(call))
     })
     .role(Admin)
+    .query(fields! { base: Option<UpTo<{ u32::MAX as u64 }>> })
     .replies::<Differences>(),
     change("POST /lb/v1/versions/{version}/rollback", &[200, 202], "Return to a version", |call| {
         Box::pin(restore(call))
@@ -185,17 +186,28 @@ async fn rollback(call: &Call, version: Option<u64>) -> Result {
     reply(Report { message: report.trim_end().into() })
 }
 
+/// Returns the version with which `version` is compared: the parameter `base`, or else the accepted one before it.
+async fn base_of(call: &Call, version: u64) -> Result<u64> {
+    let all = history(call).await?;
+    if let Some(base) = call.query["base"].as_u64() {
+        if all.iter().all(|other| other.version != base) {
+            return Err(Error::missing("version", &base.to_string()));
+        }
+        return Ok(base);
+    }
+
+    let earlier =
+        all.iter().filter(|other| other.version < version && other.state != RevisionState::RolledBack);
+    earlier
+        .map(|other| other.version)
+        .max()
+        .ok_or_else(|| Error::new(404, "The history has no earlier version."))
+}
+
 async fn differences(call: &Call) -> Result {
     let version = find(call, "version", call.name(0)).await?.version;
     let store = call.store()?;
-    let earlier = history(call)
-        .await?
-        .into_iter()
-        .filter(|other| other.version < version && other.state != RevisionState::RolledBack);
-    let base = earlier
-        .map(|other| other.version)
-        .max()
-        .ok_or_else(|| Error::new(404, "The history has no earlier version."))?;
+    let base = base_of(call, version).await?;
 
     let old = store.content(base).await?;
     let new = store.content(version).await?;

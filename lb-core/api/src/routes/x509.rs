@@ -1,6 +1,7 @@
 //! Descriptions of certificates and revocation lists.
 
 use crate::record::record;
+use jiff::Timestamp;
 use openssl::asn1::{Asn1IntegerRef, Asn1Time, Asn1TimeRef};
 use openssl::hash::MessageDigest;
 use openssl::pkey::Id;
@@ -24,6 +25,8 @@ record! {
         subject_alternative_names: Option<String>,
         not_before: Option<String>,
         not_after: Option<String>,
+        /// The next time at which the certificate or a member of its chain expires.
+        next_expiry: Option<String>,
         serial: Option<String>,
         algorithm: Option<String>,
         sha1_finger_print: Option<String>,
@@ -59,10 +62,22 @@ fn name(name: &X509NameRef) -> String {
         .collect()
 }
 
-fn time(time: &Asn1TimeRef) -> Option<String> {
+fn timestamp(time: &Asn1TimeRef) -> Option<Timestamp> {
     let since = Asn1Time::from_unix(0).ok()?.diff(time).ok()?;
-    let time = jiff::Timestamp::from_second(i64::from(since.days) * 86_400 + i64::from(since.secs)).ok()?;
-    Some(format!("{time:.3}"))
+    Timestamp::from_second(i64::from(since.days) * 86_400 + i64::from(since.secs)).ok()
+}
+
+fn time(time: &Asn1TimeRef) -> Option<String> {
+    Some(format!("{:.3}", timestamp(time)?))
+}
+
+/// Returns the next time at which one of `certificates` expires. Bundles and cross-signed chains have expired members
+/// that do no harm, so it is left to the status to judge those.
+pub(super) fn next_expiry(certificates: &[X509]) -> Option<String> {
+    let now = Timestamp::now();
+    let ends = certificates.iter().filter_map(|certificate| timestamp(certificate.not_after()));
+    let next = ends.filter(|end| *end > now).min()?;
+    Some(format!("{next:.3}"))
 }
 
 fn date(at: &Asn1TimeRef) -> Option<String> {
@@ -107,6 +122,7 @@ pub(super) fn certificate(file: &str, chain: &[X509]) -> Certificate {
         ),
         not_before: time(leaf.not_before()),
         not_after: time(leaf.not_after()),
+        next_expiry: next_expiry(chain),
         serial: serial(leaf.serial_number()),
         algorithm,
         sha1_finger_print: fingerprint(MessageDigest::sha1()),
