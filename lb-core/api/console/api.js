@@ -30,10 +30,16 @@ export async function send(method, path, body, signal = AbortSignal.timeout(ACTI
 /** @param {string} path */
 export const get = async (path) => (await send("GET", path, undefined, AbortSignal.timeout(POLL_TIMEOUT))).json();
 
+/** Removes the advice that names a command or an option. lb shares its messages with the command line. @param {string} message */
+export function withoutCommands(message) {
+  const advice = /[^.;\n]*(?:'lb |(?<= )--[a-z])[^.\n]*/.source;
+  return message.replaceAll(new RegExp(`; ${advice}`, "g"), "").replaceAll(new RegExp(`(?<=\\.)\\s${advice}\\.`, "g"), "");
+}
+
 /** @param {unknown} error */
 export function describe(error) {
   if (!(error instanceof Error)) return String(error);
-  return error.name === "TimeoutError" ? "lb does not answer." : error.message;
+  return error.name === "TimeoutError" ? "lb does not answer." : withoutCommands(error.message);
 }
 
 /** The resources that the last drawing has read. @type {Set<Resource<unknown>>} */
@@ -48,8 +54,8 @@ export class Resource {
   dueAt = 0;
   isLoading = false;
 
-  /** @param {() => Promise<T>} load @param {number} interval Milliseconds. */
-  constructor(load, interval = 2000) {
+  /** @param {() => Promise<T>} load @param {() => number} interval Returns the milliseconds between polls. */
+  constructor(load, interval = () => 2000) {
     this.load = load;
     this.interval = interval;
   }
@@ -57,6 +63,11 @@ export class Resource {
   /** Returns the last value, and reloads it when that is due. */
   read() {
     active.add(this);
+    return this.readOptional();
+  }
+
+  /** Like `read`, for a view that stays true if the value is outdated. */
+  readOptional() {
     if (!this.isLoading && performance.now() >= this.dueAt) void this.#reload();
     return this.value;
   }
@@ -67,12 +78,12 @@ export class Resource {
   }
 
   get isStale() {
-    return this.error !== "" || (this.loadedAt > 0 && Date.now() - this.loadedAt > this.interval + POLL_TIMEOUT / 2);
+    return this.error !== "" || (this.loadedAt > 0 && Date.now() - this.loadedAt > this.interval() + POLL_TIMEOUT / 2);
   }
 
   async #reload() {
     this.isLoading = true;
-    this.dueAt = performance.now() + this.interval - 100;
+    this.dueAt = performance.now() + this.interval() - 100;
     try {
       this.value = await this.load();
       this.error = "";
@@ -96,8 +107,6 @@ export const cluster = new Resource(() =>
 export const report = new Resource(() => get("lb/v1/problems"));
 /** @type {Resource<Version[]>} */
 export const versions = new Resource(() => get("lb/v1/versions"));
-/** @type {Resource<Certificate[]>} */
-export const certificates = new Resource(async () => (await send("GET", `${RUNTIME}/ssl_certs`)).json(), 60_000);
 
 /** @param {Role} role */
 export function hasRole(role) {
@@ -105,25 +114,53 @@ export function hasRole(role) {
   return roles.indexOf(user.read()?.role ?? "") >= roles.indexOf(role);
 }
 
+/** Returns the nodes that hold an address for clients. */
+export function holders() {
+  const state = cluster.read();
+  const addresses = [...(state?.vips ?? []), state?.scripted];
+  return [...new Set(addresses.flatMap((address) => address?.holder ?? []))];
+}
+
+/** Returns the holders that answer, starting with the console's own node. */
+export function servingNodes() {
+  const answering = (cluster.read()?.nodes ?? []).filter(({ is_up }) => is_up).map(({ name }) => name);
+  const isRemote = (/** @type {string} */ node) => Number(node !== user.value?.node);
+  return holders().filter((node) => answering.includes(node)).toSorted((one, other) => isRemote(one) - isRemote(other));
+}
+
+/** Returns the node whose values the views show, or "" while that is unknown. Without a holder, it is the console's own. */
+export function sourceNode() {
+  const own = user.read()?.node ?? "";
+  return cluster.read() === undefined ? "" : (servingNodes()[0] ?? own);
+}
+
 /**
- * Returns the nodes that have answered, starting with the one that serves the console.
+ * Returns the nodes that have answered, starting with those that serve clients, and then the console's own.
  * @template T @param {PerNode<T>} all
  */
 export function answered(all) {
-  const rank = (/** @type {{node: string}} */ { node }) => Number(node !== user.value?.node);
+  const preferred = [...servingNodes(), user.value?.node];
+  const rank = (/** @type {{node: string}} */ { node }) => (preferred.includes(node) ? preferred.indexOf(node) : preferred.length);
   return all.filter(({ status }) => status === 200).toSorted((one, other) => rank(one) - rank(other));
 }
 
 /** The progress or result of the last action. @type {{level: Level, text: string}} */
 export const outcome = { level: "idle", text: "" };
 
-/** Makes a change and shows its result. @param {string} title @param {Parameters<typeof send>} request */
-export async function act(title, ...request) {
+/**
+ * Makes a change and shows its result.
+ * @param {string} title
+ * @param {Parameters<typeof send>} request
+ * @param {() => Promise<string>} [findObstacle] Returns what keeps the change from having its effect, or "".
+ */
+export async function act(title, request, findObstacle) {
   Object.assign(outcome, { level: "idle", text: `${title}…` });
   redraw();
   try {
     const { message } = await (await send(...request)).json().catch(() => ({}));
-    Object.assign(outcome, { level: "ok", text: `${title}: ${message ?? "done."}` });
+    const obstacle = await findObstacle?.().catch(() => "its effect could not be read.");
+    if (obstacle) Object.assign(outcome, { level: "warning", text: `${title}: saved, but ${obstacle}` });
+    else Object.assign(outcome, { level: "ok", text: `${title}: ${message ?? "done."}` });
   } catch (error) {
     const doubt = error instanceof Error && error.cause ? "" : " The change may still have been made.";
     Object.assign(outcome, { level: "critical", text: `${title}: ${describe(error)}${doubt}` });

@@ -1,13 +1,13 @@
 // The recent errors, response times and queues: their sums over the nodes, their order and their cells.
 
 import { h } from "./dom.js";
-import { badge, duration, number, sum } from "./widgets.js";
+import { affectsClients, failure, slowness } from "./problems.js";
+import { SERVER_STATES, badge, duration, number, sum } from "./widgets.js";
 
 /** @typedef {{load: Load, isDown: boolean, problems: Problem[]}} Subject A server, backend or frontend. */
 
-/** The shares of failed requests that are marked. */
-const WARNING_SHARE = 0.05;
-const CRITICAL_SHARE = 0.5;
+/** The share of failed requests from which a row moves up, even without a problem. */
+const NOTABLE_SHARE = 0.05;
 /** Rates fade without ever reaching zero, so lower ones count as none. */
 const MIN_RATE = 0.005;
 
@@ -27,14 +27,12 @@ export const LOAD_COLUMNS = ["Errors", "Response time", "Requests"];
 /** @param {Load} load */
 const errorShare = ({ errors, rate }) => (errors < MIN_RATE ? 0 : errors / Math.max(rate, errors));
 
-/** @param {Load} load */
-export const isFailing = (load) => errorShare(load) > CRITICAL_SHARE;
-
 /** Ranks in coarse steps, so that noise does not reorder the rows. @param {Subject} subject */
 function severity({ load, isDown, problems }) {
-  if (isDown) return 5;
-  if (isFailing(load)) return 4;
-  if (errorShare(load) >= WARNING_SHARE) return 3;
+  if (isDown) return 6;
+  const failing = failure(problems);
+  if (failing) return failing.severity === "critical" ? 5 : 4;
+  if (errorShare(load) >= NOTABLE_SHARE) return 3;
   if (problems.length > 0) return 2;
   return (load.latency_ms ?? 0) >= 1000 ? 1 : 0;
 }
@@ -53,8 +51,8 @@ export const fullName = ({ backend, name }) => `${backend}/${name}`;
 export function loadOf(server) {
   const { load, state, rate, sessions } = server;
   const isOut = (state === "down" || state === "maint") && rate === 0;
-  if (load && !isOut) return load;
-  return { name: fullName(server), rate, sessions, errors: 0, queued: load?.queued ?? 0 };
+  if (isOut) return { name: load.name, rate, sessions, errors: 0, queued: load.queued };
+  return load.errors < MIN_RATE ? { ...load, errors: 0 } : load;
 }
 
 /** Adds up the nodes' reports of one object. @param {Load[]} copies @returns {Load} */
@@ -81,23 +79,35 @@ export function totals(rows) {
   return [...names].map((name) => total(rows.filter((row) => row.name === name)));
 }
 
-/** @param {Load} load */
-function errorCell(load) {
+/**
+ * Returns a server's state as clients experience it. A server that passes its check can still fail requests.
+ * @param {Server} server @param {Problem[]} problems @returns {[Level, string]}
+ */
+export function serverState({ state }, problems) {
+  if (state !== "up") return SERVER_STATES[state];
+  const own = problems.filter(affectsClients);
+  const failing = failure(own);
+  if (failing) return [failing.severity, "Failing"];
+  const slow = slowness(own);
+  return slow ? [slow.severity, "Slow"] : SERVER_STATES.up;
+}
+
+/** @param {Load} load @param {Problem | undefined} problem */
+function errorCell(load, problem) {
   const share = errorShare(load);
   if (share === 0) return load.rate < MIN_RATE ? "–" : "0 %";
   const text = `${number(share * 100)} %`;
-  const level = isFailing(load) ? "critical" : "warning";
-  return [share >= WARNING_SHARE ? badge(level, text) : text, h("small", {}, load.cause)];
+  return [problem ? badge(problem.severity, text) : text, h("small", {}, load.cause)];
 }
 
 /** Returns the cells of `LOAD_COLUMNS`. @param {Subject} subject */
 export function loadCells({ load, problems }) {
   const { rate, latency_ms, queued, sessions, limit } = load;
   const time = duration(latency_ms ?? NaN);
-  const slow = problems.find(({ code }) => code.endsWith("-slow"));
+  const slow = slowness(problems);
   const open = `${number(sessions)} open${limit ? `, maxconn ${number(limit)}` : ""}`;
   return [
-    errorCell(load),
+    errorCell(load, failure(problems)),
     slow ? badge(slow.severity, time) : time,
     [`${number(rate)}/s`, h("small", {}, open), queued > 0 && badge("warning", `${number(queued)} queued`)],
   ];

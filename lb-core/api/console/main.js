@@ -7,10 +7,11 @@ import { traffic } from "./chart.js";
 import { h, redraw, update } from "./dom.js";
 import { map } from "./map.js";
 import { overview } from "./overview.js";
+import { overallState } from "./problems.js";
 import { requests } from "./requests.js";
 import { servers } from "./servers.js";
 import { timeline } from "./timeline.js";
-import { badge, button, clock } from "./widgets.js";
+import { badge, button, time } from "./widgets.js";
 
 /** @type {{name: string, title: string, draw: (query: string) => import("./dom.js").Child[]}[]} */
 const VIEWS = [
@@ -46,6 +47,7 @@ function header(current) {
   return h("header", {},
     h("h1", {}, h("img", { src: "icon.svg", alt: "lb" }), cluster.read()?.cluster ?? "lb"),
     h("nav", {}, links),
+    h("a", { id: "state", href: "#overview" }, badge(...overallState())),
     h("small", { id: "user" }, me && `${me.user} (${me.role}) on ${me.node}`),
     button(`Theme: ${dataset.theme}`, "", () => setTheme(nextTheme)),
   );
@@ -55,7 +57,7 @@ function staleness() {
   const stale = [...active].filter((resource) => resource.isStale);
   const since = Math.min(...stale.map(({ loadedAt }) => loadedAt || Infinity));
   const cause = stale.find(({ error }) => error)?.error ?? "Waiting for lb…";
-  const text = `${Number.isFinite(since) ? `Stale data from ${clock(since)}` : "Data is missing"}. ${cause}`;
+  const text = Number.isFinite(since) ? ["Stale data from ", time(since), `. ${cause}`] : `Data is missing. ${cause}`;
   return stale.length > 0 && h("p.notice.warning", { id: "stale", key: "stale" }, badge("warning", text));
 }
 
@@ -67,13 +69,12 @@ function dismiss() {
 function draw() {
   isDrawPending = false;
   active.clear();
-  // Bookmarks from version 0.5 may name `#load`.
-  const [name, query = ""] = location.hash.replace(/^#load/, "#servers").split("?");
+  const [name, query = ""] = location.hash.split("?");
   const view = VIEWS.find((known) => known.name === name) ?? VIEWS[0];
   const top = header(view.name);
   const content = view.draw(new URLSearchParams(`q=${query}`).get("q") ?? "");
   const warning = staleness();
-  // Every view collects the samples, which a crash of their node would lose.
+  // Every view collects the samples, which a crash of their node would lose, and from which the nodes' clocks are known.
   traffic.read();
   const { level, text } = outcome;
   document.title = `${view.title} · lb`;

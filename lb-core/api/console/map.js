@@ -1,9 +1,11 @@
 // The traffic map: VIPs, frontends, backends and servers, joined by lines.
 
-import { Resource, answered, cluster, get } from "./api.js";
+import { Resource, answered, cluster, get, sourceNode } from "./api.js";
 import { h, redraw } from "./dom.js";
-import { loadOf } from "./load.js";
-import { SERVER_STATES, badge, missing, note, number, searchBox, serversLink, silent, sum } from "./widgets.js";
+import { loadOf, serverState, total as totalLoad } from "./load.js";
+import { affectsClients, problemList, problemsOf } from "./problems.js";
+import { withSource } from "./source.js";
+import { badge, missing, note, number, searchBox, serversLink, silent, sum } from "./widgets.js";
 
 /** @typedef {import("./dom.js").Child} Child */
 
@@ -39,8 +41,11 @@ function listensOn({ addresses }, vip) {
   return hosts.some((host) => [vip, "::"].includes(host) || (!vip.includes(":") && ["0.0.0.0", "*", ""].includes(host)));
 }
 
-/** @param {({rate: number, mean_rate?: number} | undefined)[]} copies One item as each node reports it. */
-const rate = (copies) => h("span.rate", {}, `${number(sum(copies.map((copy) => copy?.mean_rate ?? copy?.rate ?? 0)))}/s`);
+/** @param {number} rate */
+const perSecond = (rate) => h("span.rate", {}, `${number(rate)}/s`);
+
+/** @param {({mean_rate: number} | undefined)[]} copies One section as each node reports it. */
+const rate = (copies) => perSecond(sum(copies.map((copy) => copy?.mean_rate ?? 0)));
 
 /** @template {{name: string}} T @param {T[] | undefined} items @param {string} name */
 const named = (items, name) => items?.find((item) => item.name === name);
@@ -55,26 +60,29 @@ function frontendBox({ name, addresses, backends, has_computed_backends }, nodes
   return box(`frontend-${name}`, name, rate(nodes.map((node) => named(node.frontends, name))),
     h("small", {}, addresses.join(", ")),
     targets.length > 0 && h("small", {}, `→ ${targets.join(", ")}`),
+    problemList(problemsOf("frontend", { name })),
   );
 }
 
 /** @param {Backend} backend @param {Topology[]} nodes */
-function backendRow({ name, usable, down, total, servers }, nodes) {
+function backendRow({ name, usable, total, servers }, nodes) {
   const copies = nodes.map((node) => named(node.backends, name));
   const href = serversLink(`${name}/`);
-  const level = usable === 0 ? "critical" : down > 0 ? "warning" : "ok";
   const members = servers.map((server) => {
-    const [severity, state] = SERVER_STATES[server.state];
+    const load = totalLoad(copies.flatMap((copy) => named(copy?.servers, server.name) ?? []).map(loadOf));
+    const [severity, state] = serverState(server, problemsOf("server", load));
     const id = `server-${name}/${server.name}`;
     links.push([`backend-${name}`, id]);
     return h("div.box.server.spread", { id, key: id },
-      badge(severity, server.state === "up" ? server.name : `${server.name} · ${state}`),
-      rate(copies.flatMap((copy) => named(copy?.servers, server.name) ?? []).map(loadOf)),
+      badge(severity, severity === "ok" ? server.name : `${server.name} · ${state}`),
+      perSecond(load.rate),
     );
   });
+  const problems = problemsOf("backend", { name });
+  const level = problems.find(affectsClients)?.severity ?? (usable > 0 ? "ok" : "idle");
   const health = total === 0 ? badge("idle", "No servers") : badge(level, `${usable} of ${total} available`);
   return h("div.pair", { key: name },
-    box(`backend-${name}`, h("a", { href }, name), rate(copies), health),
+    box(`backend-${name}`, h("a", { href }, name), rate(copies), health, problemList(problems)),
     h("div.members", {}, members, total > servers.length && h("a", { href }, `${total - servers.length} more`)),
   );
 }
@@ -86,7 +94,7 @@ export function map() {
     search = text;
     topology.expire();
   });
-  if (nodes.length === 0) return [filter, note("Loading…")];
+  if (nodes.length === 0 || !sourceNode()) return [filter, note("Loading…")];
   const { frontends, backends, omitted } = nodes[0];
   const vips = cluster.read()?.vips ?? [];
   const hidden = omitted + Math.max(0, vips.length - MAX_VIPS);
@@ -98,17 +106,18 @@ export function map() {
   }
   queueMicrotask(measure);
   const vipBoxes = vips.slice(0, MAX_VIPS).map(({ address, holder }) =>
-    box(`vip-${address}`, address, false, holder ? badge("ok", `On ${holder}`) : badge("critical", "No holder")),
+    box(`vip-${address}`, address, false, holder ? badge("ok", `On ${holder}`) : badge("critical", "No reachable holder")),
+  );
+  const boxes = h("div", { id: "map" },
+    h("svg", { "aria-hidden": "true" }, h("path", { d: drawn })),
+    vips.length > 0 && h("section", { key: "vips" }, h("h2", {}, "VIPs"), vipBoxes),
+    h("section", {}, h("h2", {}, "Frontends"), frontends.map((one) => frontendBox(one, nodes))),
+    h("section.wide", {}, h("h2", {}, "Backends and servers"), backends.map((one) => backendRow(one, nodes))),
   );
   return [
     filter,
     missing(silent(all)),
-    h("div", { id: "map" },
-      h("svg", { "aria-hidden": "true" }, h("path", { d: drawn })),
-      vips.length > 0 && h("section", { key: "vips" }, h("h2", {}, "VIPs"), vipBoxes),
-      h("section", {}, h("h2", {}, "Frontends"), frontends.map((one) => frontendBox(one, nodes))),
-      h("section.wide", {}, h("h2", {}, "Backends and servers"), backends.map((one) => backendRow(one, nodes))),
-    ),
+    ...withSource(answered(all)[0].node, boxes),
     hidden > 0 && note(`${hidden} more are not shown. Backends with problems come first; filter to find others.`),
   ];
 }

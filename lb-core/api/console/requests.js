@@ -1,8 +1,9 @@
 // The explanation of a URL, and the live tap.
 
-import { describe, hasRole, send } from "./api.js";
+import { describe, hasRole, send, sourceNode, withoutCommands } from "./api.js";
+import { localTime } from "./clocks.js";
 import { h, redraw } from "./dom.js";
-import { badge, clock, diff, form, note, panel } from "./widgets.js";
+import { badge, diff, form, note, panel, time } from "./widgets.js";
 
 const MAX_STEPS = 300;
 const TAP_LIMITS = { count: "50", seconds: "120" };
@@ -46,7 +47,7 @@ function details(trace) {
     Request: trace.request,
     "The server receives": trace.forwarded,
     "The client receives": trace.response_headers,
-    Assumed: trace.assumptions?.map(({ name, text }) => `${name ?? ""} ${text}`.trim()),
+    Assumed: trace.assumptions?.map(({ name, text }) => withoutCommands(`${name ?? ""} ${text}`)),
     "Supplied, but read by no rule": trace.unused,
   });
   return [
@@ -73,8 +74,11 @@ async function explain(field) {
   explanation = note("Running the rules…");
   redraw();
   try {
-    const trace = await (await send("POST", "lb/v1/explain", request)).json();
-    explanation = h("div.trace", {}, h("h3", {}, result(trace)), details(trace));
+    const malformed = lines("assume").find((line) => !line.includes("="));
+    if (malformed) throw new Error(`Write the live value '${malformed}' as NAME=VALUE.`);
+    const node = sourceNode();
+    const trace = await (await send("POST", `lb/v1/explain?${new URLSearchParams({ node })}`, request)).json();
+    explanation = h("div.trace", {}, h("h3", {}, result(trace)), details(trace), note(`With the live state of ${node}.`));
   } catch (error) {
     explanation = h("p", {}, badge("critical", describe(error)));
   }
@@ -84,7 +88,8 @@ async function explain(field) {
 /** @param {TapMessage} message */
 function receive({ node, at, note: text, trace }) {
   if (trace) {
-    const title = h("summary", {}, result(trace), " ", h("code", {}, trace.request[0]), h("span.muted", {}, ` ${clock(at ?? 0)} on ${node}`));
+    const origin = h("span.muted", {}, " ", at && time(localTime(node, Date.parse(at))), ` on ${node}`);
+    const title = h("summary", {}, result(trace), " ", h("code", {}, trace.request[0]), origin);
     tapped.unshift(h("details.trace", { key: tapped.length }, title, details(trace)));
   } else if (text === "listening") {
     tapStatus = `Listening for ${TAP_LIMITS.count} requests or ${TAP_LIMITS.seconds} seconds…`;

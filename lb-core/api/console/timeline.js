@@ -1,8 +1,10 @@
 // The events of all nodes, and the pushes.
 
-import { Resource, get, versions } from "./api.js";
+import { Resource, get, user, versions } from "./api.js";
+import { traffic } from "./chart.js";
+import { localTime, passedByAll } from "./clocks.js";
 import { h, redraw } from "./dom.js";
-import { badge, clock, missing, note, panel, searchBox } from "./widgets.js";
+import { badge, missing, note, panel, searchBox, time } from "./widgets.js";
 
 /** @typedef {TimelineEvent & {nodes: string[]}} Row */
 
@@ -10,26 +12,37 @@ const MAX_KEPT = 3000;
 const PAGE_SIZE = 100;
 /** Microseconds within which equal events of several nodes count as one. */
 const SAME_EVENT = 3e6;
-/** Microseconds that each poll repeats, because the nodes' clocks differ. */
-const OVERLAP = 30e6;
 /** Microseconds after a push within which loading it is no event of its own. */
 const SAME_PUSH = 30e6;
 const RELOADED = "Reloaded the configuration.";
 const KINDS = { "": "All", problem: "Problems", cluster: "Cluster", server: "Servers", reload: "Configuration", audit: "Users" };
 
-/** The events so far, newest first. They stay when their node fails. @type {TimelineEvent[]} */
+/** The events so far, newest first. They stay when their node fails. An ID is a time on that node's clock. @type {TimelineEvent[]} */
 let kept = [];
-let after = 0;
+/** A time in seconds before which all nodes have reported their events. */
+let complete = 0;
 let [kind, search, count] = ["", "", PAGE_SIZE];
 
+/** @param {TimelineEvent} event @returns {TimelineEvent} */
+const withLocalTime = (event) => ({ ...event, id: localTime(event.node, event.id / 1000) * 1000 });
+
 const silentNodes = new Resource(async () => {
+  const passed = traffic.value ? passedByAll(traffic.value.nodes) : 0;
   /** @type {{events: TimelineEvent[], missing: string[]}} */
-  const answer = await get(`lb/v1/events?after=${after}`);
+  const answer = await get(`lb/v1/events?after=${Math.min(complete, passed) * 1e6}`);
   const unique = new Map([...kept, ...answer.events].map((event) => [`${event.node} ${event.id}`, event]));
-  kept = [...unique.values()].toSorted((one, other) => other.id - one.id).slice(0, MAX_KEPT);
-  if (answer.missing.length === 0 && kept.length > 0) after = kept[0].id - OVERLAP;
+  kept = [...unique.values()].toSorted((one, other) => withLocalTime(other).id - withLocalTime(one).id).slice(0, MAX_KEPT);
+  if (answer.missing.length === 0) complete = passed;
   return answer.missing;
 });
+
+/** @param {Version} revision */
+function deed({ version, restores, change }) {
+  if (restores !== undefined) return `rolled back to version ${restores}, as version ${version}`;
+  if (change?.kind === "rollback") return `undid a store of ${change.files.join(", ")}, as version ${version}`;
+  if (change?.kind === "store") return `stored ${change.files.join(", ") || "a file"}, as version ${version}`;
+  return `pushed version ${version}`;
+}
 
 /**
  * Finds the events that only report the progress of a push.
@@ -51,7 +64,7 @@ function stepsOf({ version, node }, events) {
 
 /**
  * Adds a row for each push, in place of its steps.
- * @param {TimelineEvent[]} events @param {Version[]} revisions Both newest first.
+ * @param {TimelineEvent[]} events @param {Version[]} revisions Both newest first. The events' IDs are on the browser's clock.
  * @returns {Row[]}
  */
 export function withPushes(events, revisions) {
@@ -59,8 +72,8 @@ export function withPushes(events, revisions) {
   const pushes = revisions.toReversed().flatMap((revision) => {
     const { version, at, by, node, state, reason } = revision;
     if (!at) return [];
-    const id = Date.parse(at) * 1000;
-    // The nodes' clocks differ.
+    const id = localTime(node || (user.value?.node ?? ""), Date.parse(at)) * 1000;
+    // The nodes' clocks are known only roughly.
     const start = node ? id - SAME_EVENT : id;
     const steps = stepsOf(revision, [...rest].filter((event) => event.id >= start && event.id < id + SAME_PUSH));
     steps.forEach((step) => rest.delete(step));
@@ -72,7 +85,7 @@ export function withPushes(events, revisions) {
     const kinds = request ? "reload audit" : "reload";
 
     const isUndone = state === "rolled-back";
-    const text = `${by || "Someone"} pushed version ${version}${means}${isUndone ? `, which was rolled back: ${reason}` : "."}`;
+    const text = `${by || "Someone"} ${deed(revision)}${means}${isUndone ? `, which was rolled back: ${reason}` : "."}`;
     const nodes = steps.length > 0 ? [...new Set(steps.map((step) => step.node))] : [node];
     return [{ id: steps[0]?.id ?? id, node, nodes, kind: kinds, severity: isUndone ? "warning" : "notice", text }];
   });
@@ -89,7 +102,8 @@ function wording({ kind: own, node, text }) {
 /** @param {(row: Row) => boolean} isWanted @param {number} limit */
 export function eventList(isWanted, limit) {
   if (!silentNodes.read()) return note("Loading…");
-  const all = withPushes(kept, versions.read() ?? []).filter(isWanted);
+  // The history waits for an unreachable leader. Without its newest versions, their steps are listed instead.
+  const all = withPushes(kept.map(withLocalTime), versions.readOptional() ?? []).filter(isWanted);
   /** @type {Row[]} */
   const rows = [];
   for (const event of all.toSorted((one, other) => other.id - one.id)) {
@@ -101,7 +115,7 @@ export function eventList(isWanted, limit) {
   }
   const items = rows.map(({ id, severity, text, nodes }) =>
     h("li", { key: id },
-      h("time", {}, clock(id / 1000)),
+      time(id / 1000),
       badge(severity === "notice" ? "idle" : severity === "alert" ? "critical" : "warning", text),
       h("small", {}, nodes.toSorted().join(", ")),
     ),

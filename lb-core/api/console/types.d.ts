@@ -5,7 +5,19 @@ type Level = "ok" | "warning" | "critical" | "idle";
 type PerNode<T> = { node: string; status: number; body: T }[];
 
 interface User { user: string; role: Role; node: string }
-interface Problem { severity: Level; code: string; object: string; text: string; remedy: string; since?: number; nodes: string[] }
+
+interface Problem {
+  severity: Level;
+  code: string;
+  object: string;
+  text: string;
+  remedy: string;
+  since?: number;
+  last_error?: string;
+  last_change?: string;
+  nodes: string[];
+}
+
 interface Problems { state: Level; problems: Problem[]; silenced: Problem[]; checked?: string[] }
 
 interface Load {
@@ -33,6 +45,7 @@ interface Cluster {
   cluster: string;
   nodes: ClusterNode[];
   vips: { address: string; holder?: string }[];
+  scripted?: { holder?: string };
 }
 
 interface Server {
@@ -46,16 +59,16 @@ interface Server {
   check?: string;
   check_age?: number;
   is_last?: boolean;
-  load?: Load;
+  load: Load;
 }
 
-interface Frontend { name: string; addresses: string[]; backends: string[]; has_computed_backends: boolean; rate: number; mean_rate?: number }
-interface Backend { name: string; rate: number; mean_rate?: number; usable: number; down: number; total: number; servers: Server[] }
+interface Frontend { name: string; addresses: string[]; backends: string[]; has_computed_backends: boolean; mean_rate: number }
+interface Backend { name: string; mean_rate: number; usable: number; down: number; total: number; servers: Server[] }
 interface Topology { frontends: Frontend[]; backends: Backend[]; omitted: number; servers: number; usable: number }
-interface Sample { time: number; requests: number; errors: number; latency: number[]; latency_sum_us?: number; is_standby?: boolean }
+interface Sample { time: number; requests: number; errors: number; latency: number[]; latency_sum_us: number; is_standby: boolean }
 interface Traffic { interval: number; latency_bounds_us: number[]; samples: Sample[] }
 interface TimelineEvent { id: number; node: string; kind: string; severity: string; text: string }
-interface Certificate { file: string; domains?: string; subject?: string; not_after?: string; status: string }
+interface TlsFile { file: string; domains?: string; subject?: string; count?: string; not_after?: string; next_expiry?: string; status?: string }
 
 interface ChangeSummary { kind: "push" | "store" | "rollback"; files: string[]; unlisted_files: number; message: string }
 

@@ -38,14 +38,17 @@ export function duration(milliseconds) {
 export const serversLink = (search, kind = "server", sort = "errors") =>
   `#servers?${encodeURIComponent(`${kind} ${sort} ${search}`)}`;
 
-/** Formats a time, with the date unless that is today. @param {number | string} at */
-export function clock(at) {
+/** Formats a time, with the date unless that is today. @param {number} at */
+function clock(at) {
   const date = new Date(at);
   const day = date.toDateString() === new Date().toDateString() ? "" : `${date.toLocaleDateString()} `;
   return day + CLOCK.format(date);
 }
 
-/** Shows a state as a symbol and words, so that it does not depend on colour. @param {Level} level @param {Child} text */
+/** Shows a time, which never wraps. @param {number} at */
+export const time = (at) => h("time", { datetime: new Date(at).toISOString() }, clock(at));
+
+/** Shows a state as a symbol and words, so that it does not depend on colour. @param {Level} level @param {Child | Child[]} text */
 export const badge = (level, text) =>
   h(`span.badge.${level}`, {}, h("i", { role: "img", "aria-label": level }, SYMBOLS[level]), h("span", {}, text));
 
