@@ -102,11 +102,23 @@ impl Ca {
         Self::with_extension(directory, file, Some(extension("nameConstraints", &permitted)))
     }
 
+    /// Like [`Self::new`], for a CA that is a year old and expires in `days`.
+    pub(crate) fn expiring(directory: &Path, file: &str, days: u32) -> Self {
+        let (mut builder, key) = template("ca", 1);
+        builder.set_not_before(&Asn1Time::from_unix(now() - 365 * 86_400).unwrap()).unwrap();
+        builder.set_not_after(&Asn1Time::days_from_now(days).unwrap()).unwrap();
+        Self::self_signed(directory, file, builder, key)
+    }
+
     fn with_extension(directory: &Path, file: &str, extension: Option<X509Extension>) -> Self {
         let (mut builder, key) = template("ca", 1);
         if let Some(extension) = extension {
             builder.append_extension(extension).unwrap();
         }
+        Self::self_signed(directory, file, builder, key)
+    }
+
+    fn self_signed(directory: &Path, file: &str, mut builder: X509Builder, key: PKey<Private>) -> Self {
         builder.append_extension(BasicConstraints::new().critical().ca().build().unwrap()).unwrap();
         builder.sign(&key, MessageDigest::sha256()).unwrap();
         let certificate = builder.build();

@@ -5,7 +5,7 @@ use crate::management::rehearsal::tap::Tap;
 use crate::support::TIMEOUT;
 use crate::support::cluster::config::SECRET;
 use crate::support::site::Site;
-use lb_harness::wait;
+use lb_harness::{Launch, wait};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -14,17 +14,29 @@ use std::time::Instant;
 /// Starts `sites` as the nodes `names` of a cluster with one shared file. A node's first two addresses are `$API`
 /// and `$APP` in `proxies`, and its third is for the other nodes. `settings` continue the `cluster` section.
 pub(super) fn start_nodes(sites: &mut [Site; 3], names: [&str; 3], proxies: &str, settings: &str) {
+    start_nodes_with(sites, names, proxies, settings, |_, launch| launch);
+}
+
+/// Like [`start_nodes`]. `adjust` receives each node's index and command line.
+pub(super) fn start_nodes_with(
+    sites: &mut [Site; 3],
+    names: [&str; 3],
+    proxies: &str,
+    settings: &str,
+    adjust: impl Fn(usize, Launch) -> Launch,
+) {
     let nodes = [0, 1, 2].map(|index| format!(" node {} {}\n", names[index], sites[index].at[2])).concat();
     let config = format!(
         "{proxies}\ncluster edge\n{nodes} data-dir \"$PLACE/data\"\n secret-file \"$PLACE/secret\"\n \
          shared-config restricted\n {settings}"
     );
-    for (site, name) in sites.iter_mut().zip(names) {
+    for (index, site) in sites.iter_mut().enumerate() {
         site.write("secret", SECRET);
         let [api, app, ..] = site.at.map(|at| at.to_string());
         let place = site.directory().to_owned();
         site.start_with(&config, |launch| {
-            launch.arg("-L").arg(name).env("API", &api).env("APP", &app).env("PLACE", &place)
+            let launch = launch.arg("-L").arg(names[index]);
+            adjust(index, launch.env("API", &api).env("APP", &app).env("PLACE", &place))
         });
     }
 }

@@ -13,6 +13,7 @@ const VTEST_SUITES: &[&str] = &["regression::", "vtc::"];
 /// Name prefixes of the longest tests. They start first, in this order, so that no long test is left
 /// running alone at the end.
 const START_FIRST: &[&str] = &[
+    "management::api::console::cluster::",
     "management::api::console::operators",
     "project::demo::postgresql::",
     "reloads::process::load::",
@@ -55,6 +56,7 @@ const TIMING_SENSITIVE: &[&str] = &[
     "reloads::process::load::",
     "reloads::no_request_fails",
     "management::api::console::operators",
+    "management::api::console::cluster::",
     "project::demo::browser::",
     "project::demo::postgresql::",
     "project::demo::restart_of_a_whole_tier",

@@ -1,100 +1,26 @@
 //! The web console in Chromium. With `LB_SCREENSHOTS=DIRECTORY`, the first test saves a picture of every view.
 
+mod cluster;
+mod page;
+mod verdict;
+
 use super::cluster::start_nodes;
 use super::{Client, USERS, certificate};
-use crate::support::TIMEOUT;
 use crate::support::browser::Browser;
 use crate::support::origin::Origin;
 use crate::support::pki::Ca;
 use crate::support::site::Site;
 use lb_harness::loopback::Network;
-use lb_harness::{eventually, http_request, wait};
+use lb_harness::{http_request, wait};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use page::{Console, ENTER};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const NODES: [&str; 3] = ["lb1", "lb2", "lb3"];
-const VIEWS: [&str; 7] = ["map", "timeline", "servers", "certificates", "requests", "changes", "overview"];
-/// WebDriver's code for the key.
-const ENTER: &str = "\u{e007}";
-
-struct Console(Browser);
-
-impl Console {
-    fn open(&self, address: SocketAddr, user: &str) {
-        self.0.command("POST", "/url", &json!({"url": format!("http://{user}:SECRET@{address}/console/")}));
-        self.shows("#user", &format!("({user})"));
-    }
-
-    fn go(&self, view: &str) {
-        self.0.type_into(&format!("nav a[href='#{view}']"), ENTER);
-        self.shows(&format!("nav a[href='#{view}'][aria-current]"), "");
-        wait::until(view, || !self.0.texts("main").concat().contains("Loading…"));
-    }
-
-    #[track_caller]
-    fn shows(&self, selector: &str, text: &str) {
-        let is_shown = || self.0.texts(selector).iter().any(|shown| shown.contains(text));
-        assert!(
-            eventually(TIMEOUT, is_shown),
-            "no '{text}' in {selector}: {:?} {}",
-            self.0.texts("body"),
-            self.log()
-        );
-    }
-
-    /// Presses a button with the keyboard.
-    #[track_caller]
-    fn press(&self, label: &str) {
-        let selector = format!("button[aria-label='{label}']");
-        self.shows(&selector, "");
-        self.0.evaluate("void (window.confirm = () => true)");
-        self.0.type_into(&selector, ENTER);
-    }
-
-    /// Calls a function that one of the console's modules exports.
-    fn call(&self, module: &str, function: &str, arguments: &Value) -> Value {
-        self.0.evaluate(&format!(
-            "import('/console/{module}.js').then((all) => all.{function}(...{arguments}))"
-        ))
-    }
-
-    fn log(&self) -> Value {
-        self.0.command("POST", "/se/log", &json!({"type": "browser"}))
-    }
-
-    /// Visits every view at the widths of a phone and a desktop.
-    fn tour(&self, situation: &str) {
-        for (width, height) in [(390, 1100), (1280, 800)] {
-            let size = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
-            self.0.command(
-                "POST",
-                "/goog/cdp/execute",
-                &json!({"cmd": "Emulation.setDeviceMetricsOverride", "params": size}),
-            );
-            for view in VIEWS {
-                self.go(view);
-                assert_eq!(
-                    self.0.evaluate("document.documentElement.scrollWidth <= innerWidth"),
-                    true,
-                    "{view} at {width}"
-                );
-                self.picture(&format!("{situation}-{width}-{view}"));
-            }
-        }
-    }
-
-    fn picture(&self, name: &str) {
-        if let Ok(directory) = std::env::var("LB_SCREENSHOTS") {
-            self.0.evaluate("document.activeElement.blur()");
-            std::thread::sleep(Duration::from_millis(1500));
-            self.0.save_screenshot(format!("{directory}/{name}.png"));
-        }
-    }
-}
 
 /// Starts three nodes. The VIP has the site on port 8080, and the console on the three ports from 8081, because a
 /// browser keeps one login per port.
@@ -226,9 +152,14 @@ fn push_and_roll_back(console: &Console, admin: &Client) {
     console.go("changes");
     console.press("Differences of version 1");
     console.shows("ins", "x-site store");
+    console.press("Compare with current version 0");
+    console.shows("main h2", "From version 1 to 0");
+    console.shows("del", "x-site store");
     console.press("Roll back to this version 0");
     console.shows("aside .ok", "Version 2");
     assert_eq!(admin.configuration(), before);
+    console.go("timeline");
+    console.shows(".events", "rolled back to version 0, as version 2");
 }
 
 #[test]
@@ -248,9 +179,7 @@ fn operators_drain_a_server_and_watch_a_failover() {
     check_gap_after_a_failover(&console, &admin);
     check_order(&console);
     check_rows_of_a_ban(&console);
-    wait::until("traffic in the chart", || {
-        console.0.texts(".chart b")[0].trim_end_matches("/s").parse().is_ok_and(|rate: f64| rate > 0.0)
-    });
+    console.shows_traffic();
     console.go("servers");
     console.shows("td", "lb3: Layer4 check passed");
     assert!(console.0.find("td button, .node button").is_empty());
@@ -262,6 +191,7 @@ fn operators_drain_a_server_and_watch_a_failover() {
     console.press("Drain pages/web2");
     console.shows("td .badge", "Draining");
     assert_eq!(console.0.evaluate("document.activeElement.textContent"), "Drain");
+    assert_eq!(admin.get("/lb/v1/servers?search=draining")["total"], 1);
     for site in &sites {
         wait::until("the drain", || site.stat("pages", "web2", "status") == "DRAIN");
     }
