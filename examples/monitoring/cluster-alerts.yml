@@ -1,10 +1,30 @@
-# Prometheus alert rules for an lb cluster. Scrape each cluster as a job of its own.
+# Prometheus alert rules for an lb cluster, to load beside traffic-alerts.yml. Scrape each cluster as a job of its own.
 # docs/alerts.md lists the action to take for each alert.
+#
+# The order matters: a rule reads ALERTS to leave out what an earlier alert explains.
 groups:
   - name: lb-cluster
     rules:
-      # The other alerts need a node's metrics, so they resolve when the last node dies. The second operand keeps this
-      # one firing beyond a day, for as long as the job has targets.
+      # The problems of the last minute that this file reports, and that traffic-alerts.yml therefore leaves out: those
+      # of the whole cluster, the warnings about a member, and the servers that an unhealthy standby cannot reach.
+      - record: lb:cluster_problem
+        expr: |
+          max_over_time(lb_problem{code=~"vip-unheld|no-quorum|no-redundancy|too-many-nodes|too-old|versions-differ"}[1m])
+          or (
+            max_over_time(lb_problem{severity="warning"}[1m])
+            and on (job, object)
+              label_replace(lb_cluster_info or lb_cluster_node_maintenance, "object", "$1", "node", "(.*)")
+          )
+          or (
+            max_over_time(lb_problem{code=~"backend-down|server-down"}[1m])
+            and on (job, instance) (
+              label_replace(lb_cluster_info, "object", "$1", "node", "(.*)")
+              and on (job, instance, object) lb_problem{code="node-unhealthy"}
+              and on (job, instance) lb_cluster_holds_addresses == 0
+            )
+          )
+
+      # ALERTS keeps this firing beyond a day, for as long as the job has targets.
       - alert: LbClusterDown
         expr: |
           max by (job) (last_over_time(lb_cluster_info[1d]) or ALERTS{alertname="LbClusterDown"} and on (job) up)
@@ -15,170 +35,92 @@ groups:
         annotations:
           summary: "No node of the cluster {{ $labels.job }} can be scraped."
 
-      - alert: LbClusterVipNotHeld
-        expr: sum by (job, address) (lb_cluster_holds_address) == 0
+      # A node that is cut off reports both problems, so a node that has a quorum or serves alone overrules it.
+      - alert: LbClusterOutage
+        expr: |
+          max by (job) (lb_problem{code=~"vip-unheld|no-quorum", severity="critical"})
+          unless on (job) (
+            (lb_cluster_quorum == 1 or lb_cluster_pair_alone == 1)
+            unless on (job, instance) lb_problem{code="vip-unheld"}
+          )
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: "No node holds the VIP {{ $labels.address }}."
+          summary: "The cluster {{ $labels.job }} has no quorum, or no node holds one of its VIPs."
+          description: &problems >-
+            'lb status' has the causes and remedies of:
+            {{- range printf "max by (problem) (label_join(lb:cluster_problem{job=%q}, 'problem', ' ', 'code', 'object'))"
+            $labels.job | query | sortByLabel "problem" }} [{{ .Labels.problem | reReplaceAll " $" "" }}]{{ end }}
 
+      # Nodes that cannot reach each other cannot report this as a problem.
       - alert: LbClusterVipMultipleHolders
-        expr: sum by (job, address) (lb_cluster_holds_address) > 1
+        expr: max by (job) (sum by (job, address) (lb_cluster_holds_address)) > 1
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: "Several nodes hold the VIP {{ $labels.address }}."
+          summary: "Several nodes of the cluster {{ $labels.job }} hold the same VIP."
 
-      # A node of a pair that serves alone has its own alert.
-      - alert: LbClusterNoQuorum
-        expr: lb_cluster_quorum == 0 unless on (job, instance) lb_cluster_pair_alone == 1
-        for: 1m
+      # Only nodes that have had a quorum or served alone in the last minute are believed. A node with a quorum is not
+      # down, even if one other node cannot reach it.
+      - alert: LbClusterNodeDown
+        expr: |
+          max by (job, node) (
+            label_replace(lb:cluster_problem{code="node-down"}, "node", "$1", "object", "(.*)")
+            and on (job, instance) (max_over_time(lb_cluster_quorum[1m]) == 1 or lb_cluster_pair_alone == 1)
+          )
+          unless on (job, node) (lb_cluster_info and on (job, instance) lb_cluster_quorum == 1)
+          unless on (job) ALERTS{alertname=~"LbClusterDown|LbClusterOutage|LbClusterVipMultipleHolders", alertstate="firing"}
+        for: 2m
         labels:
-          severity: critical
+          severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has no quorum."
+          summary: "Node {{ $labels.node }} of the cluster {{ $labels.job }} is down or cut off."
 
-      # Counts the recent holders, because a restart resets a node's counters. The second operand covers an address
-      # that only a script moves.
-      - alert: LbClusterFailover
+      # Fires if more targets fail than nodes are unreachable. Unlike the problem node-down, that count cannot be silenced.
+      - alert: LbClusterScrapeFailed
+        expr: |
+          count by (job) (up == 0) > (
+            count by (job) (count by (job, node) (lb_cluster_node_reachable == 0))
+            or 0 * count by (job) (lb_cluster_info)
+          )
+          unless on (job) ALERTS{alertname=~"LbClusterDown|LbClusterOutage|LbClusterVipMultipleHolders", alertstate="firing"}
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A running node of the cluster {{ $labels.job }} cannot be scraped, so its problems raise no alert."
+
+      # One fault often causes several of the remaining problems, on several nodes, so they share an alert.
+      - alert: LbClusterDegraded
         expr: |
           max by (job) (
-            sum by (job, address) (max_over_time(lb_cluster_holds_address[15m]))
-            or sum by (job) (max_over_time(lb_cluster_holds_addresses[15m]))
-          ) > 1
-        labels:
-          severity: warning
-        annotations:
-          summary: "A VIP of the cluster {{ $labels.job }} has moved to another node."
-
-      - alert: LbClusterPairAlone
-        expr: lb_cluster_pair_alone == 1
-        for: 1m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} serves the VIPs without its peer."
-
-      - alert: LbClusterTieBreakerUnreachable
-        expr: lb_cluster_pair_tie_breaker_up == 0
-        for: 1m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} cannot reach its tie-breaker."
-
-      # The second operand restricts the alert to jobs that scrape a cluster.
-      - alert: LbClusterScrapeFailed
-        expr: up == 0 and on (job) last_over_time(lb_cluster_info[1d])
-        for: 1m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} cannot be scraped."
-
-      # Counts the reachable members, because one that never responded to this leader has no series.
-      - alert: LbClusterMemberUnreachable
-        expr: |
-          sum by (job, instance) (lb_cluster_nodes) - 1
-            > count by (job, instance) (
-              lb_cluster_node_heard_seconds < on (job, instance) group_left lb_cluster_lease_seconds
+            lb:cluster_problem unless (
+              (
+                lb:cluster_problem{code=~"node-down|peer-down|no-quorum|one-way|handshake"}
+                or lb:cluster_problem and on (job, instance) lb_cluster_quorum == 0
+              )
+              and on (job) ALERTS{alertname="LbClusterNodeDown", alertstate="firing"}
             )
-          and on (job, instance) lb_cluster_role{role="leader"} == 1
-        for: 1m
+          )
+          unless on (job) ALERTS{alertname=~"LbClusterDown|LbClusterOutage|LbClusterVipMultipleHolders", alertstate="firing"}
+        for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The leader {{ $labels.instance }} cannot reach every member."
+          summary: "A failover in the cluster {{ $labels.job }} might not work."
+          description: *problems
 
+      # The status has no problem for this, because the cluster is well between the elections.
       - alert: LbClusterLeaderFlapping
-        expr: max by (job) (increase(lb_cluster_leader_changes_total[15m])) > 3
-        labels:
-          severity: warning
-        annotations:
-          summary: "The leader changed more than 3 times in 15 minutes."
-
-      - alert: LbClusterSlowLeaseRenewals
         expr: |
-          rate(lb_cluster_narrow_renewals_total[5m]) / rate(lb_cluster_lease_margin_seconds_count[5m]) > 0.01
-        for: 10m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} often renews its lease late."
-
-      - alert: LbClusterVipFenced
-        expr: increase(lb_cluster_fenced_renewals_total[10m]) > 0
-        labels:
-          severity: warning
-        annotations:
-          summary: "The guard on {{ $labels.instance }} closed after a late lease renewal."
-
-      - alert: LbClusterPeerRejected
-        expr: increase(lb_cluster_refused_total{reason=~"handshake|terms"}[2m]) > 0
+          max by (job) (increase(lb_cluster_leader_changes_total[15m])) > 3.5
+          unless on (job) last_over_time(
+            ALERTS{alertname=~"LbClusterDown|LbClusterOutage|LbClusterNodeDown|LbClusterDegraded", alertstate="firing"}[15m]
+          )
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} is rejecting a peer ({{ $labels.reason }})."
-
-      - alert: LbClusterCertificateExpiring
-        expr: lb_cluster_certificate_days < 30
-        labels:
-          severity: warning
-        annotations:
-          summary: "The node certificate of {{ $labels.instance }} or its CA expires within 30 days."
-
-      - alert: LbClusterConfigDrift
-        # Per-node variables cause differences, but no problem. The last operand covers versions before 0.5.
-        expr: |
-          lb_cluster_config_differences > 0 and on (job, instance) lb_problem{code="files-differ"}
-          or lb_cluster_config_differences > 0 unless on (job, instance)
-            haproxy_process_build_info{version=~".*-lb-.*", version!~".*-lb-0[.][1-4][.].*"}
-        for: 30m
-        labels:
-          severity: warning
-        annotations:
-          summary: "The configurations of {{ $labels.instance }} and {{ $labels.node }} differ."
-
-      - alert: LbClusterCommandsFailing
-        expr: increase(lb_cluster_proposals_total{outcome=~"uncommitted|unknown"}[10m]) > 0
-        labels:
-          severity: warning
-        annotations:
-          summary: "A replicated command failed on {{ $labels.instance }} ({{ $labels.outcome }})."
-
-      - alert: LbClusterChangeNotApplied
-        expr: increase(lb_cluster_unmade_changes_total[10m]) > 0
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} did not apply a replicated change."
-
-      # The counter catches short disputes, and the gauge keeps the alert firing during long ones.
-      - alert: LbClusterHealthDisputed
-        expr: |
-          max by (job) (increase(lb_cluster_disputes_total[15m])) > 0
-          or max by (job) (lb_cluster_health_servers{verdict="disputed"}) > 0
-        labels:
-          severity: warning
-        annotations:
-          summary: "The nodes disagree about a server's health."
-
-      - alert: LbClusterHealthUntrusted
-        expr: lb_cluster_health_trusted == 0
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} distrusts its own health checks."
-
-      # Delete this rule if nodes run with `shared-health off`.
-      - alert: LbClusterHealthNotShared
-        expr: lb_cluster_health_shared == 0
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} is not sharing health checks."
+          summary: "The leader of the cluster {{ $labels.job }} changed more than 3 times in 15 minutes."

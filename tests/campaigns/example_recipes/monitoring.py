@@ -26,8 +26,8 @@ def assert_healthy(nodes, observer, port=8404):
 
 
 def assert_no_alert(observer):
-    """Returns the rules, all of which must have been evaluated and be inactive."""
-    rules = [rule for group in api(observer, "rules")["groups"] for rule in group["rules"]]
+    """Returns the alert rules, all of which must have been evaluated and be inactive."""
+    rules = [rule for group in api(observer, "rules?type=alert")["groups"] for rule in group["rules"]]
     active = [(rule["name"], rule["health"], rule["alerts"]) for rule in rules if rule["health"] != "ok" or rule["alerts"]]
     assert not active, active
     return rules

@@ -9,9 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const ALERTS: &str = "examples/monitoring/cluster-alerts.yml";
+const TRAFFIC_ALERTS: &str = "examples/monitoring/traffic-alerts.yml";
 const ALERT_TESTS: &str = "examples/monitoring/cluster-alerts.test.yml";
 const DASHBOARD: &str = "examples/monitoring/cluster-dashboard.json";
 const ALERTS_PAGE: &str = "docs/alerts.md";
+const CODES_PAGE: &str = "docs/problem-codes.md";
 const METRICS_PAGE: &str = "docs/metrics.md";
 const METRIC_PREFIX: &str = "lb_cluster_";
 
@@ -91,6 +93,19 @@ fn every_alert_is_tested_and_documented() {
     assert!(!alerts.is_empty());
     assert_eq!(alerts, identifiers(&read(ALERT_TESTS), "LbCluster"), "{ALERT_TESTS} is out of date");
     assert_eq!(alerts, documented(ALERTS_PAGE, "LbCluster"), "{ALERTS_PAGE} is out of date");
+}
+
+#[test]
+fn alerts_select_only_problem_codes_that_exist() {
+    let rules = read(ALERTS) + &read(TRAFFIC_ALERTS);
+    let patterns = rules.split("{code").skip(1).map(|matcher| matcher.split('"').nth(1).unwrap());
+    let codes: BTreeSet<&str> = patterns.flat_map(|pattern| pattern.split('|')).collect();
+    assert!(!codes.is_empty());
+
+    let page = read(CODES_PAGE);
+    for code in codes {
+        assert!(page.contains(&format!("| `{code}` |")), "{code} is not in {CODES_PAGE}");
+    }
 }
 
 #[test]

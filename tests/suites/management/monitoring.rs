@@ -45,6 +45,7 @@ fn every_traffic_query_returns_data_on_a_real_prometheus() {
     let closed = loopback::free_port().unwrap();
     let secure = loopback::free_port().unwrap();
     let console = loopback::free_port().unwrap();
+    let lost = loopback::free_port().unwrap();
     let directory = tempfile::tempdir().unwrap();
     let certificate = directory.path().join("site.pem");
     fs::write(&certificate, with_days_left("site", 60)).unwrap();
@@ -71,6 +72,12 @@ fn every_traffic_query_returns_data_on_a_real_prometheus() {
              http-reuse never
              server s1 {live}
              server s2 {live} disabled
+         backend spare
+             server s1 {live}
+             server dead {closed} check
+         frontend lost
+             bind {lost}
+             default_backend gone
          backend gone
              server s1 {closed} check\n",
         live = server.addr(),
@@ -108,18 +115,22 @@ fn every_traffic_query_returns_data_on_a_real_prometheus() {
         assert!(prometheus.series(selector)[0][label].is_string(), "{variable}");
     }
 
+    check_alerts(&prometheus);
+}
+
+/// Checks that each rule selects the site's problems by the labels that lb really exports.
+fn check_alerts(prometheus: &Prometheus) {
     let rules = prometheus.get("rules").unwrap();
     for rule in list(&rules["groups"][0]["rules"]) {
-        let query = text(&rule["query"]);
-        // With `bool`, a comparison keeps all series, so only a wrong metric, label or join yields none.
-        prometheus.series(&query.replace(" > ", " > bool ").replace(" == ", " == bool "));
-        let proxy = match text(&rule["name"]) {
-            "LbTrafficBackendDown" | "LbTrafficServerDown" | "LbTrafficConnectionErrors" => "gone",
-            "LbTrafficHighErrorRate" => "site",
-            _ => continue,
+        let (label, expected) = match text(&rule["name"]) {
+            "LbTrafficProblem" => ("object", "gone"),
+            "LbTrafficServerDown" => ("server", "dead"),
+            _ => ("job", "lb"),
         };
-        let series = prometheus.series(query);
-        assert!(series.len() == 1 && series[0]["proxy"] == proxy, "{query}: {series:?}");
+        // The scrapes succeed, so the rule for failed ones is inverted.
+        let query = text(&rule["query"]).replace("up == 0", "up == 1");
+        let series = prometheus.series(&query);
+        assert!(series.iter().any(|series| series[label] == expected), "{query}: {series:?}");
     }
 }
 
