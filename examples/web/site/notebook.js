@@ -106,9 +106,14 @@ async function fetchNotes() {
 function render({ notes, next }) {
   const known = new Map([...list.children].map((item) => [`${item.dataset.id}/${item.dataset.version}`, item]));
   const items = notes.map((note) => known.get(`${note.id}/${note.version}`) ?? element(note));
-  // Reinserting an element cancels a click on it that is in progress, so leave an unchanged list alone.
-  const isUnchanged = items.length === known.size && items.every((item, index) => item === list.children[index]);
-  if (!isUnchanged) list.replaceChildren(...items);
+  // Reinserting an element would cancel a click on it, and lose its focus and its selected text.
+  for (const item of known.values()) {
+    if (!items.includes(item)) item.remove();
+  }
+  for (const [index, item] of items.entries()) {
+    const current = list.children.item(index);
+    if (item !== current) list.insertBefore(item, current);
+  }
   more.hidden = next === null;
 }
 

@@ -37,7 +37,8 @@ fn notes_can_be_created_listed_and_deleted_in_a_browser() {
         browser.save_screenshot(file);
     }
 
-    // Notes created by other clients appear without a page reload.
+    // Notes created by other clients appear without a page reload, and do not take the focus away.
+    browser.evaluate("document.querySelector('.delete').focus()");
     let body = json!({"title": "From elsewhere"}).to_string();
     assert_eq!(
         http_request(site, "POST /api/notes", &["Content-Type: application/json"], &body).unwrap().status,
@@ -46,6 +47,7 @@ fn notes_can_be_created_listed_and_deleted_in_a_browser() {
     wait::until("the other client's note appears", || {
         titles().first().is_some_and(|title| title == "From elsewhere")
     });
+    assert_eq!(browser.evaluate("document.activeElement.className"), "delete");
 
     browser.type_into("#search", "cheese");
     wait::for_value(["Shopping"], titles);
