@@ -14,7 +14,7 @@ usage: run [OPTION...]          build and run db1, app1, app2, web1, web2, lb1, 
   --postgres                    run PostgreSQL (must be installed) as a primary and a standby: db1 and db2
   --network ADDRESS             loopback /24 network, to run several demos at once (127.0.0.0)
   --restart-after SECONDS       delay before restarting a tier that has exited (5)
-  --rate NUMBER                 requests per second from each of the demo's two clients; 0 for none (10)
+  --rate NUMBER                 requests per second from each of the demo's three clients; 0 for none (10)
        run --kill NAME          kill a tier of the running demo (SIGKILL)
        run --stop NAME          stop a tier gracefully (SIGTERM)
        run --backup FILE        back up the running demo's database to FILE
