@@ -85,7 +85,7 @@ impl Resources {
             }),
             authority: match node {
                 Some(node) => node.authority(),
-                None => Arc::new(standalone),
+                None => standalone.into_authority(),
             },
             process: Arc::clone(&process),
             probes: match node {

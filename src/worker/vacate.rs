@@ -43,13 +43,18 @@ pub(super) fn vacate(
         return;
     }
 
-    cluster.retire();
     let plan = engine.plan();
+    // The packets of such connections still arrive after the handover, so this worker finishes them beside the next.
+    let keeps_connections = !hard && cluster.holds_bind_only_vips();
+    if keeps_connections {
+        plan.permits.all().for_each(ListenLease::keep_connections);
+    }
+    cluster.retire();
     let began = Instant::now();
     let limit = plan.hard_stop_after.unwrap_or(VIP_DRAIN_TIMEOUT).min(VIP_DRAIN_TIMEOUT);
     let has_clients = || {
         let is_moving = began.elapsed() < HANDOVER_TIME && plan.permits.all().any(ListenLease::is_granted);
-        is_moving || plan.permits.running() > 0 || cluster.is_sending()
+        is_moving || !keeps_connections && (plan.permits.running() > 0 || cluster.is_sending())
     };
 
     let mut grace_end = Some(began + GRACE_PERIOD);

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 const INTERVAL: Duration = Duration::from_millis(10);
+/// Number of requests after which most visitors are regular clients.
+const WARM_UP_REQUESTS: u32 = 60;
 
 /// Returns a section that acts as the visitors' server.
 pub(crate) fn origin(at: SocketAddr) -> String {
@@ -45,10 +47,11 @@ impl Visitors {
         })
     }
 
-    /// `draw` returns the client and the path of the request with the given number.
+    /// Returns after the first requests. `draw` returns the client and the path of the request with the given number.
     fn spawn(to: SocketAddr, draw: impl Fn(&mut Rng, u32) -> (usize, String) + Send + 'static) -> Self {
         let stop = CancellationToken::new();
         let visitors = Self { _stop: stop.clone().drop_guard() };
+        let (warmed_up, has_warmed_up) = std::sync::mpsc::channel();
         lb_harness::spawn_detached(move || {
             let mut rng = Rng::new(1);
             let began = Instant::now();
@@ -58,8 +61,12 @@ impl Visitors {
                 if let Some(mut connection) = Connection::open(to, false, None) {
                     connection.get(&path, &[("x-client", format!("198.51.100.{client}").as_str())]);
                 }
+                if number == WARM_UP_REQUESTS {
+                    warmed_up.send(()).unwrap();
+                }
             }
         });
+        has_warmed_up.recv().unwrap();
         visitors
     }
 }

@@ -40,20 +40,34 @@ type Problems = BTreeMap<(&'static str, String), OpenProblem>;
 pub struct Events {
     history: Arc<Mutex<VecDeque<Event>>>,
     problems: Arc<Mutex<Problems>>,
-    /// Whether events are only logged at debug level and not recorded.
-    quiet: bool,
+    audience: Audience,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Audience {
+    #[default]
+    Cluster,
+    /// The operator of a node without a cluster, whose only events are those of pushes.
+    Standalone,
+    /// Events are only logged at debug level, and not recorded.
+    Debug,
 }
 
 impl Events {
     /// Creates a handle that only logs at debug level and keeps no history. The Raft instances of
     /// additional VIP groups use it, because their events would duplicate those of the main instance.
     pub fn quiet() -> Self {
-        Self { quiet: true, ..Self::default() }
+        Self { audience: Audience::Debug, ..Self::default() }
+    }
+
+    /// Creates a handle for the pushes of a node without a cluster.
+    pub fn standalone() -> Self {
+        Self { audience: Audience::Standalone, ..Self::default() }
     }
 
     /// Logs an event and appends it to the history, with the labels of the current spans.
     pub fn record(&self, severity: Severity, text: String) {
-        if self.quiet {
+        if self.audience == Audience::Debug {
             tracing::debug!("cluster: {text}");
             return;
         }
@@ -63,6 +77,9 @@ impl Events {
         let text = operation::label(&text);
         if let Some(simulator) = crate::simulation::current() {
             simulator.log(&text);
+        } else if self.audience == Audience::Standalone {
+            timeline::record(timeline::Kind::Reload, severity, &summary);
+            process::report(severity, &text);
         } else {
             timeline::record(timeline::Kind::Cluster, severity, &summary);
             process::report(severity, &format!("cluster: {text}"));

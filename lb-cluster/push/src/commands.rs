@@ -251,7 +251,7 @@ async fn files(store: Store, args: Vec<String>) -> CommandResult {
     let selection = if args == ["digests"] { Selection::Digests } else { Selection::None };
     let mut node = store.read(selection).await.map_err(|error| error.to_string())?;
     node.bundle.config.clear();
-    let inventory = store.0.files().inventory().await.map_err(|error| error.to_string())?;
+    let inventory = store.0.inventory().await.map_err(|error| error.to_string())?;
     let json =
         serde_json::to_string(&NodeDescription { node, inventory }).map_err(|error| error.to_string())?;
     Ok(json + "\n")

@@ -3,6 +3,7 @@
 //! - `config_store` receives a change, and `compose` makes a version of it, whose certificates `tls_checks` validates.
 //! - `turns` orders the changes that wait.
 //! - `push` coordinates the validation and the commit, on the node that received the command.
+//! - `log` keeps the register, in a cluster or on a single node, and `observe` assesses the traffic during a trial.
 //! - `step` compares the register with a node's version to choose the node's next action, and `follow` takes it.
 //! - `contents` fetches a version's files, `install` loads them, and `lists` keeps the runtime commands on top.
 //! - `witness` passes the `cluster` section on to the witnesses.
@@ -13,6 +14,8 @@ pub(crate) mod contents;
 pub(crate) mod follow;
 pub(crate) mod install;
 pub(crate) mod lists;
+pub(crate) mod log;
+pub(crate) mod observe;
 pub(crate) mod push;
 pub(crate) mod staging;
 pub(crate) mod step;

@@ -191,7 +191,8 @@ impl History {
     pub(super) fn find(&self, number: u64) -> Result<&Entry, DeployError> {
         let found = self.0.iter().find(|entry| entry.revision.version == number);
         found.ok_or_else(|| {
-            DeployError::Rejected(format!("The history has no version {number}; see 'lb cluster history'."))
+            DeployError::Rejected(format!("The history has no version {number}."))
+                .with_advice("See 'lb cluster history'.")
         })
     }
 }

@@ -23,7 +23,7 @@
 //! - `trial` decides, on the leader, whether to keep the version or roll it back. Without a quorum, each
 //!   node can still roll back its own file.
 //! - `freshness` detects files that are older than a peer's, also without pushes.
-//! - `standalone` runs the same steps without a cluster.
+//! - `standalone` runs the same tasks without a cluster, on a state file instead of the Raft log.
 //!
 //! # Design
 //!
@@ -73,25 +73,25 @@ pub use scope::Scope;
 pub use standalone::Standalone;
 
 use crate::events::Events;
-use crate::messages::config::{CHUNK_SIZE, ConfigRequest, ConfigResponse, TrialFailure, TrialStatus};
+use crate::messages::config::{ConfigRequest, ConfigResponse, TrialFailure, TrialStatus};
 use crate::raft::{Node, Replica, View};
 use crate::runtime::now;
+use deploy::compose::ChangeError;
+use deploy::log::{Log, StateFile};
 use deploy::staging::{Candidate, InstallResults, StagingArea};
-use deploy::{follow, push};
+use deploy::{follow, observe, push};
 use disk::writer::{ConfigWriter, Failure, Order, Report};
 use lb_consensus::{events, messages, raft, runtime, state, transport};
 use lb_proxy::change::deploy::DeployError;
 use lb_proxy::change::{ActivePlan, Authority};
 use lb_proxy::compile::Plan;
 use parking_lot::{Mutex, MutexGuard};
-use register::Trial;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use trial::availability::Availability;
-use trial::traffic;
 
 /// Default minimum percentage of each backend's servers that must stay up while a pushed configuration is
 /// monitored, or else it is rolled back.
@@ -123,7 +123,8 @@ struct Inner {
     /// The replicator of runtime commands. The reference is weak because the replicator owns a `Files` handle.
     authority: OnceLock<Weak<dyn Authority>>,
     staging: Mutex<StagingArea>,
-    sampler: Mutex<traffic::Sampler>,
+    /// Unused in a cluster.
+    state_file: StateFile,
     node: OnceLock<Weak<Node>>,
     /// Wakes the [`follow`] task, which keeps this node's configuration file in line with the cluster's.
     wake: Notify,
@@ -199,7 +200,7 @@ impl Files {
     pub fn register(&self) -> Register {
         match self.replica() {
             Some(replica) => replica.look(|state, _| Register::read(state)),
-            None => Register::default(),
+            None => self.0.state_file.register(),
         }
     }
 
@@ -330,24 +331,27 @@ impl Files {
     ///
     /// # Errors
     /// Fails if pushes are disabled, the node is not running, or the queue is full.
-    pub(crate) fn submit_push(&self, request: PushRequest) -> Result<(), DeployError> {
+    pub(crate) fn submit_push(&self, request: PushRequest) -> Result<(), ChangeError> {
         if !self.accepts_pushes() {
-            return Err(DeployError::Disabled(push::PUSH_DISABLED_MESSAGE.to_owned()));
+            return Err(DeployError::Disabled(push::PUSH_DISABLED_MESSAGE.to_owned()).into());
         }
         let Some(queue) = self.0.push_tx.get() else {
-            return Err(DeployError::Unavailable(push::NOT_JOINED_MESSAGE.to_owned()));
+            return Err(ChangeError::Leaderless(push::NOT_JOINED.to_owned()));
         };
         queue.try_send(request).map_err(|_| {
-            DeployError::Unavailable("This node is stopping or busy with other pushes.".to_owned())
+            DeployError::Unavailable("This node is stopping or busy with other pushes.".to_owned()).into()
         })
+    }
+
+    /// Returns the queue of the requests from [`Self::submit_push`].
+    fn open_push_queue(&self) -> mpsc::Receiver<PushRequest> {
+        let (sender, receiver) = mpsc::channel(PUSH_QUEUE_CAPACITY);
+        self.0.push_tx.get_or_init(|| sender);
+        receiver
     }
 
     fn staging(&self) -> MutexGuard<'_, StagingArea> {
         self.0.staging.lock()
-    }
-
-    fn availability(&self) -> Option<Availability> {
-        self.0.active_plan.get().map(|active_plan| Availability::read(&active_plan.plan()))
     }
 
     /// Sends `order` to the privileged process that writes the configuration file, and returns the
@@ -383,7 +387,7 @@ impl Files {
             ConfigRequest::Compare(message) => self.compare(from, &message),
             _ if !self.follows_pushes() => ConfigResponse::Closed,
             ConfigRequest::SharedLines(number) => self.shared_lines(number).await,
-            ConfigRequest::Digests(_) => ConfigResponse::Piece(None),
+            ConfigRequest::Digests(_) | ConfigRequest::Baseline(_) => ConfigResponse::Piece(None),
             ConfigRequest::LocalEdits(offset) => self.edits_chunk(offset).await,
             ConfigRequest::ListHistory(offset) => push::chunk_response(self.encode_list_history(), offset),
             ConfigRequest::OldestChange(offset) => push::chunk_response(self.0.turns.encode_age(), offset),
@@ -400,9 +404,7 @@ impl Files {
                 response
             }
             ConfigRequest::Withdraw(push) => {
-                if self.staging().withdraw(push) {
-                    self.expire_baseline_soon();
-                }
+                self.staging().withdraw(push);
                 ConfigResponse::Noted
             }
             ConfigRequest::Piece(digest, offset) => self.chunk(&digest, offset).await,
@@ -417,35 +419,27 @@ impl Files {
                 }
             }
             ConfigRequest::Traffic(number) => ConfigResponse::Traffic(self.traffic_report(number)),
-            ConfigRequest::Baseline(number) => {
-                let bytes = postcard::to_allocvec(&self.baseline(number)).ok();
-                ConfigResponse::Piece(bytes.filter(|bytes| bytes.len() <= CHUNK_SIZE))
-            }
-            ConfigRequest::Observations(number) => ConfigResponse::Piece(self.observations(number).encode()),
+            ConfigRequest::Observations(number) => ConfigResponse::Piece(self.encode_baseline(number).await),
         }
     }
 
     fn trial_status(&self) -> TrialStatus {
-        self.trial_status_in(self.register().trial.as_ref())
-    }
-
-    fn trial_status_in(&self, trial: Option<&Trial>) -> TrialStatus {
-        let min_up = trial.map_or(0, |trial| trial.min_up);
-        let availability = if min_up == 0 { None } else { self.availability() };
-        let is_undecided = self.is_trial_undecided();
+        let trial = self.register().trial;
+        let is_undecided = trial.as_ref().is_some_and(|trial| self.is_traffic_undecided(trial));
+        let checked_trial = trial.filter(|trial| trial.min_up > 0).zip(self.running_plan());
+        let checked_trial = checked_trial.map(|(trial, plan)| (trial, Availability::read(&plan)));
         let StagingArea { version, results, .. } = &*self.staging();
 
-        // Compare the available servers with those before the new configuration was loaded. A node that has
-        // restarted since then copies that baseline from another. If none has it, the node assumes that all servers
-        // were up.
-        let mut regression = None;
-        if let Some(mut availability) = availability {
+        // A node that has restarted copies the baseline from another. Until then, it assumes that all servers were up.
+        let regression = checked_trial.and_then(|(trial, mut availability)| {
+            let baseline =
+                results.baseline.as_ref().filter(|baseline| baseline.version == trial.version.number);
             // Consider only the backends whose health checks the version can affect.
-            if let Some(reach) = &results.reach {
+            if let Some(reach) = baseline.and_then(|baseline| baseline.reach.as_ref()) {
                 availability.retain(|backend| reach.directly_affects(backend));
             }
-            regression = availability.find_regression(results.before.as_ref(), min_up);
-        }
+            availability.find_regression(baseline.map(|baseline| &baseline.servers), trial.min_up)
+        });
 
         let not_loaded = |failure: &Option<(u64, String)>| {
             failure.clone().map(|(number, error)| (number, TrialFailure::NotLoaded(error)))
@@ -469,9 +463,8 @@ fn join_names(names: &[String]) -> String {
 /// Runs the tasks for configuration pushes and for the comparison of files until the future is dropped.
 pub async fn run(node: Arc<Node>, files: Files, view: watch::Receiver<Option<View>>) {
     let Some(me) = files.node_name() else { return };
-    let (push_tx, push_rx) = mpsc::channel(PUSH_QUEUE_CAPACITY);
+    let requests = files.open_push_queue();
     if files.accepts_pushes() {
-        files.0.push_tx.get_or_init(|| push_tx.clone());
         files.0.node.get_or_init(|| Arc::downgrade(&node));
     }
     freshness::await_first_load(&files).await;
@@ -481,17 +474,23 @@ pub async fn run(node: Arc<Node>, files: Files, view: watch::Receiver<Option<Vie
             freshness::run(&node, &files).await;
         }
     };
+    let log = Log::Raft { node: Arc::clone(&node), view };
+    tokio::join!(compare_files, drive(&log, &files, me, requests));
+}
+
+/// Runs the tasks for pushes on the node `me`, with or without a cluster, until the future is dropped.
+async fn drive(log: &Log, files: &Files, me: &str, requests: mpsc::Receiver<PushRequest>) {
     let follow_versions = async {
         if files.follows_pushes() {
-            follow::follow(&node, &files, me, view.clone()).await;
+            follow::follow(log, files, me).await;
         }
     };
-    let supervise_trials = async {
+    let judge_trials = async {
         if files.accepts_pushes() {
-            push::supervise_trials(&node, &files, me, view.clone()).await;
+            tokio::join!(observe::observe_trials(log, files, me), push::supervise_trials(log, files, me));
         }
     };
-    tokio::join!(compare_files, follow_versions, push::serve(&node, &files, me, push_rx), supervise_trials);
+    tokio::join!(follow_versions, push::serve(log, files, me, requests), judge_trials);
 }
 
 #[cfg(test)]

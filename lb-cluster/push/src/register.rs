@@ -154,6 +154,11 @@ impl Trial {
         }
     }
 
+    /// Returns whether the node `name` runs the version during the trial. A node without a cluster lists no names.
+    pub(crate) fn includes(&self, name: &str) -> bool {
+        self.nodes.is_empty() || self.nodes.iter().any(|node| node == name)
+    }
+
     /// Returns which traffic failures cause a rollback. The default is none with `min-up 0`, which scripts use to
     /// install a file whose servers are known to be down. Otherwise only a trial from 0.7 has no level.
     pub(super) fn rollback_on(&self) -> RollbackOn {

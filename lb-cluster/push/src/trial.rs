@@ -1,10 +1,12 @@
 //! Decides whether to keep or roll back a pushed configuration after its trial period. The leader makes
 //! this decision, so a push completes even if the node that started it fails.
 //!
-//! `traffic` selects the sections that a change can affect, with their ports, routes and clients. lb-engine's `judge`
-//! compares the outcomes of their requests with those before the push.
+//! `traffic` assesses one node's traffic, with the sections that `reach` finds affected. `availability` compares the
+//! servers that are up, and `listeners` the addresses that have clients.
 
 pub(crate) mod availability;
+pub(crate) mod listeners;
+pub(crate) mod reach;
 pub(crate) mod traffic;
 
 use super::register::Trial;
@@ -61,6 +63,7 @@ impl TrialMonitor {
 
         let mut have_all_loaded = true;
         let mut are_all_healthy = true;
+        let mut is_undecided = false;
         for (node, status) in statuses {
             let Some(status) = status else {
                 let last_response = self.last_response.get(node).copied().unwrap_or(self.started);
@@ -82,7 +85,7 @@ impl TrialMonitor {
             }
 
             have_all_loaded &= status.version == number;
-            are_all_healthy &= !status.is_undecided;
+            is_undecided |= status.is_undecided;
             match &status.low {
                 Some(reason) if status.version == number => {
                     are_all_healthy = false;
@@ -105,7 +108,7 @@ impl TrialMonitor {
         }
 
         let loaded = *self.loaded.get_or_insert(now);
-        (since(loaded) >= watch).then_some(Verdict::Keep)
+        (since(loaded) >= watch && !is_undecided).then_some(Verdict::Keep)
     }
 }
 

@@ -203,6 +203,7 @@ impl Overview {
             observer.routes().iter().any(|(ip, _)| overview.vips.iter().all(|vip| vip.address != *ip));
         overview.demote_standby_outages(&mut traffic, has_anycast);
         let mut all = [outages, overview.warnings(observer, report), traffic].concat();
+        date_outages(&mut all);
         lead_with_refusals(&mut all, &report.node);
         // The members refuse a removed node's queries, so they would all be reported as down.
         if report.removed {
@@ -536,6 +537,21 @@ impl Node {
 
         problems.extend_from_slice(&self.findings.problems);
         problems
+    }
+}
+
+/// Gives a lost quorum, and the VIPs that it leaves unheld, the time at which the last node was lost.
+fn date_outages(problems: &mut [Problem]) {
+    let is_quorum = |problem: &Problem| problem.code == codes::NO_QUORUM.name;
+    if !problems.iter().any(is_quorum) {
+        return;
+    }
+    let lost_nodes = problems.iter().filter(|problem| problem.code == codes::NODE_DOWN.name);
+    let since = lost_nodes.filter_map(|problem| problem.since).max();
+    for problem in
+        problems.iter_mut().filter(|problem| is_quorum(problem) || problem.code == codes::VIP_UNHELD.name)
+    {
+        problem.since = problem.since.or(since);
     }
 }
 

@@ -30,16 +30,10 @@ export async function send(method, path, body, signal = AbortSignal.timeout(ACTI
 /** @param {string} path */
 export const get = async (path) => (await send("GET", path, undefined, AbortSignal.timeout(POLL_TIMEOUT))).json();
 
-/** Removes the advice that names a command or an option. lb shares its messages with the command line. @param {string} message */
-export function withoutCommands(message) {
-  const advice = /[^.;\n]*(?:'lb |(?<= )--[a-z])[^.\n]*/.source;
-  return message.replaceAll(new RegExp(`; ${advice}`, "g"), "").replaceAll(new RegExp(`(?<=\\.)\\s${advice}\\.`, "g"), "");
-}
-
 /** @param {unknown} error */
 export function describe(error) {
   if (!(error instanceof Error)) return String(error);
-  return error.name === "TimeoutError" ? "lb does not answer." : withoutCommands(error.message);
+  return error.name === "TimeoutError" ? "lb does not answer." : error.message;
 }
 
 /** The resources that the last drawing has read. @type {Set<Resource<unknown>>} */

@@ -1,6 +1,6 @@
 // The explanation of a URL, and the live tap.
 
-import { describe, hasRole, send, sourceNode, withoutCommands } from "./api.js";
+import { describe, hasRole, send, sourceNode } from "./api.js";
 import { localTime } from "./clocks.js";
 import { h, redraw } from "./dom.js";
 import { badge, diff, form, note, panel, time } from "./widgets.js";
@@ -47,7 +47,7 @@ function details(trace) {
     Request: trace.request,
     "The server receives": trace.forwarded,
     "The client receives": trace.response_headers,
-    Assumed: trace.assumptions?.map(({ name, text }) => withoutCommands(`${name ?? ""} ${text}`)),
+    Assumed: trace.assumptions?.map(({ name, text }) => `${name ?? ""} ${text}`),
     "Supplied, but read by no rule": trace.unused,
   });
   return [

@@ -190,6 +190,9 @@ fn audit(call: &Call, route: &Route, status: u16) {
     let public = describe(public_path, &details.public);
     let logged = describe(&logged_path(path), &details.logged);
     lb_engine::admin::audit::record_request(&call.plan(), &public, &logged);
+    if status < 400 {
+        lb_proxy::base::timeline::record_change(&public);
+    }
 }
 
 /// Splits the path of an entry in a map or ACL into the path of the entries, and the encoded key.

@@ -171,6 +171,7 @@ impl Error {
 impl From<DeployError> for Error {
     fn from(error: DeployError) -> Self {
         let status = match error {
+            DeployError::Advised { error, .. } => return Self::from(*error),
             DeployError::Rejected(_) => 400,
             DeployError::Disabled(_) => 403,
             DeployError::Conflict(_) => 409,

@@ -13,7 +13,7 @@
 //! | `stats` | `show stat`, the statistics page and the Prometheus exporter. |
 //! | `extension` | The commands, metrics and panels that the program adds. |
 //! | `status` | Samples the counters, and lists the problems that tasks and modules report. |
-//! | `judge` | Decides without I/O whether service was lost, for the status and for the trial of a push. |
+//! | `judge` | Decides without I/O whether service was lost, for the status. |
 //! | `syslog` | Relays for `log-forward` sections, and writes the `backing-file` of rings. |
 //! | `checks`, `dns`, `peers` | Health checks, DNS resolution and the peers protocol. Their results go into lb-proxy's types. |
 //! | `tasks`, `ocsp_update` | Mail, log delivery, slow start and OCSP renewal. |
@@ -40,7 +40,7 @@ mod dns;
 pub mod engine;
 pub mod extension;
 mod hold;
-pub mod judge;
+mod judge;
 pub mod listen;
 mod ocsp_update;
 mod peers;

@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `transfer`, `change` | The versioned state for a new worker; runtime changes. |
 //! | `compile` | The compiler. `supported` lists the implemented keywords; `registry` carries state across reloads. |
-//! | `serve` | The loops: `arrival`, `http`, `tcp` and `datagram`. `trace` and `outcomes` observe them. |
+//! | `serve` | The loops: `arrival`, `http`, `tcp` and `datagram`. `trace` and `delivery` observe them. |
 //! | `builtin` | Fetches, converters, actions and log aliases, registered at link time like a module's. |
 //! | `upstream` | Server selection, persistence, connections, pools, check scripts and `http_client`. |
 //! | `model` | Types that refer to each other: exchanges, the plan, proxies, servers, samples, rules, logs and filters. |

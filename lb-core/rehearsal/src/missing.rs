@@ -41,7 +41,7 @@ pub(crate) fn fetch_reason(key: &str, exchange: &Exchange) -> String {
         _ if name.starts_with("sc") => {
             "no rule tracks that counter, or its table does not store this value".into()
         }
-        _ => format!("{name} is not available here; --assume can supply it"),
+        _ => format!("{name} is not available here, but can be assumed"),
     }
 }
 

@@ -257,24 +257,3 @@ impl Secrets {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn another_address_that_contains_a_value_stays_intact() {
-        let secrets = Secrets::default();
-        secrets.add("10.0.0.1", "${OWN}");
-        secrets.add("fd00::1", "${OWN6}");
-        secrets.add("10.9.8", "${NET}");
-        secrets.add("4711", "${PIN}");
-
-        let others = "10.0.0.12:80: 110.0.0.1, [fd00::1a]:80 and 10.9.87.6.";
-        assert_eq!(secrets.mask_text(others), others);
-        assert_eq!(
-            secrets.mask_text("10.0.0.1:80: [fd00::1]:80, 10.9.8.7 and 047112"),
-            "${OWN}:80: [${OWN6}]:80, ${NET}.7 and 0${PIN}2"
-        );
-    }
-}

@@ -50,9 +50,9 @@ impl Failure {
         matches!(self, Self::Timeout | Self::Closed)
     }
 
-    /// Returns whether the peer has ended the handshake, for example because it does not trust lb's certificate.
-    pub fn is_by_peer(&self) -> bool {
-        matches!(self, Self::Aborted(_) | Self::Closed | Self::Broken)
+    /// Returns whether lb has ended the handshake, because its settings do not accept the peer.
+    pub fn is_by_settings(&self) -> bool {
+        matches!(self, Self::Authority | Self::Certificate | Self::Refused(_))
     }
 }
 
@@ -104,6 +104,17 @@ pub struct HandshakeError {
     pub why: Failure,
     /// The underlying library error, if any.
     pub error: Option<LibraryError>,
+    /// The reason why the server's certificate was rejected, such as `certificate has expired`.
+    pub verify_error: Option<&'static str>,
+}
+
+impl fmt::Display for HandshakeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.verify_error {
+            Some(reason) => write!(f, "its certificate was rejected: {reason}"),
+            None => self.why.fmt(f),
+        }
+    }
 }
 
 impl HandshakeError {
@@ -112,13 +123,15 @@ impl HandshakeError {
         let result = session.verify_result().as_raw();
         let is_name_mismatch = matches!(result, HOSTNAME_MISMATCH | IP_MISMATCH);
         let why = if is_name_mismatch { Failure::Name(has_sni) } else { Failure::of(error, session) };
-        Self { why, error: LibraryError::of(error) }
+        let is_rejected = matches!(why, Failure::Authority | Failure::Certificate | Failure::Name(_));
+        let verify_error = is_rejected.then(|| session.verify_result().error_string());
+        Self { why, error: LibraryError::of(error), verify_error }
     }
 }
 
 impl From<Failure> for HandshakeError {
     fn from(why: Failure) -> Self {
-        Self { why, error: None }
+        Self { why, error: None, verify_error: None }
     }
 }
 

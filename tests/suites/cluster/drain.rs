@@ -11,7 +11,12 @@ use std::net::{TcpListener, TcpStream};
 /// Starts a cluster that forwards `/slow` to the returned listener, on which the test acts as the backend
 /// server.
 fn start() -> (Nodes, TcpListener) {
+    start_with(&[])
+}
+
+fn start_with(args: &[&'static str]) -> (Nodes, TcpListener) {
     let mut site = Nodes::new();
+    site.args = args.to_vec();
     let server = TcpListener::bind(loopback::free_port().unwrap()).unwrap();
     server.set_nonblocking(true).unwrap();
     site.frontend_lines = " use_backend slow if { path /slow }\n".into();
@@ -102,4 +107,19 @@ fn maintenance_and_a_later_stop_let_a_running_request_finish() {
     site.wait_for_log(first, "stopped (cumulated conns");
     assert_finishes(running, request);
     site.reap(first);
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_running_request_outlasts_a_new_worker() {
+    let (site, server) = start_with(&["-W"]);
+    let first = site.holder();
+    let running = send(&site, "/slow");
+    let request = receive(&server);
+
+    let config = site.config(first).replace("nbthread 2", "nbthread 1");
+    std::fs::write(site.node(first).dir().join("haproxy.cfg"), config).unwrap();
+    site.signal(first, Signal::SIGUSR2);
+    site.wait_for_log(first, "stopped (cumulated conns");
+    assert_finishes(running, request);
 }

@@ -20,7 +20,7 @@ pub(crate) struct Frontends {
     pub(crate) front: SocketAddr,
     own: Vec<SocketAddr>,
     /// Extra command-line arguments for every node.
-    args: Vec<&'static str>,
+    pub(crate) args: Vec<&'static str>,
     /// Extra lines for the `cluster` section, optionally followed by further sections.
     cluster_lines: String,
     /// Extra lines for the frontend that binds the VIP.

@@ -417,6 +417,24 @@ fn node_without_a_quorum_does_not_confirm_its_own_version() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_push_waits_for_a_leader() {
+    let mut fleet = Fleet::start(&[]);
+    let two = fleet.config("two", "");
+    for index in members().skip(1) {
+        fleet.kill(index);
+    }
+    wait::until("the loss of the quorum", || !fleet.command(0, "show cluster").contains("quorum: yes"));
+
+    let mut stream = std::os::unix::net::UnixStream::connect(fleet.socket(0)).unwrap();
+    let command = format!("cluster config push watch 1 <<END\n{two}\nEND\n");
+    std::io::Write::write_all(&mut stream, command.as_bytes()).unwrap();
+    fleet.start_node(1);
+    let output = std::io::read_to_string(stream).unwrap();
+    assert!(output.contains("Version 1 runs"), "{output}");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn concurrent_pushes_never_get_the_same_version() {
     let fleet = Fleet::start(&[]);
     let mut newest = ("two", 1);
@@ -503,9 +521,8 @@ fn failing_traffic_and_operators_roll_back_all_nodes() {
 
     let visitors = crate::support::visitors::Visitors::start(fleet.own[follower]);
     let (code, output) = fleet.push(leader, &fleet.config("three if FALSE", ""), "");
-    let reason = format!("on lb{}, in frontend own, ", follower + 1);
-    // With few requests, the loss of service is detected before the rise in errors.
-    let has_cause = output.contains("had no backend") || output.contains("requests failed");
+    let reason = format!("on lb{}, ", follower + 1);
+    let has_cause = output.contains("frontend own") && output.contains("there is no default_backend");
     assert!(code == 1 && output.contains(&reason) && has_cause, "{output}");
     drop(visitors);
     fleet.assert_runs("two", &two);
@@ -547,8 +564,12 @@ fn refused_handshakes_on_one_port_roll_back_all_nodes() {
     let encrypted = two.replace("bind \"$MORE\"", "bind \"$MORE\" ssl crt \"$PLACE/site.pem\"");
     for options in ["--watch 10", "--watch 10 --rollback-on denials"] {
         let (code, output) = fleet.push(leader, &encrypted, options);
-        let place = format!("on lb{}, in frontend own, ", follower + 1);
-        assert!(code == 1 && output.contains(&place) && output.contains("were locked out"), "{output}");
+        let place = format!("on lb{}, ", follower + 1);
+        let port = fleet.spare[follower].to_string();
+        assert!(
+            code == 1 && [&place, &port, "SSL handshake failure"].iter().all(|part| output.contains(*part)),
+            "{output}"
+        );
         fleet.assert_runs("two", &two);
     }
 }
@@ -572,7 +593,7 @@ fn restarted_node_detects_a_lockout_with_the_baseline_of_the_others() {
         fleet.start_node(1);
         push.join().unwrap().unwrap()
     });
-    assert!(verdict.contains("Rolled back") && verdict.contains("were locked out"), "{verdict}");
+    assert!(verdict.contains("Rolled back") && verdict.contains("are locked out"), "{verdict}");
     fleet.assert_runs("two", &two);
 }
 

@@ -708,3 +708,32 @@ fn known_problems_and_roles_raise_nothing() {
     let site = Site::running(&format!("frontend f\n bind <0>\n{}", votes.concat()));
     wait::until("a problem", || site.cli("show problems").contains("No server is up in for_one"));
 }
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_problem_has_its_last_error_and_the_last_change() {
+    let mut origin = Site::new();
+    origin.write("expired.pem", with_days_left("app", -1));
+    origin.start("frontend app\n bind <0> ssl crt expired.pem\n http-request return");
+    let site = Site::running(&format!(
+        "listen shop
+             bind <0>
+             retries 0
+             server one {} ssl verify required ca-file {} weight 0",
+        origin.at[0],
+        origin.path("expired.pem").display()
+    ));
+    let running = Arc::new(());
+    send_traffic(site.at[0], &running);
+    site.cli("set weight shop/one 1");
+
+    wait::for_text("its certificate was rejected: certificate has expired", || site.cli("show problems"));
+    let report = site.cli("show problems");
+    assert!(
+        report.contains("set weight shop/one 1\n") && report.contains("set server shop/one state"),
+        "{report}"
+    );
+
+    site.cli("set weight shop/one 0");
+    wait::for_text("Those that are healthy have weight 0.", || site.cli("show problems"));
+}

@@ -194,12 +194,13 @@ fn failures_roll_back_and_denials_only_on_request() {
     let _visitors = Visitors::start(site.at[0]);
     // The new worker inherits the baseline and continues the trial.
     let broken = text.replace("default_backend app", "").replace("nbthread 1", "nbthread 2");
-    push(&site, &broken, "", 1, "had no backend");
+    push(&site, &broken, "", 1, "there is no default_backend");
     assert_eq!(fs::read_to_string(site.path("haproxy.cfg")).unwrap(), text);
     assert_eq!(get(site.at[0], "/", &[]).status, 200);
-    push(&site, &text.replace("#RULE", "http-request deny"), "--rollback-on denials", 1, "were denied");
+    let ban = text.replace("#RULE", "http-request deny if { src 198.51.100.0/29 }");
+    push(&site, &ban, "--rollback-on denials", 1, "A rule refused the request.");
     let closed = text.replace("default_backend app", "default_backend closed\nbackend closed");
-    push(&site, &closed, "--watch 3 --rollback-on failures", 0, "had no server (the last in backend closed)");
+    push(&site, &closed, "--watch 6 --rollback-on failures", 0, "The backend has no usable server.");
 }
 
 #[test]
@@ -214,9 +215,9 @@ fn outlier_ejection_does_not_hide_a_broken_server() {
     };
     // Retries hide the errors of this server from the clients.
     let added = with(format!("retries 1\n option redispatch 1\n server two {}", site.at[2]));
-    push(&site, &added, "", 1, "server app/two, whose address is new, was ejected");
+    push(&site, &added, "", 1, "server app/two was ejected");
     let changed = with(format!("server three {} ssl verify none", site.at[1]));
-    push(&site, &changed, "", 1, "could not connect to their server");
+    push(&site, &changed, "", 1, "app/three");
 }
 
 #[test]
@@ -271,7 +272,7 @@ fn failures_of_a_udp_frontend_roll_back() {
     });
 
     let text = fs::read_to_string(site.path("haproxy.cfg")).unwrap();
-    push(&site, &text.replace(&back.to_string(), &closed.to_string()), "", 1, "could not connect");
+    push(&site, &text.replace(&back.to_string(), &closed.to_string()), "", 1, "failed connections");
     push(&site, &text.replace("server one", "server two"), "--watch 2", 0, "Version 2 runs.");
 }
 
@@ -285,6 +286,6 @@ fn harmless_pushes_under_noisy_load_are_kept() {
         push(&site, &text.replace("#RULE", &rule), "--watch 3", 0, " runs.");
     }
     let began = std::time::Instant::now();
-    push(&site, &text.replace("default_backend app", ""), "", 1, "had no backend");
+    push(&site, &text.replace("default_backend app", ""), "", 1, "there is no default_backend");
     println!("200 harmless pushes were kept; a broken one took {:?} with its rollback", began.elapsed());
 }

@@ -60,7 +60,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "standalone",
             "commands",
             "deploy",
-            "freshness trial::traffic",
+            "freshness",
             "disk disk::writer",
             // The privileged process runs the layers from here on.
             "disk::config_file",

@@ -133,13 +133,14 @@ fn a_store_waits_for_a_trial_and_outlasts_its_rollback() {
 
     let mut store = spawn(&node, BAN);
     node.wait_for("cat banned.lst", 0, "192.0.2.9");
-    node.expect(PUSH, 1, "Nothing was changed: version 2 is still on trial.");
+    let mut next_push = spawn(&node, "lb cluster push --watch 1 haproxy.cfg");
     node.expect(lookup, 0, "match=no");
     assert!(store.try_wait().unwrap().is_none());
 
     node.expect("lb cluster rollback", 0, "Version 2 was rolled back");
     assert_eq!(push.wait().unwrap().code(), Some(1));
     assert!(store.wait().unwrap().success());
+    assert!(next_push.wait().unwrap().success());
     node.expect(lookup, 0, "match=yes");
     assert_eq!(node.run("cat banned.lst"), "192.0.2.1\n192.0.2.9\n");
 
@@ -327,6 +328,9 @@ fn a_certificate_that_loses_a_name_needs_force() {
     node.run("lb cluster store site.pem shop.test.pem");
 
     node.expect("lb cluster store site.pem blog.test.pem", 1, "clients of shop.test would reject");
+    let push =
+        "mkdir copy; cp -r .lb *.cfg copy; cp blog.test.pem copy/site.pem; lb cluster push copy/haproxy.cfg";
+    node.expect(push, 1, "clients of shop.test would reject");
     node.expect("lb ctl show ssl cert site.pem", 0, "DNS:shop.test");
     node.run("lb cluster store --force site.pem blog.test.pem");
     node.expect("lb ctl show ssl cert site.pem", 0, "DNS:blog.test");

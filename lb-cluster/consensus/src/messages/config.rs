@@ -76,13 +76,13 @@ pub enum ConfigRequest {
     ///
     /// Response: `State`.
     State,
-    /// Queries which errors and denials have become more frequent since the receiver loaded the given version.
+    /// Queries which problems of the traffic have begun since the receiver loaded the given version.
     ///
     /// Response: `Traffic`.
     Traffic(u64),
-    /// Downloads the *baseline*: the samples of traffic that the receiver took before it loaded the given version.
+    /// A placeholder for a request that only 0.7 sends.
     ///
-    /// Response: a single `Piece`.
+    /// Response: an empty `Piece`.
     Baseline(u64),
     /// Polls for the end of the given version's rollback on the receiver.
     ///
@@ -152,9 +152,9 @@ pub enum ConfigResponse {
 /// A node's comparison of its traffic before and after it loaded a configuration version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficReport {
-    /// Number of traffic samples taken so far, while the node is still collecting its baseline.
+    /// Number of requests since the version was loaded.
     pub samples: usize,
-    /// Descriptions of the errors and denials that have become more frequent.
+    /// Descriptions of the new problems that have not failed the trial.
     pub notes: Vec<TrafficNote>,
 }
 
@@ -210,7 +210,7 @@ pub struct TrialStatus {
     pub failed: Option<(u64, TrialFailure)>,
     /// Description of a backend that is low on servers: too few of them are up with the new configuration.
     pub low: Option<String>,
-    /// Whether requests are waiting without a response, so that the version cannot be accepted yet.
+    /// Whether the status suspects a loss of service, so that the version cannot be accepted yet.
     pub is_undecided: bool,
 }
 

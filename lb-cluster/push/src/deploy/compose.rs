@@ -15,8 +15,9 @@ use crate::merge::list::EntryCounts;
 use crate::messages::config::{ConfigRequest, Digest};
 use crate::register::{Register, Trial, Version};
 use crate::{Files, join_names};
+use haproxy_cfg_parser::setting::RollbackLevel;
 use lb_proxy::change::deploy::DeployError::{Conflict, Rejected};
-use lb_proxy::change::deploy::{self, ChangeKind, DeployError, Deployment, RevisionState};
+use lb_proxy::change::deploy::{self, ChangeKind, DeployError, Deployment, RevisionState, RollbackOn};
 use std::collections::BTreeSet;
 
 /// The message in the history for the edits that were in force on all nodes.
@@ -61,6 +62,8 @@ impl From<Deployment> for Change {
 pub(crate) enum ChangeError {
     /// Another change has its turn, so a later attempt may succeed.
     Busy(String),
+    /// This node has no leader, which an election or the end of its start may change.
+    Leaderless(String),
     Failed(DeployError),
 }
 
@@ -83,20 +86,6 @@ pub(crate) struct Prepared {
 impl Change {
     pub(crate) fn is_store(&self) -> bool {
         matches!(self.intent, Intent::Store(_))
-    }
-
-    /// Returns the error for a change that finds `running` on trial. A store waits for any trial, and everything waits
-    /// for that of a store, because hooks and pipelines do not retry by themselves.
-    pub(crate) fn refusal_during(&self, running: &Trial) -> ChangeError {
-        let text = format!(
-            "Nothing was changed: version {} is still on trial. Try again when the trial has finished.",
-            running.version.number
-        );
-        if self.is_store() || running.version.is_store() {
-            ChangeError::Busy(text)
-        } else {
-            Conflict(text).into()
-        }
     }
 
     /// Returns whether the change overwrites the configuration on the disk with another content.
@@ -170,14 +159,28 @@ fn resolve_record(register: &Register, number: u64) -> Result<Option<Digest>, De
             Ok((push.revision.version > 0).then(|| push.digest.clone()))
         }
         None if number == 0 && register.kept.is_none() => Ok(None),
-        _ => Err(Rejected(format!(
-            "Nothing was changed: the history has no version {number}; see 'lb cluster history'. For a push, name the \
-             last version that your copy contains with --base."
-        ))),
+        _ => Err(Rejected(format!("Nothing was changed: the history has no version {number}.")).with_advice(
+            "See 'lb cluster history'. For a push, name the last version that your copy contains with --base.",
+        )),
     }
 }
 
 impl Files {
+    /// Gives `change` the running version's `rollback-on` or the default, unless it has a level of its own or `min-up 0`.
+    /// The pushed file's setting does not count, so that a mistake cannot disable its own rollback.
+    fn apply_default_level(&self, change: &mut Deployment) {
+        if change.rollback_on.is_some() || change.min_up == 0 {
+            return;
+        }
+        let configured = self.running_plan().and_then(|plan| plan.config.rollback_on());
+        change.rollback_on = Some(match configured.unwrap_or(RollbackLevel::Lockout) {
+            RollbackLevel::None => RollbackOn::None,
+            RollbackLevel::Failures => RollbackOn::Failures,
+            RollbackLevel::Lockout => RollbackOn::Lockout,
+            RollbackLevel::Denials => RollbackOn::Denials,
+        });
+    }
+
     /// Returns whether `change` repeats the push that is on trial.
     pub(crate) async fn repeats(&self, change: &Change, register: &Register, running: &Trial) -> bool {
         let Ok(request) = change.request(register) else { return false };
@@ -202,7 +205,7 @@ impl Files {
             _ => return Err(Failure::unexpected_response().into_unavailable()),
         };
         if !change.options.force {
-            self.require_valid_tls_files(&composed.tls_writes, change.is_store()).await?;
+            self.require_valid_tls_files(&composed.tls_writes, &change.intent).await?;
         }
 
         let restores = change.target(&register.history);
@@ -293,23 +296,25 @@ impl Files {
                 if !matches!(change.intent, Intent::RollBack(_) | Intent::Undo(_)) {
                     return conflict_error(lines);
                 }
-                Conflict(format!(
-                    "Nothing was changed, because the rollback would also undo later changes:\n{}Push the configuration \
-                     that you want instead; 'lb cluster history VERSION' prints it. To discard those changes, use --force.",
-                    indented(lines)
-                ))
+                conflict("the rollback would also undo later changes", lines).with_advice(
+                    "Push the configuration that you want instead; 'lb cluster history VERSION' prints it. To discard \
+                     those changes, use --force.",
+                )
             }
-            Refusal::Stale(names) => Conflict(format!(
-                "Nothing was changed, because your copy lacks another push:\n{}Update your copy, and push again. 'lb cluster \
-                 history VERSION' prints a configuration. To undo that push instead, use --force.",
-                indented(names.iter().map(|name| in_version(name, Some(ChangeKind::Push))))
-            )),
-            Refusal::Forgotten(names) => Conflict(format!(
-                "Nothing was changed, because the history no longer has the version from which you copied these \
-                 files:\n{}Copy the node's directory again, including .lb, and repeat your edits. To compare them with \
-                 the last push instead, use --force.",
-                indented(names.into_iter())
-            )),
+            Refusal::Stale(names) => {
+                let lines = names.iter().map(|name| in_version(name, Some(ChangeKind::Push)));
+                conflict("your copy lacks another push", lines).with_advice(
+                    "Update your copy, and push again. 'lb cluster history VERSION' prints a configuration. To undo that \
+                     push instead, use --force.",
+                )
+            }
+            Refusal::Forgotten(names) => {
+                conflict("the history no longer has the version from which you copied these files", names.into_iter())
+                    .with_advice(
+                        "Copy the node's directory again, including .lb, and repeat your edits. To compare them with the \
+                         last push instead, use --force.",
+                    )
+            }
             Refusal::LastIsStore { is_recorded } => {
                 let number = if is_recorded { register.next_number() } else { register.accepted_number() };
                 if number == 0 {
@@ -319,32 +324,34 @@ impl Files {
                 if is_recorded {
                     text += " It records the edits that are in force on every node.";
                 }
-                text += &format!("\nTo undo it, run 'lb cluster rollback --only {number}'.");
+                let mut advice = format!("To undo it, run 'lb cluster rollback --only {number}'.");
                 if let Some(push) = history.last_push_up_to(number).filter(|push| push.revision.version > 0) {
                     let target = history.number_before(push.revision.version);
-                    text += &format!("\nTo undo the last push, run 'lb cluster rollback {target}'.");
+                    advice += &format!("\nTo undo the last push, run 'lb cluster rollback {target}'.");
                 }
-                Conflict(text)
+                Conflict(text).with_advice(advice)
             }
-            Refusal::NothingToUndo => Conflict(match change.intent {
-                Intent::Undo(number) => format!("Nothing was changed: the history has no version {number}."),
-                _ => format!(
-                    "Nothing was changed: no push has followed version {}. To undo a store, run 'lb cluster rollback --only \
-                     VERSION'.",
-                    change.target(history).unwrap_or_default()
-                ),
-            }),
+            Refusal::NothingToUndo => match change.intent {
+                Intent::Undo(number) => Conflict(format!("Nothing was changed: the history has no version {number}.")),
+                _ => {
+                    let target = change.target(history).unwrap_or_default();
+                    Conflict(format!("Nothing was changed: no push has followed version {target}."))
+                        .with_advice("To undo a store, run 'lb cluster rollback --only VERSION'.")
+                }
+            },
         }
     }
 }
 
 /// Returns the error for files that others have changed too. Each of the `lines` names a file, and who has changed it.
 pub(crate) fn conflict_error(lines: impl Iterator<Item = String>) -> DeployError {
-    Conflict(format!(
-        "Nothing was changed, because others have changed the same files:\n{}Copy their changes into your files, or undo \
-         them; see 'lb cluster history'. To overwrite them instead, use --force.",
-        indented(lines)
-    ))
+    conflict("others have changed the same files", lines).with_advice(
+        "Copy their changes into your files, or undo them; see 'lb cluster history'. To overwrite them instead, use --force.",
+    )
+}
+
+fn conflict(reason: &str, files: impl Iterator<Item = String>) -> DeployError {
+    Conflict(format!("Nothing was changed, because {reason}:\n  {}", abbreviated(files).join("\n  ")))
 }
 
 /// Returns a line for each of the first `items`, and one that counts the rest.
@@ -355,10 +362,6 @@ fn abbreviated(items: impl Iterator<Item = String>) -> Vec<String> {
         lines.push(format!("... and {rest} more."));
     }
     lines
-}
-
-fn indented(items: impl Iterator<Item = String>) -> String {
-    abbreviated(items).iter().flat_map(|line| ["  ", line, "\n"]).collect()
 }
 
 fn undone_versions(change: &Change, history: &History, restores: Option<u64>) -> String {

@@ -23,63 +23,48 @@ use std::time::Duration;
 const MAX_TASK_WITH_STATE: usize = MAX_TEXT * 3 / 4;
 /// Time for which a change waits for its turn.
 const TURN_TIMEOUT: Duration = Duration::from_secs(2 * WATCH);
+/// Time for which a change waits for a leader. Hooks and pipelines do not repeat a command that a failover has met.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay between the attempts of a waiting change.
 const RETRY_DELAY: Duration = Duration::from_millis(150);
 
-/// The part of a change that depends on where the register is kept: in the Raft log, or in a single node's file.
-#[async_trait]
-pub(crate) trait Deployer: Send + Sync {
-    fn files(&self) -> &Files;
-
-    /// Returns the record of which versions are accepted, on trial and rolled back.
-    async fn versions(&self) -> Result<Register, DeployError>;
-
-    /// Returns the runtime names of the TLS files that commands have replaced.
-    fn replaced_tls_files(&self) -> BTreeSet<String>;
-
-    /// Makes `change` a version, and waits for the end of its trial.
-    async fn attempt(&self, change: Change) -> Result<Accepted, ChangeError>;
-
-    /// Waits until this node has undone version `number`, whose trial it has rejected.
-    async fn await_cancellation(&self, number: u64) -> Result<String, DeployError>;
-}
-
 /// The operations on the configuration of a cluster node or a single process.
 #[derive(Clone)]
-pub struct Store(pub(crate) Arc<dyn Deployer>);
+pub struct Store(pub(crate) Files);
 
 impl Store {
     /// Deploys `change` when it is its turn.
     pub(crate) async fn submit(&self, change: Change) -> Result<Accepted, DeployError> {
-        let files = self.0.files();
+        let files = &self.0;
         let ticket = files.0.turns.join();
+        let mut leaderless_since = None;
         loop {
             let is_last_attempt = ticket.age() >= TURN_TIMEOUT;
-            if is_last_attempt || ticket.is_first(files).await || self.is_excluded_by_trial(&change).await? {
+            if is_last_attempt || ticket.is_first(files).await {
                 match self.0.attempt(change.clone()).await {
                     Ok(accepted) => return Ok(accepted),
                     Err(ChangeError::Failed(error)) => return Err(error),
                     Err(ChangeError::Busy(reason)) if is_last_attempt => {
                         return Err(DeployError::Conflict(reason));
                     }
-                    Err(ChangeError::Busy(_)) => {}
+                    Err(ChangeError::Busy(_)) => leaderless_since = None,
+                    Err(ChangeError::Leaderless(reason)) => {
+                        if is_last_attempt
+                            || since(*leaderless_since.get_or_insert_with(now)) >= LEADER_TIMEOUT
+                        {
+                            let text = format!("Not committed: {reason}. Nothing was changed.");
+                            return Err(DeployError::Unavailable(text));
+                        }
+                    }
                 }
             }
             sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Returns whether a trial is running for which `change` does not wait.
-    async fn is_excluded_by_trial(&self, change: &Change) -> Result<bool, DeployError> {
-        if change.is_store() {
-            return Ok(false);
-        }
-        Ok(self.0.versions().await?.trial.is_some_and(|running| !running.version.is_store()))
-    }
-
     /// Merges `change` and validates it on this node. Returns the new document's digest, and the warnings.
     async fn validate(&self, change: &Change) -> Result<(Digest, String), DeployError> {
-        let files = self.0.files();
+        let files = &self.0;
         files.require_writable()?;
         let digest = files
             .prepare(change, self.0.versions().await?, "", &self.0.replaced_tls_files())
@@ -97,7 +82,7 @@ impl Store {
         task: &str,
         change: Option<Change>,
     ) -> Result<Vec<u8>, DeployError> {
-        let files = self.0.files();
+        let files = &self.0;
         let _guard = files.0.rehearsal_lock.lock().await;
         let task = files.rehearsal_input(task, change.is_none());
         if task.len() > MAX_TEXT {
@@ -127,11 +112,11 @@ impl ConfigStore for Store {
     }
 
     async fn read(&self, selection: Selection) -> Result<Stored, DeployError> {
-        self.0.files().fetch(selection).await
+        self.0.fetch(selection).await
     }
 
     async fn check_installed(&self) -> FilesVerdict {
-        let response = self.0.files().request_text(Order::CheckInstalled).await.unwrap_or_default();
+        let response = self.0.request_text(Order::CheckInstalled).await.unwrap_or_default();
         serde_json::from_slice(&response).unwrap_or(FilesVerdict::Unavailable)
     }
 
@@ -148,7 +133,7 @@ impl ConfigStore for Store {
     }
 
     async fn content(&self, version: u64) -> Result<Bundle, DeployError> {
-        let files = self.0.files();
+        let files = &self.0;
         files.require_writable()?;
         let digest = self.0.versions().await?.history.find(version)?.digest.clone();
         match files.call_with_contents(Order::Version(digest)).await {
@@ -160,11 +145,10 @@ impl ConfigStore for Store {
     }
 
     async fn rollback(&self, version: Option<u64>, options: Deployment) -> Result<String, DeployError> {
-        let files = self.0.files();
+        let files = &self.0;
         files.require_writable()?;
         let register = self.0.versions().await?;
-        let takes_part =
-            |trial: &&Trial| files.node_name().is_none_or(|me| trial.nodes.iter().any(|name| name == me));
+        let takes_part = |trial: &&Trial| trial.includes(files.node_name().unwrap_or_default());
 
         // A failed trial returns to the accepted version.
         if let Some(trial) = register.trial.as_ref().filter(takes_part)
@@ -178,26 +162,26 @@ impl ConfigStore for Store {
     }
 }
 
-#[async_trait]
-impl Deployer for Files {
-    fn files(&self) -> &Files {
-        self
-    }
-
+impl Files {
     /// Returns the register with all committed changes, or as this node has it if there is no quorum.
-    async fn versions(&self) -> Result<Register, DeployError> {
-        if let Some(node) = self.node() {
+    pub(crate) async fn versions(&self) -> Result<Register, DeployError> {
+        if self.replica().is_none() {
+            self.require_writable()?;
+            self.catch_up().await.map_err(DeployError::Unavailable)?;
+        } else {
             // After a failure, the local copy is the best that is available.
-            _ = push::catch_up(&node, self).await;
+            _ = self.catch_up().await;
         }
         Ok(self.register())
     }
 
-    fn replaced_tls_files(&self) -> BTreeSet<String> {
+    /// Returns the runtime names of the TLS files that commands have replaced.
+    pub(super) fn replaced_tls_files(&self) -> BTreeSet<String> {
         let authority = self.0.authority.get().and_then(Weak::upgrade);
         authority.map(|authority| authority.edited_tls_files()).unwrap_or_default()
     }
 
+    /// Makes `change` a version, and waits for the end of its trial.
     async fn attempt(&self, change: Change) -> Result<Accepted, ChangeError> {
         let (reply, result) = tokio::sync::oneshot::channel();
         let next_number = self.register().next_number();
@@ -205,7 +189,7 @@ impl Deployer for Files {
         result.await.unwrap_or_else(|_| Err(self.interruption_error(next_number).into()))
     }
 
-    /// Also returns if this node restarts in order to restore the previous version.
+    /// Waits until this node has undone version `number`, whose trial it has rejected, or restarts in order to do so.
     async fn await_cancellation(&self, number: u64) -> Result<String, DeployError> {
         let started = now();
         while since(started) < push::ROLLBACK_TIMEOUT {
@@ -228,12 +212,10 @@ impl Deployer for Files {
             "This node still runs version {number}; check 'show cluster config'."
         )))
     }
-}
 
-impl Files {
-    /// Returns the operations on this cluster node's configuration.
+    /// Returns the operations on this node's configuration.
     pub fn store(&self) -> Store {
-        Store(Arc::new(self.clone()))
+        Store(self.clone())
     }
 
     pub(crate) fn require_writable(&self) -> Result<(), DeployError> {
@@ -313,14 +295,14 @@ impl Files {
         let Register { trial, undone, .. } = self.register();
         let number = match trial {
             // `asked` is the name of the node that started the push.
-            Some(trial) if self.node_name() == Some(trial.version.asked.as_str()) => {
+            Some(trial) if self.node_name().unwrap_or_default() == trial.version.asked => {
                 Some(trial.version.number)
             }
             _ => undone.map(|undone| undone.number).filter(|number| *number >= min_number),
         };
 
         let as_version = number.map(|number| format!(" as version {number}")).unwrap_or_default();
-        let message = format!("{INTERRUPTED}{as_version}. Check 'show cluster config' on another node.");
+        let message = format!("{INTERRUPTED}{as_version}. Check 'lb cluster history'.");
         match number {
             Some(version) => DeployError::Continuing { version, message },
             None => DeployError::Interrupted(message),
@@ -333,8 +315,8 @@ pub(crate) fn check_base(change: &Deployment, current: u64) -> Result<(), Deploy
     match change.base {
         Some(base) if base != current => Err(DeployError::Conflict(format!(
             "Nothing was changed: version mismatch, because the configuration has changed since it was read. The \
-             current version is {current}; see 'lb cluster history'."
-        ))),
+             current version is {current}."
+        )).with_advice("See 'lb cluster history'.")),
         _ => Ok(()),
     }
 }

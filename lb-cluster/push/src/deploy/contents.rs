@@ -1,6 +1,5 @@
 //! Copies the contents of versions between nodes. The privileged process names those that it lacks.
 
-use super::config_store::Deployer;
 use super::push::chunk_response;
 use crate::disk::writer::{Failure, Order, Report};
 use crate::messages::config::{CHUNK_SIZE, ConfigRequest, ConfigResponse, Digest};

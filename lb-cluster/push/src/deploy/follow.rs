@@ -1,26 +1,25 @@
-//! Task on every node that validates pushed configurations, and installs or rolls them back as the Raft log
-//! dictates.
+//! Task on every node that validates pushed configurations, and installs or rolls them back as the log dictates.
 //!
 //! The [`Register`] in the log names three versions: the accepted one (`kept`), the one on trial (`trial`), and the
 //! last one that was rolled back (`undone`). Whenever it changes, this task compares it with the version on this node's
 //! disk, downloads the right content from a peer, and has the privileged process load that. A node that was down
 //! catches up in the same way.
 
+use super::log::Log;
 use super::staging::{Candidate, RestoreNotes};
 use super::step::{self, FileStatus, Step};
-use super::witness;
+use super::{observe, witness};
 use crate::Files;
 use crate::disk::config_file::{InstallOptions, Participation};
 use crate::disk::writer::{Failure, Order, Report};
 use crate::messages::config::CheckResult;
-use crate::raft::{Node, Replica, Role, View};
-use crate::register::{Register, Trial, Version};
+use crate::raft::Role;
+use crate::register::{Register, Version};
 use crate::runtime::{now, sleep, timeout};
-use lb_proxy::base::operation;
+use lb_proxy::base::{operation, timeline};
 use lb_wire::backoff::Backoff;
 use lb_wire::process::Severity;
 use std::time::{Duration, Instant};
-use tokio::sync::watch;
 use tracing::Instrument;
 
 /// Timeout for a request to another node.
@@ -39,29 +38,17 @@ const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const REJOIN_ELECTIONS: u32 = 3;
 const VERSION_MISMATCH_PROBLEM: &str = "other-version";
 
-/// The reason why a node cannot confirm that it has applied the whole Raft log.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum CatchUpError {
-    /// The leader did not confirm a read index, for this reason.
-    #[error("{0}")]
-    NoReadIndex(String),
-    #[error("this node lags behind the leader")]
-    Lagging,
-}
-
 /// Validates, installs and rolls back configurations until the future is dropped.
-pub(crate) async fn follow(node: &Node, files: &Files, me: &str, view: watch::Receiver<Option<View>>) {
-    let Some(replica) = files.replica() else { return };
-    rejoin_or_restore(node, files, view).await;
+pub(crate) async fn follow(log: &Log, files: &Files, me: &str) {
+    rejoin_or_restore(log, files).await;
 
-    let mut commits = replica.places();
-    let mut follower = Follower { node, files, me, replica, last_logged: None };
+    let mut commits = log.commits(files);
+    let mut follower = Follower { log, files, me, last_logged: None };
     // The revision of the register for which there is nothing more to do, except a retry at `retry_at`.
     let mut reconciled: Option<Register> = None;
     let mut retry_at: Option<Instant> = None;
     loop {
         if let Some(candidate) = files.next_candidate() {
-            files.start_baseline();
             let checked = validate_candidate(files, me, &candidate).await;
             files.staging().set_result(candidate.push, checked);
             continue;
@@ -101,7 +88,7 @@ pub(crate) async fn follow(node: &Node, files: &Files, me: &str, view: watch::Re
 
 /// Waits for this node to rejoin the cluster after it has restarted with a new version. If it does not rejoin in time,
 /// restores the previous files: the version may have cut the node off, so that the cluster's rollback cannot reach it.
-async fn rejoin_or_restore(node: &Node, files: &Files, view: watch::Receiver<Option<View>>) {
+async fn rejoin_or_restore(log: &Log, files: &Files) {
     let restarted_for = files.staging().results.restarted_for.take();
     // After a crash, only the stored log shows that the installed version was still on trial.
     let on_trial = || files.register().trial.map(|trial| trial.version.number);
@@ -110,7 +97,7 @@ async fn rejoin_or_restore(node: &Node, files: &Files, view: watch::Receiver<Opt
         if restarted_for.is_some() {
             span.in_scope(|| report_inherited_load(files, number));
         }
-        await_rejoin(node, files, view, number).instrument(span).await;
+        await_rejoin(log, files, number).instrument(span).await;
     }
 }
 
@@ -124,16 +111,35 @@ fn report_inherited_load(files: &Files, number: u64) {
 }
 
 fn loaded_message(version: &Version) -> String {
-    format!("loaded the configuration pushed via {}.", version.asked)
+    match version.asked.as_str() {
+        "" => "loaded the pushed configuration.".to_owned(),
+        node => format!("loaded the configuration pushed via {node}."),
+    }
+}
+
+/// Records that version `number` runs, as a possible cause of later problems.
+fn record_change(register: &Register, number: u64) {
+    let Ok(entry) = register.history.find(number) else { return };
+    let author = if entry.revision.by.is_empty() { "an operator" } else { &entry.revision.by };
+    let (kind, undo) = if entry.is_store() {
+        ("stored", format!("--only {number}"))
+    } else {
+        ("pushed", register.history.number_before(number).to_string())
+    };
+    timeline::record_change(&format!(
+        "Version {number}, which {author} has {kind}, was loaded. 'lb cluster rollback {undo}' undoes it."
+    ));
 }
 
 /// Performs [`rejoin_or_restore`] if version `number` is installed.
-async fn await_rejoin(node: &Node, files: &Files, mut view: watch::Receiver<Option<View>>, number: u64) {
+async fn await_rejoin(log: &Log, files: &Files, number: u64) {
     if !inspect_file(files).await.is_ok_and(|file| file.installed == number) {
         return;
     }
     files.report_inherited_notes(number).await;
+    record_change(&files.register(), number);
 
+    let Log::Raft { node, mut view } = log.clone() else { return };
     let limit = REJOIN_TIMEOUT + node.timing(Role::Follower).election_timeout * REJOIN_ELECTIONS;
     let rejoined =
         async { view.wait_for(|view| view.as_ref().is_some_and(|view| view.quorum)).await.is_ok() };
@@ -174,10 +180,9 @@ fn stuck(number: u64, reason: &str) -> Progress {
 
 /// Keeps this node's files in line with the register, the replicated record of which version the nodes must run.
 struct Follower<'a> {
-    node: &'a Node,
+    log: &'a Log,
     files: &'a Files,
     me: &'a str,
-    replica: &'a Replica,
     /// Last message logged, with the label of its version, to suppress repeats.
     last_logged: Option<String>,
 }
@@ -213,9 +218,16 @@ impl Follower<'_> {
             _ => None,
         };
         // A witness validates nothing, but takes part in every trial.
-        let has_validated = |trial: &Trial| trial.nodes.iter().any(|name| name == self.me);
-        let takes_part = files.0.is_witness || register.trial.as_ref().is_some_and(has_validated);
-        let step = step::next(register, takes_part, installed, skipped);
+        let takes_part =
+            files.0.is_witness || register.trial.as_ref().is_some_and(|trial| trial.includes(self.me));
+        // A single node that has lost its state file keeps the version that it has.
+        let is_unknown = matches!(self.log, Log::File) && register.history.find(installed).is_err();
+        let step = step::next(
+            register,
+            takes_part,
+            if is_unknown { installed.min(accepted) } else { installed },
+            skipped,
+        );
         // A node also counts as outdated while it repeatedly fails to leave a rolled-back version.
         files.set_lacks_version(register.is_ahead_of(installed) || (is_retry && step == Step::Restore));
         if step == Step::Idle {
@@ -231,7 +243,7 @@ impl Follower<'_> {
         let is_rolled_back = step == Step::Restore
             && register.undone.as_ref().is_some_and(|undone| undone.number == installed);
         if !is_rolled_back {
-            let Ok(()) = catch_up(self.node, self.replica).await else { return Progress::RetryLater };
+            let Ok(()) = self.log.catch_up(files).await else { return Progress::RetryLater };
         }
         if files.local_register() != *register {
             return Progress::CheckAgain;
@@ -257,8 +269,8 @@ impl Follower<'_> {
             }
         };
 
-        // The server availability from before the trial is no longer needed.
-        self.files.staging().results.before = None;
+        self.files.forget_losses().await;
+        timeline::record_change(&format!("Version {version} was rolled back."));
         let reason = register.undone.as_ref().map_or("", |undone| &undone.why);
         let text = format!("rolled back the pushed configuration on this node: {reason}");
         self.log_once(Severity::Warning, text);
@@ -276,19 +288,20 @@ impl Follower<'_> {
         let is_accepted = register.accepted_number() == number;
 
         let mut own_document = None;
-        if files.0.is_witness {
-            own_document = witness::obtain(self.node, files, version).await;
+        if files.0.is_witness
+            && let Log::Raft { node, .. } = self.log
+        {
+            own_document = witness::obtain(node, files, version).await;
             if own_document.is_none() {
                 return self.report_unavailable(number, is_accepted);
             }
         }
 
-        let (baseline, observations) = match self.trial_of(number) {
-            Some(trial) => super::push::gather_baseline(self.node, files, self.me, trial).await,
-            None => Default::default(),
-        };
-        files.save_baseline(number, baseline);
-        files.supplement_baseline(observations);
+        if let Some(trial) = register.trial.as_ref().filter(|trial| trial.version.number == number)
+            && !files.0.is_witness
+        {
+            observe::save_baseline(self.log, files, self.me, trial).await;
+        }
 
         // If the version needs a new worker, this task ends before the response.
         files.begin_install(number, is_accepted);
@@ -305,9 +318,7 @@ impl Follower<'_> {
 
         match result {
             Ok(()) => {
-                if let Some(trial) = self.trial_of(number) {
-                    files.watch_traffic(&trial);
-                }
+                record_change(register, number);
                 self.log_once(Severity::Notice, loaded_message(version));
             }
             Err(failure) if failure.is_missing => return self.report_unavailable(number, is_accepted),
@@ -335,14 +346,6 @@ impl Follower<'_> {
         Progress::RetryLater
     }
 
-    /// Returns the running trial of version `number`, unless this node is a witness and so has no traffic to watch.
-    fn trial_of(&self, number: u64) -> Option<Trial> {
-        if self.files.0.is_witness {
-            return None;
-        }
-        self.files.register().trial.filter(|trial| trial.version.number == number)
-    }
-
     fn log_once(&mut self, severity: Severity, text: String) {
         let line = Some(operation::label(&text));
         if self.last_logged != line {
@@ -350,20 +353,6 @@ impl Follower<'_> {
             self.last_logged = line;
         }
     }
-}
-
-/// Waits until this node has applied everything committed before the call. Fails on timeout or without a
-/// quorum.
-pub(super) async fn catch_up(node: &Node, replica: &Replica) -> Result<(), CatchUpError> {
-    let deadline = now() + REQUEST_TIMEOUT;
-    let read_index = node.read_index(deadline).await.map_err(CatchUpError::NoReadIndex)?;
-    while replica.look(|_, applied| applied) < read_index {
-        if now() >= deadline {
-            return Err(CatchUpError::Lagging);
-        }
-        sleep(DEBOUNCE_DELAY).await;
-    }
-    Ok(())
 }
 
 pub(crate) async fn inspect_file(files: &Files) -> Result<FileStatus, Failure> {

@@ -129,6 +129,6 @@ impl Files {
         // The load has already logged these.
         let ended = std::mem::take(&mut self.staging().ended_tls_edits);
         notes.extend(ended.iter().map(|name| format!("the runtime edit of {name} has ended.")));
-        self.save_install_notes(number, notes);
+        self.staging().results.notes = (number, notes);
     }
 }

@@ -10,29 +10,26 @@
 
 mod endpoint;
 mod supervisor;
-mod traffic;
 mod validation;
 
-pub(crate) use endpoint::{chunk_response, download_from_voters};
-use endpoint::{send_request, voter_endpoints};
+pub(crate) use endpoint::{
+    Endpoint, Endpoints, chunk_response, download_from_voters, endpoints, send_request,
+};
 pub(crate) use supervisor::supervise_trials;
-pub(crate) use traffic::gather_baseline;
 
 use super::compose::{Change, ChangeError, Prepared, conflict_error};
-use super::config_store::Deployer;
+use super::log::{COMMIT_TIMEOUT, Log};
 use super::staging::RestoreNotes;
-use crate::messages::config::{ConfigRequest, ConfigResponse, PushId};
-use crate::raft::{Node, Undecided};
+use crate::messages::config::{ConfigRequest, ConfigResponse};
+use crate::raft::Undecided;
 use crate::register::{Register, Trial};
-use crate::runtime::{Tasks, incarnation_id, now, since, sleep};
+use crate::runtime::{Tasks, now, since, sleep};
 use crate::state::FeatureLevel;
 use crate::{Files, join_names};
-use endpoint::{Endpoints, witness_endpoints};
 use futures_util::future::join_all;
 use lb_proxy::change::deploy::DeployError::{Conflict, Interrupted, Rejected, Unavailable};
-use lb_proxy::change::deploy::{Accepted, DeployError, RollbackOn};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use lb_proxy::change::deploy::{Accepted, DeployError, Selection};
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use validation::{Validation, format_objections, format_warnings, validate_on_all, validate_on_witnesses};
 
@@ -46,13 +43,9 @@ pub(crate) const INTERRUPTED: &str = "This node is stopping; a committed push co
 pub(crate) const PUSH_DISABLED_MESSAGE: &str = "Configuration pushes are disabled on this node: set \
     'shared-config restricted' in its 'cluster' section and reload it.";
 
-/// Error message of a node that has not joined a cluster yet.
-pub(crate) const NOT_JOINED_MESSAGE: &str =
-    "Not committed: this node has not joined a cluster yet. Nothing was changed.";
+pub(crate) const NOT_JOINED: &str = "this node has not joined a cluster yet";
 const SUPERSEDED_MESSAGE: &str = "Another push was committed first. This push changed nothing.";
 
-/// Timeout for committing the start or the outcome of a configuration push to the Raft log.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time to wait for the outcome of a configuration push, in addition to its trial period. It allows for
 /// loading the configuration and for a leader change.
 pub const TRIAL_EXTRA_TIME: Duration = Duration::from_secs(420);
@@ -70,23 +63,18 @@ pub(crate) struct PushRequest {
 }
 
 /// Executes push requests until the future is dropped.
-pub(crate) async fn serve(
-    node: &Arc<Node>,
-    files: &Files,
-    me: &str,
-    mut requests: mpsc::Receiver<PushRequest>,
-) {
+pub(crate) async fn serve(log: &Log, files: &Files, me: &str, mut requests: mpsc::Receiver<PushRequest>) {
     let mut pushes = Tasks::new();
     loop {
         tokio::select! {
             biased;
             Some(request) = requests.recv() => {
-                let node = Arc::clone(node);
+                let log = log.clone();
                 let files = files.clone();
                 let me = me.to_owned();
                 pushes.spawn(async move {
                     let PushRequest { change, reply } = request;
-                    let result = push(&node, &files, &me, change).await;
+                    let result = push(&log, &files, &me, change).await;
                     // Sending the result fails if the operator has disconnected, which does not affect the push.
                     let _ = reply.send(result);
                 });
@@ -98,22 +86,28 @@ pub(crate) async fn serve(
 }
 
 /// Builds the version for `change`, starts its trial and waits for the outcome.
-async fn push(node: &Node, files: &Files, me: &str, change: Change) -> Result<Accepted, ChangeError> {
-    // A follower may not have applied the outcome of the previous push yet. An error is ignored here, because the
-    // validation names the nodes that do not respond. `start_trial` tries again.
-    let _ = catch_up(node, files).await;
+async fn push(log: &Log, files: &Files, me: &str, change: Change) -> Result<Accepted, ChangeError> {
+    // A follower may not have applied the outcome of the previous push yet.
+    log.catch_up(files).await.map_err(ChangeError::Leaderless)?;
     let register = files.register();
-    super::config_store::check_base(&change.options, register.accepted_number())?;
+    // Without a cluster, an edit of the file counts as a version, which a client may have read.
+    let current = match log {
+        Log::Raft { .. } => register.accepted_number(),
+        Log::File => files.fetch(Selection::None).await?.version,
+    };
+    super::config_store::check_base(&change.options, current)?;
     if let Some(running) = &register.trial {
         // A repeated push waits for the outcome of the first.
         if files.repeats(&change, &register, running).await {
-            return Ok(await_outcome(node, files, me, running).await?);
+            return Ok(await_outcome(log, files, me, running).await?);
         }
-        return Err(change.refusal_during(running));
+        let number = running.version.number;
+        return Err(ChangeError::Busy(format!("Nothing was changed: version {number} is still on trial.")));
     }
 
     let turn = register.turn();
-    let prepared = match files.prepare(&change, register, me, &files.replaced_tls_files()).await {
+    let name = files.node_name().unwrap_or_default();
+    let mut prepared = match files.prepare(&change, register, name, &files.replaced_tls_files()).await {
         Ok(prepared) => prepared,
         // The refusal may stem from the files of a concurrent change.
         Err(_) if files.register().turn() != turn => {
@@ -121,6 +115,9 @@ async fn push(node: &Node, files: &Files, me: &str, change: Change) -> Result<Ac
         }
         Err(error) => return Err(error.into()),
     };
+    if change.replaces_config() {
+        prepared.trial.version.number = prepared.trial.version.number.max(current + 1);
+    }
     // An older member cannot read the version, not even in order to confirm that it runs it.
     if let Some(name) = files.replica().and_then(|replica| replica.member_below(FeatureLevel::V0_8)) {
         if prepared.is_unchanged {
@@ -133,9 +130,9 @@ async fn push(node: &Node, files: &Files, me: &str, change: Change) -> Result<Ac
     }
 
     let notes = prepared.notes.clone();
-    let (start, warnings) = validate_and_start(node, files, me, prepared, change.is_store()).await?;
+    let (start, warnings) = validate_and_start(log, files, me, prepared, change.is_store()).await?;
     let result = match start {
-        PushStart::Trial(trial) => await_outcome(node, files, me, &trial).await?,
+        PushStart::Trial(trial) => await_outcome(log, files, me, &trial).await?,
         PushStart::Unchanged(result) => result,
     };
     Ok(result.with_warnings(&(notes + &warnings)))
@@ -143,22 +140,22 @@ async fn push(node: &Node, files: &Files, me: &str, change: Change) -> Result<Ac
 
 /// Validates a version on all nodes, and starts its trial if none objects. Also returns the nodes' warnings.
 async fn validate_and_start(
-    node: &Node,
+    log: &Log,
     files: &Files,
     me: &str,
     prepared: Prepared,
     is_store: bool,
 ) -> Result<(PushStart, String), ChangeError> {
     let version = prepared.trial.version.clone();
-    let id: PushId = (node.status().node, incarnation_id());
-    let mut endpoints = voter_endpoints(node, me);
+    let id = log.new_push_id();
+    let mut endpoints = log.voters(me);
     if endpoints.iter().all(|(name, _)| name != me) {
-        return Err(Unavailable(NOT_JOINED_MESSAGE.to_owned()).into());
+        return Err(ChangeError::Leaderless(NOT_JOINED.to_owned()));
     }
 
     // This request also reserves the nodes for this push.
     let request = ConfigRequest::Check { push: id, digest: version.digest.clone(), length: version.length };
-    let (mut validations, sampling_start) = validate_on_all(files, me, &mut endpoints, &request).await;
+    let mut validations = validate_on_all(files, me, &mut endpoints, &request).await;
     let mut warnings = String::new();
     if is_store {
         warnings = leave_out_outdated(&mut validations);
@@ -166,11 +163,11 @@ async fn validate_and_start(
     let mut witnesses = Vec::new();
     let mut verdict = judge(&validations, version.force);
     if verdict.is_ok() {
-        witnesses = validate_on_witnesses(files, me, witness_endpoints(node, me), &version.digest).await;
+        witnesses = validate_on_witnesses(files, me, log.witnesses(me), &version.digest).await;
         verdict = judge(&witnesses, version.force);
     }
     let start = match verdict {
-        Ok(()) => start_trial(node, files, prepared, &validations, sampling_start).await,
+        Ok(()) => start_trial(log, files, prepared, &validations).await,
         Err(error) => Err(error),
     };
 
@@ -213,16 +210,6 @@ fn judge(validations: &[(String, Validation)], force: bool) -> Result<(), Change
     if conflicts.peek().is_some() && !force { Err(conflict_error(conflicts).into()) } else { Ok(()) }
 }
 
-/// Waits until this node has applied all committed entries.
-pub(super) async fn catch_up(node: &Node, files: &Files) -> Result<(), DeployError> {
-    let replica = files.replica().ok_or_else(|| Unavailable(NOT_JOINED_MESSAGE.to_owned()))?;
-    super::follow::catch_up(node, replica).await.map_err(not_committed)
-}
-
-fn not_committed(reason: impl std::fmt::Display) -> DeployError {
-    Unavailable(format!("Not committed: {reason}. Nothing was changed."))
-}
-
 /// Outcome of validating a pushed configuration on the nodes, before any of them loads it.
 enum PushStart {
     /// The configuration is valid on all reachable nodes, and its trial period has started.
@@ -231,41 +218,36 @@ enum PushStart {
     Unchanged(Accepted),
 }
 
-/// Starts the trial of a version that has passed its `validations`, by committing it to the Raft log. The nodes have been
-/// sampling their traffic since `sampling_start`.
+/// Starts the trial of a version that has passed its `validations`, by committing it to the log.
 async fn start_trial(
-    node: &Node,
+    log: &Log,
     files: &Files,
     prepared: Prepared,
     validations: &[(String, Validation)],
-    sampling_start: Instant,
 ) -> Result<PushStart, ChangeError> {
     let Prepared { register, mut trial, is_unchanged, .. } = prepared;
     let register = &register;
-    require_latest(node, files, register).await?;
+    require_latest(log, files, register).await?;
 
     let checked = validations.iter().filter(|(_, validation)| matches!(validation, Validation::Checked(_)));
-    trial.nodes = checked.map(|(name, _)| name.clone()).collect();
+    if files.node_name().is_some() {
+        trial.nodes = checked.map(|(name, _)| name.clone()).collect();
+    }
     if is_unchanged {
         let version = register.accepted_number();
-        let report = format!("Version {version} runs on {} already.\n", join_names(&trial.nodes));
+        let report = format!("Version {version} runs{} already.\n", on_nodes(&trial));
         return Ok(PushStart::Unchanged(Accepted { version, report }));
     }
 
-    // The trial compares the traffic with a sample from before the change, so wait until that sample is large enough.
-    if trial.rollback_on() != RollbackOn::None {
-        traffic::await_baseline(node, files, &trial.version.asked, &trial, sampling_start).await;
-        require_latest(node, files, register).await?;
-    }
     trial.version.log_index = files.replica().map(|replica| replica.look(|_, index| index));
-    commit(node, files, register, &trial).await?;
+    commit(log, files, register, &trial).await?;
     Ok(PushStart::Trial(Box::new(trial)))
 }
 
 /// Fails if a concurrent push has changed the register. The commit is unconditional, so this must be checked while the
 /// nodes are reserved for this push.
-async fn require_latest(node: &Node, files: &Files, register: &Register) -> Result<(), ChangeError> {
-    catch_up(node, files).await?;
+async fn require_latest(log: &Log, files: &Files, register: &Register) -> Result<(), ChangeError> {
+    log.catch_up(files).await.map_err(ChangeError::Leaderless)?;
     if files.register().turn() == register.turn() {
         Ok(())
     } else {
@@ -273,22 +255,21 @@ async fn require_latest(node: &Node, files: &Files, register: &Register) -> Resu
     }
 }
 
-/// Commits the Raft log entry that makes the nodes load a pushed configuration on trial, and waits for this
-/// node to apply that entry.
-async fn commit(node: &Node, files: &Files, register: &Register, trial: &Trial) -> Result<(), DeployError> {
-    let decision = register.tried(trial.clone()).decision();
-    let deadline = now() + COMMIT_TIMEOUT;
-    match node.commit(decision, deadline).await {
-        Ok(_) => {}
-        Err(Undecided::Not(reason)) => return Err(not_committed(reason)),
+/// Commits the start of `trial`, and waits for this node to apply that.
+async fn commit(log: &Log, files: &Files, register: &Register, trial: &Trial) -> Result<(), ChangeError> {
+    match log.commit(files, &register.tried(trial.clone())).await {
+        Ok(()) => {}
+        Err(Undecided::Not(reason)) => return Err(ChangeError::Leaderless(reason)),
         Err(Undecided::Unknown(reason)) => {
             return Err(Interrupted(format!(
                 "Commit status unknown: {reason}. Check 'show cluster config'; it is safe to push again."
-            )));
+            ))
+            .into());
         }
     }
 
-    while files.register().turn() <= register.turn() && now() < deadline + COMMIT_TIMEOUT {
+    let deadline = now() + COMMIT_TIMEOUT;
+    while files.register().turn() <= register.turn() && now() < deadline {
         sleep(POLL_INTERVAL).await;
     }
     Ok(())
@@ -296,7 +277,7 @@ async fn commit(node: &Node, files: &Files, register: &Register, trial: &Trial) 
 
 /// Waits until the cluster keeps or rolls back the pushed configuration, and returns the response for the
 /// operator.
-async fn await_outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<Accepted, DeployError> {
+async fn await_outcome(log: &Log, files: &Files, me: &str, trial: &Trial) -> Result<Accepted, DeployError> {
     let number = trial.version.number;
     let deadline = now() + Duration::from_secs(trial.watch) + TRIAL_EXTRA_TIME;
     while now() < deadline {
@@ -308,7 +289,7 @@ async fn await_outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> R
 
         if register.kept.as_ref().is_some_and(|kept| kept.is_same_push(&trial.version)) {
             let notes = &register.notes;
-            let report = format!("Version {number} runs on {}.\n{notes}", join_names(&trial.nodes));
+            let report = format!("Version {number} runs{}.\n{notes}", on_nodes(trial));
             return Ok(Accepted { version: number, report });
         }
 
@@ -316,23 +297,26 @@ async fn await_outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> R
         if register.history.has_accepted(&trial.version) {
             return Ok(Accepted {
                 version: number,
-                report: format!("Version {number} runs on {}.\n", join_names(&trial.nodes)),
+                report: format!("Version {number} runs{}.\n", on_nodes(trial)),
             });
         }
 
         let Some(undone) = register.undone.filter(|undone| undone.number == number) else {
             return Err(Conflict(SUPERSEDED_MESSAGE.to_owned()));
         };
-        let rollback_summary = await_rollback(node, files, me, trial).await;
+        let rollback_summary = await_rollback(log, files, me, trial).await;
         let notes = gather_restore_notes(files, number).await;
-        return Err(Rejected(format!(
-            "Rolled back version {number}: {}\n{notes}{rollback_summary}",
-            undone.why
-        )));
+        let text = format!("Rolled back version {number}: {}\n{notes}{rollback_summary}", undone.why);
+        return Err(Rejected(text.trim_end().to_owned()));
     }
     Err(Interrupted(format!(
         "The outcome of version {number} is not known yet; check 'show cluster config'."
     )))
+}
+
+/// Returns the end of a sentence that names the nodes of `trial`, which is empty without a cluster.
+fn on_nodes(trial: &Trial) -> String {
+    if trial.nodes.is_empty() { String::new() } else { format!(" on {}", join_names(&trial.nodes)) }
 }
 
 /// Returns what the reachable nodes have discarded when they undid the trial of version `number`.
@@ -349,16 +333,17 @@ async fn gather_restore_notes(files: &Files, number: u64) -> String {
 }
 
 /// Waits for the nodes to roll back and returns a message listing those that have not.
-async fn await_rollback(node: &Node, files: &Files, me: &str, trial: &Trial) -> String {
-    let mut endpoints = voter_endpoints(node, me);
-    endpoints.retain(|(name, _)| trial.nodes.contains(name));
-    endpoints.extend(witness_endpoints(node, me));
+async fn await_rollback(log: &Log, files: &Files, me: &str, trial: &Trial) -> String {
+    let mut endpoints = log.voters(me);
+    endpoints.retain(|(name, _)| trial.includes(name));
+    endpoints.extend(log.witnesses(me));
 
     let started = now();
     loop {
         let pending = PendingRollbacks::poll(files, me, &mut endpoints, trial.version.number).await;
         if pending.in_progress.is_empty() && pending.unreachable.is_empty() {
-            return "All nodes run their previous configuration.".to_owned();
+            let nodes = if trial.nodes.is_empty() { "This node runs its" } else { "All nodes run their" };
+            return format!("{nodes} previous configuration.");
         }
         let limit =
             if pending.in_progress.is_empty() { UNREACHABLE_ROLLBACK_TIMEOUT } else { ROLLBACK_TIMEOUT };

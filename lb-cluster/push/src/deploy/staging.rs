@@ -6,8 +6,7 @@
 
 use super::lists::{LoadNotice, VersionLoad};
 use crate::messages::config::{CheckResult, ConfigResponse, Digest, PushId, TrialFailure};
-use crate::trial::availability::Availability;
-use crate::trial::traffic::{Baseline, ChangeScope, ClientBaseline, Hashes, History, UsedListener};
+use crate::trial::traffic::{Assessment, Baseline};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,6 +65,8 @@ pub(crate) struct StagingArea {
     pub(crate) restored: RestoreNotes,
     /// The TLS files whose runtime edits have ended since the last version began to load.
     pub(super) ended_tls_edits: BTreeSet<String>,
+    /// The number of the last version on trial, and what its traffic has shown.
+    pub(crate) assessment: (u64, Assessment),
     pub(crate) results: InstallResults,
 }
 
@@ -92,22 +93,10 @@ pub struct InstallResults {
     pub(super) cause: Option<String>,
     /// Version whose trial failed on this node while there was no quorum to roll it back, with the reason.
     pub(crate) abandoned: Option<(u64, String)>,
-    /// Availability of the backend servers just before the running configuration was installed.
-    pub(crate) before: Option<Availability>,
-    /// The number of the last installed version, and the sample of the traffic before its installation.
-    pub(crate) traffic: Option<(u64, Baseline)>,
-    /// The listeners that had clients before the last installation.
-    pub listeners: Vec<UsedListener>,
-    /// The configuration hashes and the traffic of the frontends and backends before the last installation.
-    pub(crate) sections: Option<(Hashes, History)>,
-    /// The clients before the last installation.
-    pub clients: ClientBaseline,
-    /// The sections that the last installed version can affect. Set once that version runs.
-    pub(crate) reach: Option<ChangeScope>,
+    /// The servers and the traffic just before the last installation of a version on trial.
+    pub(crate) baseline: Option<Baseline>,
     /// The number of the last installed version, and its messages about local edits that were kept or discarded.
     pub(crate) notes: (u64, Vec<String>),
-    /// The backend servers that existed before the last installation.
-    pub(crate) servers: Option<lb_proxy::serve::outcomes::KnownServers>,
     /// Version whose trial has failed because of this node's traffic or by an operator's command, with the reason.
     pub(crate) rejected: Option<(u64, TrialFailure)>,
 }
@@ -156,9 +145,9 @@ impl StagingArea {
     }
 
     /// Discards the pushed configuration `push` if it occupies the staging area, so that another push can
-    /// be validated. Returns whether it did.
-    pub(crate) fn withdraw(&mut self, push: PushId) -> bool {
-        self.reservation.take_if(|reservation| reservation.candidate.push == push).is_some()
+    /// be validated.
+    pub(crate) fn withdraw(&mut self, push: PushId) {
+        self.reservation.take_if(|reservation| reservation.candidate.push == push);
     }
 
     pub(crate) fn text(&self, digest: &Digest) -> Option<Text> {

@@ -2,6 +2,7 @@
 //! clients are rejected, and no trial shows that a revoked one is admitted.
 
 use crate::Files;
+use crate::deploy::compose::Intent;
 use crate::deploy::tls_edits::pem_in_force;
 use crate::disk::config_file::TlsWrite;
 use crate::disk::writer::Order;
@@ -10,12 +11,13 @@ use crate::merge::{TlsFiles, TlsRole, crl};
 use lb_proxy::change::deploy::DeployError;
 
 impl Files {
-    /// Fails if one of `writes` has an older CRL than the one in force. In a store, also fails for a certificate that
-    /// clients would reject, and for a CRL with any other [`Flaw`].
+    /// Fails if one of `writes` has an older CRL than the one in force. Except in a rollback, also fails for a
+    /// certificate that loses a name. In a store, also fails for any other that clients would reject, and for a CRL with any
+    /// other [`Flaw`].
     pub(super) async fn require_valid_tls_files(
         &self,
         writes: &[TlsWrite],
-        is_store: bool,
+        intent: &Intent,
     ) -> Result<(), DeployError> {
         if writes.is_empty() {
             return Ok(());
@@ -36,20 +38,19 @@ impl Files {
                 .iter()
                 .fold(by_command.unwrap_or_else(|| own.clone()), |file, other| crl::with_newer(&file, other));
 
-            let objection = if is_store {
-                object_to_certificate(name, &new, own)
-                    .or_else(|| object_to_names(name, &new, &in_force, &tls_files))
-                    .or_else(|| {
-                        Some(describe(name, crl::find_flaw(&new, &in_force, lb_wire::clock::unix_seconds())?))
-                    })
-            } else {
-                crl::superseded_issuer(&new, &in_force)
-                    .map(|issuer| describe(name, (Flaw::Superseded, issuer)))
+            let lost_name = || object_to_names(name, &new, &in_force, &tls_files);
+            let older_crl =
+                || Some(describe(name, (Flaw::Superseded, crl::superseded_issuer(&new, &in_force)?)));
+            let objection = match intent {
+                Intent::Store(_) => object_to_certificate(name, &new, own).or_else(lost_name).or_else(|| {
+                    Some(describe(name, crl::find_flaw(&new, &in_force, lb_wire::clock::unix_seconds())?))
+                }),
+                Intent::Push(_) | Intent::Replace(_) => lost_name().or_else(older_crl),
+                Intent::RollBack(_) | Intent::Undo(_) => older_crl(),
             };
             if let Some(objection) = objection {
-                return Err(DeployError::Rejected(format!(
-                    "Nothing was changed, because {objection} Use --force to install it anyway."
-                )));
+                let error = DeployError::Rejected(format!("Nothing was changed, because {objection}"));
+                return Err(error.with_advice("Use --force to install it anyway."));
             }
         }
         Ok(())

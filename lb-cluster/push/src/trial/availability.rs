@@ -1,6 +1,7 @@
 //! Server availability per backend, compared before and after a configuration change. Servers
 //! without checks or in maintenance are ignored.
 
+use haproxy_cfg_parser::pinned;
 use lb_proxy::base::check::Outcome;
 use lb_proxy::compile::Plan;
 use lb_proxy::model::check::Probe;
@@ -12,17 +13,12 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Availability(BTreeMap<String, ServerCount>);
 
-/// A new worker inherits this type as the JSON array `[up, total]`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct ServerCount {
     up: usize,
     total: usize,
-}
-
-impl Serialize for ServerCount {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        (self.up, self.total).serialize(serializer)
-    }
+    /// A hash of the servers' addresses, by which a renamed backend is recognised.
+    addresses: u64,
 }
 
 impl ServerCount {
@@ -51,6 +47,7 @@ impl Availability {
             let mut count = ServerCount::default();
             for server in servers.iter().filter(|server| is_checked(server) && !server.in_maintenance()) {
                 count.total += 1;
+                count.addresses = pinned::hash(&(count.addresses, &server.config.address));
                 if server.up() || is_rising(server) {
                     count.up += 1;
                 }
@@ -67,16 +64,22 @@ impl Availability {
     /// Returns a message about the first backend whose availability has regressed. That means its percentage of servers
     /// up is below `min_up` and also lower than in `before`. Without `before`, every backend is compared with 100%.
     pub(crate) fn find_regression(&self, before: Option<&Self>, min_up: u8) -> Option<String> {
-        let minimum = ServerCount { up: usize::from(min_up), total: 100 };
+        let minimum = ServerCount { up: usize::from(min_up), total: 100, addresses: 0 };
         for (backend, count) in &self.0 {
-            let ServerCount { up, total } = *count;
-            let earlier = before.and_then(|before| before.0.get(backend)).filter(|earlier| earlier.total > 0);
+            let ServerCount { up, total, addresses } = *count;
+            let earlier = before.and_then(|before| {
+                let is_renamed = |(name, earlier): &(&String, &ServerCount)| {
+                    earlier.addresses == addresses && !self.0.contains_key(*name)
+                };
+                before.0.get(backend).or_else(|| Some(before.0.iter().find(is_renamed)?.1))
+            });
+            let earlier = earlier.filter(|earlier| earlier.total > 0);
             let expected = match earlier {
                 Some(earlier) => *earlier,
                 // By default, a backend with new checks needs only one server. The others may be down by design, as
                 // database replicas are.
-                None if before.is_some() && min_up == crate::MIN_UP => ServerCount { up: 1, total },
-                None => ServerCount { up: total, total },
+                None if before.is_some() && min_up == crate::MIN_UP => ServerCount { up: 1, ..*count },
+                None => ServerCount { up: total, ..*count },
             };
 
             if count.is_below(minimum) && count.is_below(expected) {
@@ -96,17 +99,9 @@ mod tests {
     use super::*;
 
     fn levels(all: &[(&str, usize, usize)]) -> Availability {
-        Availability(
-            all.iter().map(|&(name, up, total)| (name.to_owned(), ServerCount { up, total })).collect(),
-        )
-    }
-
-    #[test]
-    fn counts_keep_their_released_form() {
-        let json = r#"{"a":[1,2]}"#;
-        let counts = levels(&[("a", 1, 2)]);
-        assert_eq!(serde_json::to_string(&counts).ok().as_deref(), Some(json));
-        assert_eq!(serde_json::from_str::<Availability>(json).ok(), Some(counts));
+        // A name's first letter stands for the addresses.
+        let count = |name: &str, up, total| ServerCount { up, total, addresses: name.as_bytes()[0].into() };
+        Availability(all.iter().map(|&(name, up, total)| (name.to_owned(), count(name, up, total))).collect())
     }
 
     #[test]
@@ -120,6 +115,7 @@ mod tests {
         let text = "of backend a, 1 of 4 servers are up; before, 4 of 4 were";
         assert_eq!(regression(&[("a", 1, 4)]).as_deref(), Some(text));
         assert!(regression(&[("b", 0, 4)]).is_some());
+        assert_eq!(levels(&[("e, renamed", 0, 1)]).find_regression(Some(&levels(&[("e", 0, 1)])), 50), None);
         for unknown in ["c", "d"] {
             let text = format!("of backend {unknown}, 0 of 2 servers are up");
             assert_eq!(regression(&[(unknown, 0, 2)]), Some(text));

@@ -87,6 +87,7 @@ impl Driver {
             "{title}: {addresses} moved from {old} to {new} within {millis} ms, because {old} {cause}."
         );
         timeline::record(timeline::Kind::Cluster, severity, &text);
+        timeline::record_change(&text);
     }
 
     /// Returns whether this node is in contact with a quorum. A leader must have been acknowledged by a

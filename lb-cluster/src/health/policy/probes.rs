@@ -55,7 +55,10 @@ impl ProbePolicy for Health {
         let last = context.probe.last();
         locked.core.sync_state(id, server_state(context.server), last.health.is_up());
         let transition = self.resolve_state(&mut locked, id, context);
+        // Only this node's own check can end the doubt that its last one has raised.
+        let is_in_doubt = last.health.is_up() && !last.health.is_full();
         let is_unverified = context.server.is_unchecked()
+            || is_in_doubt
             || (context.server.usable() && !locked.reached.covers(context.server, self.now()));
         if is_unverified {
             locked.core.start_check(id);

@@ -223,6 +223,9 @@ impl Applier {
             }
 
             let is_new = recency == Recency::New;
+            if is_new && entry.id.node != self.shared.node {
+                record_change_of_peer(&entry.change);
+            }
             if let Some(list) = list {
                 let (_, edits) = batch.get_or_insert_with(|| (list.to_owned(), Vec::new()));
                 edits.push(ListEdit { log_index, entry, is_new });
@@ -332,4 +335,14 @@ impl Applier {
             self.failure_log.record(&entry, &reason);
         }
     }
+}
+
+/// Records a command as a possible cause of later problems. Only the node that has received it knows its author.
+fn record_change_of_peer(change: &Change) {
+    let object = match (change.server(), change.as_patterns()) {
+        (Some((backend, server)), _) => format!("server {backend}/{server}"),
+        (None, Some((list, _))) => list.to_owned(),
+        (None, None) => "a setting".to_owned(),
+    };
+    lb_proxy::base::timeline::record_change(&format!("A command on another node has changed {object}."));
 }

@@ -27,6 +27,8 @@ record! {
         remedy: String,
         since: Option<u64>,
         nodes: Vec<String>,
+        last_error: Option<String>,
+        last_change: Option<String>,
     }
 
     struct Problems {
@@ -76,15 +78,18 @@ pub(super) const ROUTES: &[Route] = &[
 ];
 
 async fn problems(call: &Call) -> Result {
-    let entry = |Problem { severity, text, code, object, since, remedy, nodes }| Entry {
-        severity: severity.word().to_lowercase(),
-        code,
-        object,
-        text,
-        remedy,
-        since,
-        nodes,
-    };
+    let entry =
+        |Problem { severity, text, code, object, since, remedy, nodes, last_error, last_change }| Entry {
+            severity: severity.word().to_lowercase(),
+            code,
+            object,
+            text,
+            remedy,
+            since,
+            nodes,
+            last_error,
+            last_change,
+        };
     let Report { state, problems, silenced, checked } = status::report(&call.context).await;
     let problems = problems.into_iter().map(entry).collect();
     let silenced = silenced.into_iter().map(entry).collect();

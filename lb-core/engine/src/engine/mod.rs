@@ -289,6 +289,7 @@ impl Engine {
 
         shared.admin.authority.reloaded();
         timeline::record(timeline::Kind::Reload, process::Severity::Notice, "Reloaded the configuration.");
+        timeline::record_change("The configuration was reloaded.");
         shared.reloads.send_modify(|count| *count += 1);
         Ok(())
     }

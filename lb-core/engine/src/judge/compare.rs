@@ -13,7 +13,7 @@
 //! Each `detect_` function tests for one kind of [`Loss`], which is *certain* if it is statistically significant.
 //! A *timely* response is one that is served and is not slow.
 
-use super::rules::{Failures, Rules};
+use super::rules::Rules;
 use super::window::Window;
 
 /// Share of the requests below which a loss is ordinary noise.
@@ -47,6 +47,12 @@ const MIN_HUNG: f64 = 3.0;
 pub(super) const MAX_STEADY_VARIATION: f64 = 0.6;
 /// Time for which slow requests must be observed before they are accepted as harmless additional traffic, in seconds.
 const DELAY_OBSERVATION_SECONDS: f64 = 24.0;
+/// Share by which the timely responses must fall for refusals to count.
+const MIN_FALL: f64 = 0.08;
+/// Latency below which no response is slow, in milliseconds.
+const MIN_SLOW_MILLIS: f64 = 1000.0;
+/// Replaces `MIN_SLOW_MILLIS` once fewer than half as many responses as before are faster than this.
+const MIN_SLOWDOWN_MILLIS: f64 = 250.0;
 /// A response is slow if it takes this many times as long as in the baseline.
 const SLOW_FACTOR: f64 = 4.0;
 /// A response is an outlier if it takes this many times as long as on the other servers.
@@ -54,7 +60,7 @@ const PEER_SLOW_FACTOR: f64 = 10.0;
 
 /// The most frequent outcome of the lost requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub(crate) enum Cause {
     Failed,
     Refused,
     Abandoned,
@@ -71,17 +77,23 @@ impl Cause {
 
 /// An estimate of the service that clients have lost in one window.
 #[derive(Clone, Copy, Debug)]
-pub struct Loss {
+pub(crate) struct Loss {
     pub cause: Cause,
     /// Numbers of affected and unaffected requests.
     pub(crate) lost: f64,
     pub(crate) kept: f64,
     /// Whether chance cannot explain the loss.
     pub is_certain: bool,
+    /// The part of `lost` that a rule or an operator has asked for.
+    pub(super) intended: f64,
 }
 
 impl Loss {
-    const NONE: Self = Self { cause: Cause::Failed, lost: 0.0, kept: 0.0, is_certain: false };
+    const NONE: Self = Self { cause: Cause::Failed, lost: 0.0, kept: 0.0, is_certain: false, intended: 0.0 };
+
+    pub(crate) fn is_intended(&self) -> bool {
+        self.intended > self.lost / 2.0
+    }
 
     pub fn share(&self) -> f64 {
         if self.lost > 0.0 { self.lost / (self.lost + self.kept) } else { 0.0 }
@@ -94,33 +106,39 @@ impl Loss {
 }
 
 /// Estimates how much of the service in `before` is lost in `after`.
-pub fn compare(before: &Window, after: &Window, rules: &Rules) -> Loss {
-    let loss = detect_failures(before, after, rules).worse(detect_displacement(before, after, rules));
-    if rules.failures != Failures::Always {
-        return loss;
-    }
-    // A single client can cause the following losses. They are reported in the status, whose rules have
-    // `Failures::Always`, but must not roll back a configuration.
-    loss.worse(detect_outage(after))
+pub(super) fn compare(before: &Window, after: &Window, rules: &Rules) -> Loss {
+    let loss = detect_failures(before, after, rules)
+        .worse(detect_displacement(before, after))
+        .worse(detect_outage(after))
         .worse(detect_unanswered(after))
         .worse(detect_hang(before, after))
         .worse(detect_degradation(before, after, rules))
-        .worse(detect_lost_route(before, after))
+        .worse(detect_lost_route(before, after));
+    let intended = match loss.cause {
+        Cause::Failed => after.intended_failures,
+        // A site may deny many requests all the time, so only the further ones can explain a loss.
+        Cause::Refused | Cause::FailedHandshake => {
+            after.intended_refusals
+                - before.intended_refusals * after.seconds / before.seconds.max(after.seconds)
+        }
+        Cause::Abandoned | Cause::Slow | Cause::Waiting => 0.0,
+    };
+    Loss { intended: intended.clamp(0.0, loss.lost.max(0.0)), ..loss }
 }
 
 /// Detects a server that is far slower than its peers, whose mean latency is `peer_millis`. Its own baseline would not
 /// reveal a server that has always been slow.
 pub(super) fn compare_with_peers(peer_millis: f64, own: &Window) -> Loss {
-    let slow = own.slower_than(Rules::STATUS.min_slow_millis.max(PEER_SLOW_FACTOR * peer_millis));
+    let slow = own.slower_than(MIN_SLOW_MILLIS.max(PEER_SLOW_FACTOR * peer_millis));
     if slow <= own.served / 2.0 {
         return Loss::NONE;
     }
     let is_certain = share_bound(slow, own.served, -Z_LENIENT) > 0.5;
-    Loss { cause: Cause::Slow, lost: slow, kept: own.served - slow, is_certain }
+    Loss { cause: Cause::Slow, lost: slow, kept: own.served - slow, is_certain, ..Loss::NONE }
 }
 
 /// Returns a bound of the Wilson score interval for `count` out of `total`: the lower one if `z` is negative.
-pub fn share_bound(count: f64, total: f64, z: f64) -> f64 {
+fn share_bound(count: f64, total: f64, z: f64) -> f64 {
     let spread = (count * (total - count) / total.max(1.0) + z * z / 4.0).sqrt();
     (count + z * z / 2.0 + z * spread) / (total + z * z)
 }
@@ -128,23 +146,22 @@ pub fn share_bound(count: f64, total: f64, z: f64) -> f64 {
 /// Finds a share of failed requests that `rules` do not tolerate.
 fn detect_failures(before: &Window, after: &Window, rules: &Rules) -> Loss {
     let total = after.total();
-    if after.failed == 0.0 || rules.failures == Failures::Total && after.served > 0.0 {
+    if after.failed == 0.0 {
         return Loss { kept: after.served, ..Loss::NONE };
     }
 
-    let is_significant = match rules.failures {
-        Failures::Always => share_bound(after.failed, total, -Z_LENIENT) > MIN_SHARE,
-        Failures::Risen => {
-            let tolerated = share_bound(before.failed, before.total(), Z_STRICT) + MIN_SHARE;
-            before.total() >= MIN_BASELINE_REQUESTS && share_bound(after.failed, total, -Z_STRICT) > tolerated
-        }
-        Failures::Total => true,
+    let is_significant = if rules.tolerates_usual_failures {
+        let tolerated = share_bound(before.failed, before.total(), Z_STRICT) + MIN_SHARE;
+        before.total() >= MIN_BASELINE_REQUESTS && share_bound(after.failed, total, -Z_STRICT) > tolerated
+    } else {
+        share_bound(after.failed, total, -Z_LENIENT) > MIN_SHARE
     };
     Loss {
         cause: Cause::Failed,
         lost: after.failed,
         kept: total - after.failed,
         is_certain: is_significant && after.failed >= rules.min_failures,
+        ..Loss::NONE
     }
 }
 
@@ -163,7 +180,7 @@ fn detect_outage(window: &Window) -> Loss {
     } else {
         Cause::FailedHandshake
     };
-    Loss { cause, lost, kept: window.total() - lost, is_certain: lost >= MIN_DISPLACED }
+    Loss { cause, lost, kept: window.total() - lost, is_certain: lost >= MIN_DISPLACED, ..Loss::NONE }
 }
 
 /// Finds more clients that give up waiting than impatience or long polls explain. That needs no baseline.
@@ -178,6 +195,7 @@ fn detect_unanswered(window: &Window) -> Loss {
         lost,
         kept: window.total() - lost,
         is_certain: is_significant && lost >= MIN_DISPLACED,
+        ..Loss::NONE
     }
 }
 
@@ -190,7 +208,7 @@ fn detect_hang(before: &Window, after: &Window) -> Loss {
     }
     let tolerated = share_bound(before.abandoned, before.total(), Z_LENIENT) + MIN_SHARE;
     let is_certain = lost >= MIN_HUNG && share_bound(lost, after.total(), -Z_LENIENT) > tolerated;
-    Loss { cause: Cause::Abandoned, lost, kept: after.total() - lost, is_certain }
+    Loss { cause: Cause::Abandoned, lost, kept: after.total() - lost, is_certain, ..Loss::NONE }
 }
 
 /// The effect of delayed requests on the usual traffic.
@@ -204,11 +222,11 @@ pub(super) enum Delays {
 }
 
 /// Decides whether the delayed requests in `after` would have been timely ones in `before`.
-pub(super) fn classify_delays(before: &Window, after: &Window, rules: &Rules) -> Delays {
+pub(super) fn classify_delays(before: &Window, after: &Window) -> Delays {
     if before.served < MIN_BASELINE_REQUESTS || before.variation > MAX_STEADY_VARIATION {
         return Delays::Harmful;
     }
-    let slow = slow_responses(before, after, rules.min_slow_millis);
+    let slow = slow_responses(before, after);
     let (_, delayed) = risen_outcomes(before, after, slow, Cause::is_delay);
     let timely =
         CountChange { before: before.served - slow.before, after: after.served - slow.after, ..slow };
@@ -230,12 +248,10 @@ fn detect_degradation(before: &Window, after: &Window, rules: &Rules) -> Loss {
     if before.seconds < MIN_BASELINE_SECONDS || before.served < MIN_BASELINE_REQUESTS {
         return Loss::NONE;
     }
-    let slow = slow_responses(before, after, rules.min_slow_millis);
+    let slow = slow_responses(before, after);
     let (cause, bad) = risen_outcomes(before, after, slow, |cause| match cause {
         Cause::Abandoned => true,
-        Cause::Slow | Cause::Waiting => {
-            before.slower_than(rules.min_slow_millis) < LONG_POLL_SHARE * before.served
-        }
+        Cause::Slow | Cause::Waiting => before.slower_than(MIN_SLOW_MILLIS) < LONG_POLL_SHARE * before.served,
         Cause::Refused | Cause::FailedHandshake => rules.counts_all_refusals,
         Cause::Failed => false,
     });
@@ -258,6 +274,7 @@ fn detect_degradation(before: &Window, after: &Window, rules: &Rules) -> Loss {
         lost,
         kept,
         is_certain: has_risen && bad.is_significant_at(Z_LENIENT) && lost >= MIN_DISPLACED,
+        ..Loss::NONE
     }
 }
 
@@ -269,7 +286,7 @@ fn detect_lost_route(before: &Window, after: &Window) -> Loss {
     }
     let unrouted_share = (after.unrouted / after.seconds) / (before.served / before.seconds);
     let lost = (after.refused - after.served * before.refused / before.served).max(0.0);
-    let mut loss = Loss { cause: Cause::Refused, lost, kept: after.served, is_certain: false };
+    let mut loss = Loss { cause: Cause::Refused, lost, kept: after.served, ..Loss::NONE };
     // The new refusals and the missing traffic must be of similar size.
     if !(1.0 / FLOOD_FACTOR..FLOOD_FACTOR).contains(&(loss.share() / unrouted_share)) {
         return Loss::NONE;
@@ -284,19 +301,15 @@ fn detect_lost_route(before: &Window, after: &Window) -> Loss {
 }
 
 /// Detects a fall in the timely responses that a rise in bad outcomes explains.
-fn detect_displacement(before: &Window, after: &Window, rules: &Rules) -> Loss {
+fn detect_displacement(before: &Window, after: &Window) -> Loss {
     if before.seconds <= 0.0 || before.served <= 0.0 {
         return Loss::NONE;
     }
     let scale = after.seconds / before.seconds;
-    // Clients that wait for each response send fewer requests when it is delayed. If the throughput has halved, a lower
-    // latency may therefore count as slow.
-    let has_throughput_halved = after.served <= before.served * scale / 2.0;
-    let min_millis = if has_throughput_halved { rules.min_throttling_millis } else { rules.min_slow_millis };
-    let slow = slow_responses(before, after, min_millis);
+    let slow = slow_responses(before, after);
     let timely = CountChange { before: before.served - slow.before, after: after.served - slow.after, scale };
     let missing = -timely.rise();
-    if missing <= rules.min_fall * timely.expected() {
+    if missing <= MIN_FALL * timely.expected() {
         return Loss::NONE;
     }
 
@@ -306,28 +319,28 @@ fn detect_displacement(before: &Window, after: &Window, rules: &Rules) -> Loss {
         return Loss::NONE;
     }
 
-    let mut loss =
-        Loss { cause, lost: bad.rise().clamp(0.0, missing), kept: timely.after, is_certain: false };
+    let mut loss = Loss { cause, lost: bad.rise().clamp(0.0, missing), kept: timely.after, ..Loss::NONE };
     let usual_fall = (Z_LENIENT * before.variation).min(MAX_USUAL_FALL);
-    let has_fallen = if is_flood {
-        timely.is_significant_at(Z_STRICT) && after.seconds >= MIN_FLOOD_SECONDS
-    } else {
-        timely.is_significant_at(rules.min_fall_z)
-    };
+    let has_fallen = timely.is_significant_at(Z_STRICT) && (!is_flood || after.seconds >= MIN_FLOOD_SECONDS);
     // The rise need not be significant if the baseline had no bad outcome and there is now no timely response.
     let has_risen = bad.is_significant_at(Z_LENIENT) || bad.before == 0.0 && timely.after == 0.0;
-    let is_explained = has_risen && loss.share() >= rules.min_fall.max(usual_fall);
+    let is_explained = has_risen && loss.share() >= MIN_FALL.max(usual_fall);
     loss.is_certain = has_fallen && is_explained && loss.lost >= MIN_DISPLACED;
     loss
 }
 
-fn slow_responses(before: &Window, after: &Window, min_millis: f64) -> CountChange {
-    let millis = min_millis.max(SLOW_FACTOR * before.usual_latency());
-    CountChange {
-        before: before.slower_than(millis),
-        after: after.slower_than(millis),
-        scale: after.seconds / before.seconds,
-    }
+fn slow_responses(before: &Window, after: &Window) -> CountChange {
+    let slower_than = |min_millis: f64| {
+        let millis = min_millis.max(SLOW_FACTOR * before.usual_latency());
+        CountChange {
+            before: before.slower_than(millis),
+            after: after.slower_than(millis),
+            scale: after.seconds / before.seconds,
+        }
+    };
+    let slowed = slower_than(MIN_SLOWDOWN_MILLIS);
+    let has_halved = after.served - slowed.after <= (before.served - slowed.before) * slowed.scale / 2.0;
+    if has_halved { slowed } else { slower_than(MIN_SLOW_MILLIS) }
 }
 
 /// Returns the bad outcome that has risen most, and the sum of all that have risen.

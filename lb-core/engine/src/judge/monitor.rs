@@ -2,11 +2,10 @@
 //!
 //! The [`FaultDetector`] groups samples into *batches*, and raises a *fault* if several batches show lost requests.
 //! Healthy batches are added to the *baseline*, an exponentially decaying sum that represents the usual traffic.
-//!
-//! A monitor serves either `lb status` or a *trial*: the period after a configuration push in which a fault causes a
-//! rollback.
 
-use super::compare::{Cause, Delays, MAX_STEADY_VARIATION, classify_delays, compare, compare_with_peers};
+use super::compare::{
+    Cause, Delays, Loss, MAX_STEADY_VARIATION, classify_delays, compare, compare_with_peers,
+};
 use super::rules::Rules;
 use super::watch::{Fault, FaultDetector};
 use super::window::Window;
@@ -16,13 +15,12 @@ const HALF_LIFE: f64 = 120.0;
 const MIN_EXPECTED_REQUESTS: f64 = 10.0;
 
 #[derive(Clone, Debug, Default)]
-pub struct Monitor {
+pub(crate) struct Monitor {
     /// The decayed sum of the healthy batches. It does not change during a fault, however long that lasts.
     baseline: Window,
     /// The square of the baseline's rate of served requests, integrated over time. It yields the rate's variance.
     squared_rate: f64,
     has_served: bool,
-    is_trial: bool,
     detector: FaultDetector,
     /// The traffic since the detector last had neither a fault nor an unfinished batch.
     suspect_traffic: Window,
@@ -31,26 +29,25 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Creates a monitor for a trial, with the traffic `before` the change as its baseline. `Default` creates one for
-    /// the status.
-    pub fn for_trial(before: &Window) -> Self {
-        let mut monitor = Self { is_trial: true, ..Self::default() };
-        if before.seconds > 0.0 {
-            monitor.add_to_baseline(before);
-        }
-        monitor
-    }
-
     /// Adds the latest outcomes. For a server, `peer_millis` is the mean latency of its backend's median server.
     pub fn add(&mut self, sample: &Window, peer_millis: Option<f64>) {
-        self.has_served |= sample.served > 0.0;
         let rules = match self.fault().map(|fault| fault.loss.cause) {
-            _ if self.is_trial => &Rules::TRIAL,
             Some(Cause::Refused | Cause::FailedHandshake) => &Rules::REFUSING,
-            _ if self.has_served => &Rules::STATUS,
+            _ if self.has_served || sample.served > 0.0 => &Rules::SERVING,
             _ => &Rules::UNUSED,
         };
-        let healthy = self.detector.add(sample, rules, |batch| {
+        self.add_by_rules(sample, rules, peer_millis);
+    }
+
+    /// Adds the sessions that have `ended` within `seconds`, of which a timeout has `cut` some short.
+    pub(crate) fn add_session_ends(&mut self, ended: f64, cut: f64, seconds: f64) {
+        let sample = Window { seconds, served: (ended - cut).max(0.0), failed: cut, ..Window::default() };
+        self.add_by_rules(&sample, &Rules::SESSION_ENDS, None);
+    }
+
+    fn add_by_rules(&mut self, sample: &Window, rules: &Rules, peer_millis: Option<f64>) {
+        self.has_served |= sample.served > 0.0;
+        let healthy = self.detector.add(sample, |batch| {
             let loss = compare(&self.baseline, batch, rules);
             peer_millis.map_or(loss, |millis| loss.worse(compare_with_peers(millis, batch)))
         });
@@ -59,31 +56,29 @@ impl Monitor {
             self.is_reported = false;
         } else if !self.is_reported {
             self.suspect_traffic.append(1.0, sample);
-            self.decide_whether_to_report(rules, peer_millis);
+            self.decide_whether_to_report(peer_millis);
         }
-        let Some(batch) = healthy else { return };
 
-        // Keep idle batches out of the baseline before the first client has been served, and during a trial, where
-        // the new configuration may be what keeps the clients away.
-        let belongs_in_baseline =
-            if self.is_trial { batch.served > 0.0 && self.baseline.served > 0.0 } else { self.has_served };
-        if belongs_in_baseline {
+        // Idle batches stay out of the baseline until the first client has been served.
+        if let Some(batch) = healthy
+            && self.has_served
+        {
             self.add_to_baseline(&batch);
         }
     }
 
     /// Decides whether to report the detector's fault. Slow requests that come on top of the usual traffic, such as new
     /// long polls, are not a fault, and are added to the baseline instead.
-    fn decide_whether_to_report(&mut self, rules: &Rules, peer_millis: Option<f64>) {
+    fn decide_whether_to_report(&mut self, peer_millis: Option<f64>) {
         let Some(fault) = self.detector.fault() else { return };
         let is_outlier =
             peer_millis.is_some_and(|millis| compare_with_peers(millis, &self.suspect_traffic).is_certain);
-        if self.is_trial || is_outlier || !fault.loss.cause.is_delay() {
+        if is_outlier || !fault.loss.cause.is_delay() {
             self.is_reported = true;
             return;
         }
 
-        match classify_delays(&self.baseline, &self.suspect_traffic, rules) {
+        match classify_delays(&self.baseline, &self.suspect_traffic) {
             Delays::Harmful => self.is_reported = true,
             Delays::Undecided => {}
             Delays::Additional => {
@@ -96,6 +91,23 @@ impl Monitor {
 
     pub fn fault(&self) -> Option<Fault> {
         if self.is_reported { self.detector.fault() } else { None }
+    }
+
+    /// Returns the loss of the fault, or one that may yet become a fault.
+    pub(crate) fn suspected_loss(&self) -> Option<Loss> {
+        self.detector.suspected_loss()
+    }
+
+    /// Returns whether all samples have been judged, and no loss remains.
+    pub(crate) fn is_clear(&self) -> bool {
+        self.detector.is_clear()
+    }
+
+    /// Forgets any loss, and keeps the baseline.
+    pub(crate) fn forget_loss(&mut self) {
+        self.detector = FaultDetector::default();
+        self.suspect_traffic = Window::default();
+        self.is_reported = false;
     }
 
     pub(crate) fn has_served(&self) -> bool {

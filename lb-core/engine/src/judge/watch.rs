@@ -8,7 +8,6 @@
 //! 3. It ends when enough served requests *refute* it, or *expires* after a long time without confirmation.
 
 use super::compare::{Cause, HANG_SHARE, Loss, MIN_SHARE};
-use super::rules::Rules;
 use super::window::Window;
 
 const MIN_BATCH_SECONDS: f64 = 0.45;
@@ -22,6 +21,11 @@ const BUSY_BATCH_SECONDS: f64 = 5.0;
 const BUSY_IDLE_SECONDS: f64 = 40.0;
 /// Number of batches that must confirm a fault before it is established.
 const CONFIRMATIONS: u32 = 2;
+/// Times for which failures and other losses must continue after they have become certain.
+const FAILURE_SECONDS: f64 = 3.5;
+const OTHER_LOSS_SECONDS: f64 = 7.0;
+/// Number of lost requests from which an inconclusive batch is suspect.
+const MIN_LOST_TO_SUSPECT: f64 = 2.0;
 /// Number of lost requests with which a batch confirms a fault. One is enough if the object serves nothing.
 const MIN_LOST_TO_CONFIRM: f64 = 3.0;
 const MIN_FAILED_TO_CONFIRM: f64 = 2.0;
@@ -39,7 +43,7 @@ const LOSS_DECAY: f64 = 0.7;
 
 /// A loss that has lasted.
 #[derive(Clone, Copy, Debug)]
-pub struct Fault {
+pub(crate) struct Fault {
     pub loss: Loss,
     /// Whether most of the service is lost.
     pub(crate) is_outage: bool,
@@ -52,6 +56,8 @@ pub struct Fault {
 #[derive(Clone, Debug, Default)]
 pub(super) struct FaultDetector {
     batch: Window,
+    /// The loss in `batch`, while that is too small to start a fault.
+    uncertain_loss: Option<Loss>,
     fault: Option<Fault>,
 }
 
@@ -60,18 +66,19 @@ impl FaultDetector {
         self.fault.filter(|fault| fault.is_established)
     }
 
+    /// Returns the loss of an established or tentative fault, or one that may yet start a fault.
+    pub(super) fn suspected_loss(&self) -> Option<Loss> {
+        let uncertain = self.uncertain_loss.filter(|loss| loss.lost >= MIN_LOST_TO_SUSPECT);
+        self.fault.map(|fault| fault.loss).or(uncertain)
+    }
+
     /// Returns whether all samples have been judged, and no loss remains.
     pub(super) fn is_clear(&self) -> bool {
         self.fault.is_none() && self.batch.seconds == 0.0
     }
 
     /// Adds `sample` to the batch, and judges that with `compare`. Returns the batch if it has ended as healthy.
-    pub(super) fn add(
-        &mut self,
-        sample: &Window,
-        rules: &Rules,
-        compare: impl Fn(&Window) -> Loss,
-    ) -> Option<Window> {
+    pub(super) fn add(&mut self, sample: &Window, compare: impl Fn(&Window) -> Loss) -> Option<Window> {
         self.batch.append(1.0, sample);
         let seconds = self.batch.seconds;
         if seconds < MIN_BATCH_SECONDS {
@@ -79,6 +86,7 @@ impl FaultDetector {
         }
         let loss = compare(&self.batch);
         let is_idle = self.batch.served == 0.0;
+        self.uncertain_loss = None;
 
         match &mut self.fault {
             None if loss.is_certain => {
@@ -94,11 +102,12 @@ impl FaultDetector {
                 let max_seconds = if is_idle { MAX_IDLE_SECONDS } else { MAX_BATCH_SECONDS };
                 // The loss is notable but not yet significant, so keep collecting samples in this batch.
                 if loss.share() >= MIN_SHARE && seconds < max_seconds {
+                    self.uncertain_loss = Some(loss);
                     return None;
                 }
                 return Some(std::mem::take(&mut self.batch));
             }
-            Some(fault) if fault.is_confirmed_by(&loss) => fault.confirm(loss, seconds, rules),
+            Some(fault) if fault.is_confirmed_by(&loss) => fault.confirm(loss, seconds),
             Some(fault) if fault.is_refuted_by(&loss, seconds) || fault.has_expired(&loss, seconds) => {
                 self.fault = None
             }
@@ -145,19 +154,20 @@ impl Fault {
         seconds >= max_seconds
     }
 
-    fn confirm(&mut self, loss: Loss, seconds: f64, rules: &Rules) {
+    fn confirm(&mut self, loss: Loss, seconds: f64) {
         // At a server that hangs, clients alternately wait and give up. That is one fault.
         if !(loss.cause == Cause::Waiting && loss.kept == 0.0) {
             self.loss.cause = loss.cause;
         }
         self.loss.lost = self.loss.lost * LOSS_DECAY + loss.lost;
         self.loss.kept = self.loss.kept * LOSS_DECAY + loss.kept;
+        self.loss.intended = self.loss.intended * LOSS_DECAY + loss.intended;
         let outage_share = if self.is_outage { OUTAGE_END_SHARE } else { OUTAGE_SHARE };
         self.is_outage = self.loss.share() > outage_share;
 
         self.seconds += seconds;
         self.confirmations = self.confirmations.saturating_add(1);
-        let min_seconds = if loss.cause == Cause::Failed { rules.failure_time } else { rules.other_time };
+        let min_seconds = if loss.cause == Cause::Failed { FAILURE_SECONDS } else { OTHER_LOSS_SECONDS };
         self.is_established |= self.confirmations >= CONFIRMATIONS && self.seconds >= min_seconds;
     }
 }

@@ -5,7 +5,7 @@ const BOUNDS: [f64; 9] = [0.0, 5.0, 25.0, 100.0, 250.0, 500.0, 1000.0, 2500.0, 1
 
 /// Counts of outcomes. They are fractional, because a baseline decays exponentially.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Window {
+pub(crate) struct Window {
     pub seconds: f64,
     pub served: f64,
     /// Errors that no configuration intends, such as failed connections.
@@ -14,6 +14,9 @@ pub struct Window {
     pub refused: f64,
     /// The part of `refused` that is evidently not due to a single scanner.
     pub widely_refused: f64,
+    /// The parts of `failed`, and of `refused` and `failed_handshakes`, that a rule or an operator has asked for.
+    pub intended_failures: f64,
+    pub intended_refusals: f64,
     /// Requests that either side gave up.
     pub abandoned: f64,
     /// The part of `abandoned` whose clients have waited in vain for the start of a response.
@@ -43,6 +46,8 @@ impl Window {
         self.failed = self.failed * decay + later.failed;
         self.refused = self.refused * decay + later.refused;
         self.widely_refused = self.widely_refused * decay + later.widely_refused;
+        self.intended_failures = self.intended_failures * decay + later.intended_failures;
+        self.intended_refusals = self.intended_refusals * decay + later.intended_refusals;
         self.abandoned = self.abandoned * decay + later.abandoned;
         self.unanswered = self.unanswered * decay + later.unanswered;
         self.failed_handshakes = self.failed_handshakes * decay + later.failed_handshakes;

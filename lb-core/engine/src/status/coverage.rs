@@ -40,10 +40,17 @@ pub(super) fn checked(plan: &Plan, evidence: Evidence) -> Vec<String> {
         phrases.push(format!("the standbys' access to the backends{}", gap.unwrap_or_default()));
     }
     let place = if plan.config.cluster.is_some() { " on this node" } else { "" };
-    phrases.push(match count(evidence.total as usize, "request") {
-        Some(total) => format!("{} of {total} served{place} in the last minute", evidence.served),
-        None => format!("no request{place} in the last minute"),
-    });
+    let Evidence { requests, sessions } = evidence;
+    if let Some(total) = count(sessions.total as usize, "TCP or UDP exchange") {
+        phrases.push(format!("{:.0} of {total} answered{place} in the last minute", sessions.served));
+    }
+    match count(requests.total as usize, "request") {
+        Some(total) => {
+            phrases.push(format!("{:.0} of {total} served{place} in the last minute", requests.served))
+        }
+        None if sessions.total > 0.0 => {}
+        None => phrases.push(format!("no request{place} in the last minute")),
+    }
     phrases
 }
 

@@ -4,6 +4,7 @@
 //! comes and goes is therefore logged once.
 
 use lb_proxy::base::problems::Problem;
+use lb_proxy::base::timeline;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(30);
 struct Episode {
     /// Unix time of its start.
     since: u64,
+    last_change: Option<String>,
     last_found: Instant,
 }
 
@@ -21,16 +23,18 @@ struct Episode {
 pub(super) struct Episodes(HashMap<(String, String), Episode>);
 
 impl Episodes {
-    /// Sets the start of each problem that has none. Returns those that begin an episode.
+    /// Sets the last change before each problem, and its start if it has none. Returns those that begin an episode.
     pub(super) fn record(&mut self, found: &mut [Problem], now: Instant, unix_seconds: u64) -> Vec<Problem> {
         let mut begun = Vec::new();
         for problem in found {
             let episode = self.0.entry((problem.code.clone(), problem.object.clone())).or_insert_with(|| {
                 begun.push(problem.clone());
-                Episode { since: unix_seconds, last_found: now }
+                let since = problem.since.unwrap_or(unix_seconds);
+                Episode { since, last_change: timeline::last_change_until(since), last_found: now }
             });
             episode.last_found = now;
             problem.since.get_or_insert(episode.since);
+            problem.last_change.clone_from(&episode.last_change);
         }
         begun
     }

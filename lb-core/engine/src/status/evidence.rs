@@ -5,9 +5,16 @@ use std::collections::VecDeque;
 const PERIOD_SECONDS: f64 = 60.0;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Evidence {
+pub(super) struct Counts {
     pub(super) served: f64,
     pub(super) total: f64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Evidence {
+    pub(super) requests: Counts,
+    /// The exchanges in TCP sessions, and the datagrams. lb sees only that a server answers, and not whether it refuses.
+    pub(super) sessions: Counts,
 }
 
 /// The latest samples of all frontends together, each with its length in seconds.
@@ -23,10 +30,11 @@ impl RecentTraffic {
     }
 
     pub(super) fn sum(&self) -> Evidence {
-        self.0.iter().fold(Evidence::default(), |sum, (_, sample)| Evidence {
-            served: sum.served + sample.served,
-            total: sum.total + sample.total,
-        })
+        let sum = |select: fn(&Evidence) -> Counts| Counts {
+            served: self.0.iter().map(|(_, sample)| select(sample).served).sum(),
+            total: self.0.iter().map(|(_, sample)| select(sample).total).sum(),
+        };
+        Evidence { requests: sum(|sample| sample.requests), sessions: sum(|sample| sample.sessions) }
     }
 }
 
@@ -38,8 +46,9 @@ mod tests {
     fn only_the_last_minute_counts() {
         let mut traffic = RecentTraffic::default();
         for _ in 0..100 {
-            traffic.add(2.0, Evidence { served: 1.0, total: 2.0 });
+            traffic
+                .add(2.0, Evidence { requests: Counts { served: 1.0, total: 2.0 }, ..Evidence::default() });
         }
-        assert_eq!(traffic.sum(), Evidence { served: 30.0, total: 60.0 });
+        assert_eq!(traffic.sum().requests, Counts { served: 30.0, total: 60.0 });
     }
 }

@@ -1,25 +1,30 @@
 //! The recent traffic of each frontend, backend and server (an *object*), for `lb status` and the console.
 //!
 //! About every two seconds, [`History`] turns the increase of each object's counters into a sample. The sample updates
-//! the object's [`Load`], which has the rates for display, and its [`Monitor`], which reports a *fault* if clients keep
+//! the object's [`Load`], which has the rates for display, and its [`Trend`], which reports a *fault* if clients keep
 //! losing requests. The state of one object takes about a kilobyte once it has had traffic.
 
+mod frontend;
 mod records;
+mod trend;
+
+pub(super) use frontend::FrontendRecord;
+pub(super) use trend::{Moment, Trend};
 
 use super::Settings;
 use super::evidence::{Evidence, RecentTraffic};
 use super::totals::{CAUSES, CONNECT_STAGE, Past, RESPONSE_STAGE, Sample, Totals};
-use crate::judge::{Cause, Clients, Fault, Lockout, Monitor, Window};
+use crate::judge::{Fault, RegularClients, Window};
 use haproxy_cfg_parser::model::Mode;
 use lb_proxy::compile::Plan;
-use lb_proxy::model::proxy::deliveries::ClientSet;
-use lb_proxy::model::proxy::{Backend, Frontend, ProxyCounters, SwitchTarget};
+use lb_proxy::model::proxy::visits::PortId;
+use lb_proxy::model::proxy::{Backend, Frontend, ProxyCounters, ProxyStats, SwitchTarget};
 use lb_proxy::model::server::Server;
 use lb_wire::thread::PerThread;
 use records::Records;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// Half-life of the displayed figures, in seconds.
@@ -34,12 +39,13 @@ const STARVED_SECONDS: f64 = 5.0;
 const MIN_HANGING: u64 = 3;
 /// Number of refused clients that are not taken for a scanner.
 const MIN_REFUSED_CLIENTS: usize = 3;
+/// The share of its `rate-limit sessions` from which a frontend is at that limit.
+const RATE_LIMIT_THRESHOLD: f64 = 0.85;
 
 /// The exponentially decaying sums of one object's samples.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Load {
     seconds: f64,
-    sessions: f64,
     requests: f64,
     errors: [f64; CAUSES.len()],
     responses: f64,
@@ -51,12 +57,12 @@ pub struct Load {
     /// The mean latency of the last sample with responses, in milliseconds.
     pub(super) latest_latency: Option<f64>,
     pub(super) fault: Option<Fault>,
-    /// A frontend's regular clients that it no longer serves.
-    pub(super) lockout: Option<Lockout>,
     /// Whether a backend's fault is explained by a few faulty servers, rather than affecting the whole backend.
     pub(super) is_fault_of_servers: bool,
-    /// Number of consecutive samples in which the object was full, or had a queue.
-    pub(super) congested_samples: u8,
+    /// The time for which every sample has found the object at a limit, or with a queue.
+    pub(super) congested_seconds: Option<f64>,
+    /// The number of requests since [`History::mark_change`].
+    pub(super) requests_since_change: f64,
 }
 
 /// Returns the factor by which the sums of a [`Load`] decay in `seconds`.
@@ -64,12 +70,17 @@ fn decay_after(seconds: f64) -> f64 {
     (-seconds / HALF_LIFE).exp2()
 }
 
+/// Returns how long a condition has lasted after a further `seconds`, given how long it had `lasted` before.
+fn prolong(lasted: Option<f64>, is_met: bool, seconds: f64) -> Option<f64> {
+    is_met.then(|| lasted.map_or(0.0, |lasted| lasted + seconds))
+}
+
 impl Load {
     fn add(&mut self, sample: &Sample) {
         let decay = decay_after(sample.window.seconds);
         self.seconds = self.seconds * decay + sample.window.seconds;
         self.requests = self.requests * decay + sample.requests as f64;
-        self.sessions = self.sessions * decay + sample.sessions as f64;
+        self.requests_since_change += sample.window.total();
         self.responses = self.responses * decay + sample.responses as f64;
         self.micros = self.micros * decay + sample.micros as f64;
         if sample.responses > 0 {
@@ -97,10 +108,6 @@ impl Load {
         self.fault.map_or(0.0, |fault| fault.loss.share() * self.rate())
     }
 
-    fn count_congestion(&mut self, is_congested: bool) {
-        self.congested_samples = if is_congested { self.congested_samples.saturating_add(1) } else { 0 };
-    }
-
     /// Returns the requests per second.
     pub fn rate(&self) -> f64 {
         self.requests / self.seconds.max(1.0)
@@ -109,10 +116,6 @@ impl Load {
     /// Returns the errors per second.
     pub fn error_rate(&self) -> f64 {
         self.errors.iter().sum::<f64>() / self.seconds.max(1.0)
-    }
-
-    pub(super) fn session_rate(&self) -> f64 {
-        self.sessions / self.seconds.max(1.0)
     }
 
     /// Returns the most frequent kind of error.
@@ -143,17 +146,16 @@ struct Record {
     /// Whether a request was waiting for a server in the last sample.
     has_awaited: bool,
     load: Load,
-    monitor: Monitor,
+    trend: Trend,
     /// Seconds since the last sample with a served request.
     unserved_seconds: f64,
     /// The number of waiting requests before and after the last sample with a served request.
     awaited: [u64; 2],
     /// Whether a server's backend serves requests.
     has_serving_peers: bool,
-    /// A frontend's clients, once it has had any.
-    clients: Option<Box<Clients>>,
-    /// A frontend's listeners that have had TLS handshakes, by address.
-    listeners: BTreeMap<String, Monitor>,
+    /// Whether a frontend can select a backend.
+    has_routes: bool,
+    frontend: Option<Box<FrontendRecord>>,
 }
 
 impl Record {
@@ -165,7 +167,7 @@ impl Record {
         };
         // The counters have been reset by `clear counters all`, so discard the object's history too.
         if self.totals.is_some_and(|before| totals.sessions < before.sessions) {
-            *self = Self::default();
+            *self = Self { has_routes: self.has_routes, ..Self::default() };
         }
         let before = self.totals.replace(totals).unwrap_or(totals);
 
@@ -175,8 +177,13 @@ impl Record {
             has_served: totals.served() > 0,
             is_starved: self.is_starved(),
             has_serving_peers: self.has_serving_peers,
+            has_routes: self.has_routes,
         };
-        totals.sample_since(&before, past, seconds)
+        let mut sample = totals.sample_since(&before, past, seconds);
+        if !self.has_current_totals {
+            sample.take_examples(counters);
+        }
+        sample
     }
 
     /// Counts the waiting requests as stalled if steady traffic has stopped because of them. Patient clients neither
@@ -189,7 +196,7 @@ impl Record {
         let hanging = sample.awaited.saturating_sub(usual);
         if self.is_starved()
             && hanging >= MIN_HANGING
-            && self.monitor.expects_traffic_within(self.unserved_seconds)
+            && self.trend.monitor.expects_traffic_within(self.unserved_seconds)
         {
             sample.add_stalled(hanging);
         }
@@ -201,46 +208,18 @@ impl Record {
 
     /// Returns whether the object has neither a fault nor a waiting request.
     fn is_quiet(&self) -> bool {
-        self.load.fault.is_none() && self.load.congested_samples == 0 && !self.has_awaited
+        self.load.fault.is_none() && self.load.congested_seconds.is_none() && !self.has_awaited
     }
 
-    /// Follows the clients of `frontend`, and marks the refusals in `window` if they are not due to one scanner.
-    fn add_clients(&mut self, frontend: &Frontend, window: &mut Window) {
-        let mut served = ClientSet::default();
-        let mut refused = ClientSet::default();
-        for deliveries in frontend.stats.counters.iter().map(|thread| &thread.deliveries) {
-            served.take_from(&deliveries.served_clients);
-            refused.take_from(&deliveries.unserved_clients);
-        }
-        if self.clients.is_none() && served.is_empty() && refused.is_empty() {
-            return;
-        }
-
-        let clients = self.clients.get_or_insert_default();
-        clients.add(&served, &refused, window.seconds);
-        self.load.lockout = clients.lockout();
-        frontend.stats.regular_clients.replace(&clients.regulars());
-        // A frontend without a backend may exist only to refuse.
-        let has_backend = has_computed_targets(frontend) || frontend.fixed_backends().next().is_some();
-        let is_lost =
-            if self.monitor.has_served() { clients.refused() >= MIN_REFUSED_CLIENTS } else { has_backend };
-        if is_lost {
-            window.widely_refused = window.refused;
-        }
-        // One client among several may have been banned on purpose, however many requests it sends.
-        if refused.len() == 1 && clients.refused() == 1 && served.len() >= MIN_REFUSED_CLIENTS {
-            window.refused = 0.0;
-        }
-    }
-
-    fn add(&mut self, sample: &Sample, peer_millis: Option<f64>) {
+    fn add(&mut self, sample: &Sample, peer_millis: Option<f64>, now: Moment) {
         let window = &sample.window;
-        self.monitor.add(window, peer_millis);
+        self.trend.monitor.add(window, peer_millis);
+        self.trend.record(sample.refusal.as_deref(), sample.error.as_deref(), now);
         self.load.add(sample);
-        self.load.fault = self.monitor.fault();
+        self.load.fault = self.trend.fault();
         self.has_awaited = sample.awaited > 0;
 
-        if window.failed > window.served && self.monitor.has_served() {
+        if window.failed > window.served && self.trend.monitor.has_served() {
             self.load.failure_age = Some(0.0);
         } else if window.served > 0.0 {
             self.load.failure_age = None;
@@ -248,52 +227,24 @@ impl Record {
             *age += window.seconds;
         }
     }
-
-    fn add_handshakes(&mut self, frontend: &Frontend, seconds: f64) {
-        let mut windows = BTreeMap::<String, Window>::new();
-        for listener in frontend.listeners.iter().filter_map(std::sync::Weak::upgrade) {
-            if listener.tls.is_none() {
-                continue;
-            }
-            // Several `bind` lines can share an address.
-            let suffix = if listener.is_datagram { " (QUIC)" } else { "" };
-            let key = format!("{}{suffix}", listener.address);
-            let has_served = self.listeners.get(&key).is_some_and(Monitor::has_served);
-            let window = windows.entry(key).or_default();
-            let refused = f64::from(listener.handshakes.refused.swap(0, Relaxed));
-            window.seconds = seconds;
-            window.served += f64::from(listener.handshakes.completed.swap(0, Relaxed));
-            window.refused += refused;
-            // QUIC has no TCP probes, which could explain that no handshake has ever completed.
-            window.widely_refused += if listener.is_datagram && !has_served { refused } else { 0.0 };
-            window.failed_handshakes += f64::from(listener.handshakes.failed.swap(0, Relaxed));
-        }
-
-        self.listeners.retain(|key, _| windows.contains_key(key));
-        for (key, window) in windows {
-            if window.total() > 0.0 || self.listeners.contains_key(&key) {
-                self.listeners.entry(key).or_default().add(&window, None);
-            }
-        }
-    }
 }
 
 /// The number of requests that each backend without traffic in a sample would usually have served, by its [`key`].
 type Unrouted = HashMap<usize, f64>;
 
-/// The backends whose failed requests are a problem, each with the share of its requests that fail.
-pub type FailingBackends = BTreeMap<String, f64>;
-
 #[derive(Default)]
 pub struct History {
     records: Records,
+    /// The time of the last sample.
+    pub(super) now: Moment,
+    /// The time of [`Self::mark_change`].
+    pub(super) changed_at: f64,
     pub(super) recent_traffic: RecentTraffic,
-    pub(super) failing_backends: FailingBackends,
-    /// Number of consecutive samples in which the process was full.
-    pub(super) full_samples: u8,
+    /// The time for which every sample has found the process full.
+    pub(super) full_seconds: Option<f64>,
     dropped_logs: u64,
-    /// Number of samples since a log line was last dropped.
-    pub(super) dropped_logs_age: Option<u8>,
+    /// The time at which a log line was last dropped.
+    pub(super) dropped_log_at: Option<f64>,
 }
 
 fn key<T>(counters: &Arc<T>) -> usize {
@@ -302,12 +253,12 @@ fn key<T>(counters: &Arc<T>) -> usize {
 
 /// Returns whether `frontend`, or one of its listeners, is at its `maxconn`.
 pub(super) fn is_full(frontend: &Frontend) -> bool {
-    let mut listeners = frontend.listeners.iter().filter_map(std::sync::Weak::upgrade);
+    let mut listeners = frontend.listeners.iter().filter_map(Weak::upgrade);
     frontend.connections.is_full() || listeners.any(|listener| listener.connections.is_full())
 }
 
-pub(super) fn expects_proxy_header(frontend: &Frontend) -> bool {
-    frontend.listeners.iter().filter_map(std::sync::Weak::upgrade).any(|listener| listener.accept_proxy)
+fn has_routes(frontend: &Frontend) -> bool {
+    has_computed_targets(frontend) || frontend.fixed_backends().next().is_some()
 }
 
 /// Returns the names of the backends that a frontend can select, except for computed ones.
@@ -330,10 +281,10 @@ pub fn queued(backend: &Backend) -> u32 {
 
 impl History {
     /// Adds a sample, which follows the previous one by `elapsed`. The first only sets the starting point.
-    pub(super) fn add(&mut self, plan: &Plan, elapsed: Option<Duration>) {
+    pub(super) fn add(&mut self, plan: &Plan, elapsed: Option<Duration>, unix_seconds: u64) {
         let seconds = elapsed.unwrap_or_default().as_secs_f64();
+        self.now = Moment { seconds: self.now.seconds + seconds, unix_seconds };
         self.records.begin_sample(seconds);
-        self.failing_backends.clear();
         let mut unrouted = Unrouted::new();
         for backend in plan.backends.load().iter() {
             self.add_backend(backend, &mut unrouted, seconds);
@@ -346,22 +297,21 @@ impl History {
             let own_unrouted =
                 if has_computed_targets(frontend) { all_unrouted } else { unrouted_of(frontend, &unrouted) };
             let window = self.add_frontend(frontend, own_unrouted, seconds);
-            let is_api = settings.as_ref().is_some_and(|settings| settings.is_api(frontend));
-            if !is_api && !Settings::is_only_monitoring(plan, frontend) {
-                evidence.served += window.served;
-                evidence.total += window.total();
+            if !settings.as_ref().is_some_and(|settings| settings.is_management(frontend)) {
+                let counts =
+                    if frontend.mode == Mode::Http { &mut evidence.requests } else { &mut evidence.sessions };
+                counts.served += window.served;
+                counts.total += window.total();
             }
         }
         self.records.end_sample();
         self.recent_traffic.add(seconds, evidence);
 
-        self.full_samples = if plan.connections.is_full() { self.full_samples.saturating_add(1) } else { 0 };
+        self.full_seconds = prolong(self.full_seconds, plan.connections.is_full(), seconds);
         let dropped = lb_wire::process::live().dropped_logs.load(Relaxed);
-        self.dropped_logs_age = if dropped > self.dropped_logs {
-            Some(0)
-        } else {
-            self.dropped_logs_age.and_then(|age| age.checked_add(1))
-        };
+        if dropped > self.dropped_logs {
+            self.dropped_log_at = Some(self.now.seconds);
+        }
         self.dropped_logs = dropped;
     }
 
@@ -371,14 +321,23 @@ impl History {
         let Some(record) = self.records.visit(key(&frontend.stats), &frontend.stats.counters, true) else {
             return Window::default();
         };
+        record.has_routes = has_routes(frontend);
         let mut sample = record.sample_since_last(&frontend.stats.counters, frontend.mode, seconds);
         sample.window.unrouted = unrouted;
         // The evidence needs all outcomes, including the refusals that the judge is to ignore.
         let outcomes = sample.window;
-        record.add_clients(frontend, &mut sample.window);
-        record.add(&sample, None);
-        record.add_handshakes(frontend, seconds);
-        record.load.count_congestion(is_full(frontend));
+        let has_served = record.trend.monitor.has_served();
+        let details = record.frontend.get_or_insert_default();
+        details.add_clients(frontend, has_served, &mut sample.window, self.now);
+        details.add_handshakes(frontend, seconds, self.now);
+        details.add_session_ends(&sample, self.now);
+        record.add(&sample, None, self.now);
+
+        let max_sessions = RATE_LIMIT_THRESHOLD * f64::from(frontend.rate_limit) * seconds;
+        // A short sample may have no session, although the frontend is at a low limit.
+        let is_limited = frontend.rate_limit > 0 && sample.sessions as f64 >= max_sessions.floor();
+        let is_congested = is_full(frontend) || is_limited && record.load.rate() >= RATE_LIMIT_THRESHOLD;
+        record.load.congested_seconds = prolong(record.load.congested_seconds, is_congested, seconds);
         outcomes
     }
 
@@ -413,7 +372,7 @@ impl History {
             waiting += sample.window.waiting;
             awaited += sample.awaited;
             record.add_hanging(&mut sample);
-            record.add(&sample, peer_millis);
+            record.add(&sample, peer_millis, self.now);
             if record.load.fault.is_some() && server.usable() {
                 faulty.push(record.load);
             }
@@ -425,15 +384,45 @@ impl History {
         sample.window.waiting = waiting;
         sample.awaited = awaited;
         record.add_hanging(&mut sample);
-        let missing_requests = record.monitor.unrouted(&sample.window);
+        let missing_requests = record.trend.monitor.unrouted(&sample.window);
         if missing_requests > 0.0 {
             unrouted.insert(key(&backend.stats), missing_requests);
         }
-        record.add(&sample, None);
+        record.add(&sample, None, self.now);
         record.load.attribute_fault(&faulty);
-        record.load.count_congestion(queued(backend) > 0);
-        if let Some(fault) = record.load.fault.filter(|fault| fault.loss.cause == Cause::Failed) {
-            self.failing_backends.insert(backend.name.clone(), fault.loss.share());
+        record.load.congested_seconds = prolong(record.load.congested_seconds, queued(backend) > 0, seconds);
+    }
+
+    /// Separates the traffic so far from that of a new configuration.
+    pub(super) fn mark_change(&mut self) {
+        self.changed_at = self.now.seconds;
+        for record in self.records.iter_mut() {
+            record.load.requests_since_change = 0.0;
+        }
+    }
+
+    /// Forgets the losses that began after [`Self::mark_change`].
+    pub(super) fn forget_change(&mut self) {
+        for record in self.records.iter_mut() {
+            record.trend.forget_loss_after(self.changed_at);
+            record.load.fault = record.trend.fault();
+            if let Some(details) = &mut record.frontend {
+                details.forget_losses_after(self.changed_at);
+            }
+        }
+    }
+
+    /// Gives each port of `plan` the regular clients that it had before the change, unless it has its own.
+    pub(super) fn import_clients(&mut self, plan: &Plan, ports: &BTreeMap<PortId, RegularClients>) {
+        for frontend in &plan.frontends {
+            let Some(record) = self.records.get_mut(key(&frontend.stats)) else { continue };
+            for id in
+                frontend.listeners.iter().filter_map(Weak::upgrade).map(|listener| PortId::of(&listener))
+            {
+                if let Some(clients) = ports.get(&id) {
+                    record.frontend.get_or_insert_default().ports.import(id, clients, self.changed_at);
+                }
+            }
         }
     }
 
@@ -449,12 +438,16 @@ impl History {
         self.load(key(&server.counters))
     }
 
-    /// Returns the address and the fault of the listener of `frontend` whose handshakes fare worst.
-    pub(super) fn worst_listener(&self, frontend: &Frontend) -> Option<(&str, Fault)> {
-        let listeners = &self.records.get(key(&frontend.stats))?.listeners;
-        let faulty =
-            listeners.iter().filter_map(|(address, monitor)| Some((address.as_str(), monitor.fault()?)));
-        faulty.max_by_key(|(_, fault)| fault.is_outage)
+    pub(super) fn trend_of_section(&self, stats: &Arc<ProxyStats>) -> Option<&Trend> {
+        Some(&self.records.get(key(stats))?.trend)
+    }
+
+    pub(super) fn trend_of_server(&self, server: &Server) -> Option<&Trend> {
+        Some(&self.records.get(key(&server.counters))?.trend)
+    }
+
+    pub(super) fn details_of(&self, frontend: &Frontend) -> Option<&FrontendRecord> {
+        self.records.get(key(&frontend.stats))?.frontend.as_deref()
     }
 
     fn load(&self, key: usize) -> Load {

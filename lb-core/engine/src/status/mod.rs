@@ -1,11 +1,13 @@
 //! The list of problems, which `lb status`, `lb cluster status`, the console and the metric `lb_problem` all show.
 //!
 //! Each node finds its own problems. `load` samples the counters and detects lost requests with [`crate::judge`],
-//! `traffic` turns those results into problems, and `certificates` audits the TLS files. Tasks and modules raise
-//! further problems. A cluster merges the nodes' lists, and adds whatever would prevent a failover.
+//! `losses` describes them, `traffic` selects those that are causes, and `certificates` audits the TLS files. Tasks and
+//! modules raise further problems. A cluster merges the nodes' lists, and adds whatever would prevent a failover.
+//! [`change`] shows the same losses to the trial of a push.
 
 mod capacity;
 mod certificates;
+pub mod change;
 mod coverage;
 mod demand;
 mod episodes;
@@ -13,6 +15,7 @@ mod evidence;
 mod files;
 mod leader_check;
 pub mod load;
+mod losses;
 mod report;
 mod roles;
 mod sampler;
@@ -23,6 +26,7 @@ mod totals;
 mod traffic;
 
 pub(crate) use files::{Freshness, HasSuccessor};
+pub use losses::{Loss, Section, Source, Symptom};
 pub use report::{Report, merge};
 pub(crate) use sampler::Sampler;
 pub use settings::{Settings, serves_api};
@@ -67,6 +71,8 @@ struct Audit {
 #[derive(Default)]
 struct Tracker {
     last_sample_at: Option<Instant>,
+    /// The time of [`change::begin`].
+    changed_at: Option<Instant>,
     history: load::History,
     audit: Option<Audit>,
     routing: Option<traffic::Routing>,
@@ -82,7 +88,6 @@ struct Latest {
     file_problem: Option<Problem>,
     certificate_expiry: Option<Metric>,
     evidence: evidence::Evidence,
-    failing_backends: load::FailingBackends,
     /// Whether the counters have been sampled. Scrapes start no refresh until then.
     has_sample: bool,
 }
@@ -104,25 +109,10 @@ impl Default for EngineStatus {
 /// Samples the counters if that is due.
 fn sample(context: &Context) {
     let status = context.active_plan.engine_state::<EngineStatus>();
-    let plan = context.active_plan.plan();
-    let now = Instant::now();
     let mut tracker = status.tracker.lock();
-    if tracker.last_sample_at.is_some_and(|last| now - last < INTERVAL) {
-        return;
+    if tracker.last_sample_at.is_none_or(|last| last.elapsed() >= INTERVAL) {
+        tracker.sample(&context.active_plan.plan(), &status.latest);
     }
-
-    let elapsed = tracker.last_sample_at.replace(now).map(|last| now - last);
-    tracker.history.add(&plan, elapsed);
-    tracker.update_problems(&plan, &status.latest, MAX_SAMPLE_AUDIT_AGE);
-    let mut latest = status.latest.lock();
-    latest.has_sample = true;
-    latest.evidence = tracker.history.recent_traffic.sum();
-    latest.failing_backends.clone_from(&tracker.history.failing_backends);
-}
-
-/// Returns the result of the last sample, and does not wait for one that is running.
-pub fn failing_backends(active_plan: &ActivePlan) -> load::FailingBackends {
-    active_plan.engine_state::<EngineStatus>().latest.lock().failing_backends.clone()
 }
 
 /// Returns a phrase for each kind of object that this node has, and one for the traffic that it has served.
@@ -139,6 +129,16 @@ pub fn with_history<T>(active_plan: &ActivePlan, read: impl FnOnce(&load::Histor
 }
 
 impl Tracker {
+    fn sample(&mut self, plan: &Plan, latest: &Mutex<Latest>) {
+        let now = Instant::now();
+        let elapsed = self.last_sample_at.replace(now).map(|last| now - last);
+        self.history.add(plan, elapsed, lb_wire::clock::unix_seconds().cast_unsigned());
+        self.update_problems(plan, latest, MAX_SAMPLE_AUDIT_AGE);
+        let mut latest = latest.lock();
+        latest.has_sample = true;
+        latest.evidence = self.history.recent_traffic.sum();
+    }
+
     fn certificate_problems(
         &mut self,
         plan: &Plan,
@@ -256,13 +256,16 @@ fn collect_report(context: &Context, freshness: Freshness) -> impl Future<Output
     let peers = context.authority.peers();
     let local_problems = of_node(context, freshness);
     async move {
-        let all = match peers {
+        let mut all = match peers {
             Some(peers) if freshness == Freshness::Recent => peers.recent_problems().await,
             Some(peers) => peers.problems().await,
             None => local_problems.await,
         };
         let is_cluster_problem =
             |problem: &&Problem| codes::OF_NODE.iter().all(|code| code.name != problem.code);
+        for problem in all.iter_mut().filter(|problem| problem.last_change.is_none()) {
+            problem.last_change = problem.since.and_then(timeline::last_change_until);
+        }
         status.latest.lock().cluster_problems = all.iter().filter(is_cluster_problem).cloned().collect();
         let plan = active_plan.plan();
         Report { checked: checked(&active_plan), ..Report::new(all, Settings::of(&plan).as_deref()) }

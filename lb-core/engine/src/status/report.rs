@@ -52,9 +52,12 @@ pub fn merge(lists: impl IntoIterator<Item = (String, Vec<Problem>)>) -> Vec<Pro
             {
                 known.since = Some(since);
             }
+            // Each text begins with its time, so the latest change is the greatest.
+            known.last_change = problem.last_change.max(known.last_change.take());
             if problem.severity > known.severity {
                 known.severity = problem.severity;
                 known.text = problem.text;
+                known.last_error = problem.last_error;
             }
         }
     }
@@ -73,12 +76,21 @@ impl fmt::Display for Report {
             writeln!(f, "Checked: {}.", self.checked.join(", "))?;
         }
 
-        for Problem { severity, text, code, object, since, remedy, nodes } in &self.problems {
+        for problem in &self.problems {
+            let Problem { severity, text, code, object, since, remedy, nodes, last_error, last_change } =
+                problem;
             let start = since.and_then(|time| jiff::Timestamp::from_second(time.cast_signed()).ok());
             let start = start.map(|time| format!(", since {time}")).unwrap_or_default();
             let nodes = if nodes.is_empty() { String::new() } else { format!(", on {}", nodes.join(", ")) };
             writeln!(f, "\n{} {}{nodes}{start}", severity.word(), format!("{code} {object}").trim_end())?;
-            writeln!(f, "    {text}\n    {remedy}")?;
+            writeln!(f, "    {text}")?;
+            if let Some(error) = last_error {
+                writeln!(f, "    Last error: {error}")?;
+            }
+            if let Some(change) = last_change {
+                writeln!(f, "    Last change: {change}")?;
+            }
+            writeln!(f, "    {remedy}")?;
         }
 
         if !self.silenced.is_empty() {

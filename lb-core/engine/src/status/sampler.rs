@@ -3,6 +3,7 @@
 use super::shared_ports::SharedPorts;
 use crate::admin::Context;
 use lb_proxy::base::problems::RaisedSet;
+use lb_proxy::base::timeline;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::{Duration, Instant};
@@ -34,6 +35,7 @@ impl Sampler {
 }
 
 fn run(context: &Arc<Context>, requests: &Receiver<()>) {
+    timeline::record_change("This process started, with lb or for a reload.");
     let mut shared_ports = SharedPorts::default();
     let mut port_problems = RaisedSet::default();
     let mut full_disks = RaisedSet::default();

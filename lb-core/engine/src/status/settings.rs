@@ -10,7 +10,7 @@ use lb_proxy::model::proxy::Frontend;
 use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
 
-/// Connections that a frontend for the HTTP API may have beyond the global `maxconn`. They use spare descriptors.
+/// Connections that a frontend for the HTTP API or for monitoring may have beyond the global `maxconn`. They use spare descriptors.
 const RESERVED_CONNECTIONS: u32 = 16;
 
 #[derive(Debug, Default)]
@@ -125,9 +125,9 @@ impl Settings {
         self.api_frontends.contains(&frontend.name)
     }
 
-    /// Returns whether `frontend` has only monitoring pages, and so responds to any other path with 503.
-    pub(super) fn is_only_monitoring(plan: &Plan, frontend: &Frontend) -> bool {
-        Self::of(plan).is_some_and(|settings| settings.monitoring_frontends.contains(&frontend.name))
+    /// Returns whether `frontend` has only the HTTP API, or only monitoring pages and a 503 for any other path.
+    pub(super) fn is_management(&self, frontend: &Frontend) -> bool {
+        self.is_api(frontend) || self.monitoring_frontends.contains(&frontend.name)
     }
 
     /// Returns whether `frontend` may accept a client although the process is full.
@@ -135,7 +135,7 @@ impl Settings {
     pub(crate) fn has_reserve(plan: &Plan, frontend: Option<&Frontend>) -> bool {
         let Some(frontend) = frontend else { return false };
         let Some(settings) = Self::of(plan) else { return false };
-        settings.is_api(frontend) && frontend.connections.current() < RESERVED_CONNECTIONS
+        settings.is_management(frontend) && frontend.connections.current() < RESERVED_CONNECTIONS
     }
 }
 

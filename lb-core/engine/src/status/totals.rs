@@ -31,6 +31,10 @@ pub(super) struct Totals {
     served: [u64; BUCKETS],
     unserved: [u64; Delivery::COUNT],
     awaited: u64,
+    intended_refusals: u64,
+    intended_errors: u64,
+    ended_sessions: u64,
+    cut_sessions: u64,
     /// The number and the sum of the measured latencies.
     responses: u64,
     micros: u64,
@@ -44,6 +48,8 @@ pub(super) struct Past {
     pub(super) is_starved: bool,
     /// Whether other servers of a server's backend serve requests. One of them may get the retry after a 401.
     pub(super) has_serving_peers: bool,
+    /// Whether a frontend can select a backend.
+    pub(super) has_routes: bool,
 }
 
 /// The traffic of one interval.
@@ -57,12 +63,26 @@ pub(super) struct Sample {
     pub(super) awaited: u64,
     /// The refused requests of clients that are not regular ones.
     pub(super) strays: u64,
+    /// The TCP sessions and tunnels that have ended, and those of them that a timeout has cut short.
+    pub(super) ended_sessions: u64,
+    pub(super) cut_sessions: u64,
+    /// The description of one refusal, and of one other error.
+    pub(super) refusal: Option<String>,
+    pub(super) error: Option<String>,
     /// The number and the sum of the measured latencies.
     pub(super) responses: u64,
     pub(super) micros: u64,
 }
 
 impl Sample {
+    /// Takes the descriptions of errors from `counters`.
+    pub(super) fn take_examples(&mut self, counters: &PerThread<ProxyCounters>) {
+        for deliveries in counters.iter().map(|thread| &thread.deliveries) {
+            self.refusal = deliveries.refusal.take().pop().or(self.refusal.take());
+            self.error = deliveries.error.take().pop().or(self.error.take());
+        }
+    }
+
     /// Counts requests that are still open as stalled.
     pub(super) fn add_stalled(&mut self, count: u64) {
         let [.., stalled] = &mut self.errors;
@@ -91,6 +111,10 @@ impl Totals {
             *total += count.get();
         }
         self.awaited = self.awaited.wrapping_add(deliveries.awaited.get());
+        self.intended_refusals += deliveries.intended_refusals.get();
+        self.intended_errors += deliveries.intended_errors.get();
+        self.ended_sessions += deliveries.ended_sessions.get();
+        self.cut_sessions += deliveries.cut_sessions.get();
     }
 
     pub(super) fn served(&self) -> u64 {
@@ -114,8 +138,8 @@ impl Totals {
         let mut error_statuses = count(Delivery::ErrorStatus);
         let mut refused = count(Delivery::Refused) + count(Delivery::Stray);
         let mut abandoned = count(Delivery::Abandoned);
-        // Any client can request a host that matches no backend. That is an error only if no route has ever worked.
-        if past.has_served {
+        // Any client can request a host that matches no backend. That is an error only if none can be served.
+        if past.has_served || past.has_routes {
             refused += count(Delivery::Unmatched);
         } else {
             error_statuses += count(Delivery::Unmatched);
@@ -148,6 +172,8 @@ impl Totals {
         window.abandoned = (abandoned + stalled) as f64;
         window.unanswered = count(Delivery::Abandoned) as f64;
         window.refused = refused as f64;
+        window.intended_failures = self.intended_errors.saturating_sub(before.intended_errors) as f64;
+        window.intended_refusals = self.intended_refusals.saturating_sub(before.intended_refusals) as f64;
 
         let sessions = self.sessions.saturating_sub(before.sessions);
         Sample {
@@ -159,6 +185,10 @@ impl Totals {
             strays: count(Delivery::Stray),
             responses: self.responses.saturating_sub(before.responses),
             micros: self.micros.saturating_sub(before.micros),
+            ended_sessions: self.ended_sessions.saturating_sub(before.ended_sessions),
+            cut_sessions: self.cut_sessions.saturating_sub(before.cut_sessions),
+            refusal: None,
+            error: None,
         }
     }
 }
@@ -175,7 +205,8 @@ mod tests {
         [window.served, window.failed, window.refused, window.abandoned]
     }
 
-    const SERVING: Past = Past { has_served: true, is_starved: false, has_serving_peers: false };
+    const SERVING: Past =
+        Past { has_served: true, is_starved: false, has_serving_peers: false, has_routes: false };
     const STARVED: Past = Past { is_starved: true, ..SERVING };
     const UNUSED: Past = Past { has_served: false, ..STARVED };
 
@@ -189,7 +220,8 @@ mod tests {
     }
 
     #[test]
-    fn requests_without_a_backend_are_refusals_once_a_route_has_worked() {
+    fn requests_without_a_backend_are_refusals_unless_none_can_be_served() {
+        assert_eq!(outcomes(Delivery::Unmatched, Past { has_routes: true, ..UNUSED }), [0.0, 0.0, 10.0, 0.0]);
         assert_eq!(outcomes(Delivery::Unmatched, SERVING), [0.0, 0.0, 10.0, 0.0]);
         assert_eq!(outcomes(Delivery::Unmatched, UNUSED), [0.0, 10.0, 0.0, 0.0]);
     }

@@ -1,17 +1,19 @@
 //! Finds the frontends, backends and servers that do not serve their clients.
 //!
 //! Only the cause is reported. For example, a failing server also makes its backend and frontend lose requests, but
-//! those losses are *explained* by the server's problem and are left out. A [`Fault`] is a lasting loss of requests
-//! that [`History`] has detected. [`Roles`] and [`Demand`] identify servers and backends that are down by design.
+//! those losses are *explained* by the server's problem and are left out. [`Roles`] and [`Demand`] identify servers and
+//! backends that are down by design.
 
 use super::demand::Demand;
-use super::load::{self, History, Load};
+use super::load::{self, History, Load, Trend};
+use super::losses::{self, Loss, Source, Symptom};
 use super::roles::{Roles, RoutableBackends, has_declined};
 use super::totals::FAILED_CONNECTIONS;
 use super::{Settings, describe_shortage};
-use crate::judge::{Cause, Fault, Lockout};
+use crate::judge::Cause;
+use lb_proxy::base::check::Outcome;
 use lb_proxy::base::lease::FrontendState;
-use lb_proxy::base::problems::{Code, Problem, State, codes};
+use lb_proxy::base::problems::{Problem, State, codes};
 use lb_proxy::compile::Plan;
 use lb_proxy::model::proxy::{Backend, Frontend};
 use lb_proxy::model::server::{Operational, Server, admin};
@@ -20,15 +22,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Number of consecutive samples in which a limit must be reached. A shorter peak is normal.
-const FULL_SAMPLES: u8 = 2;
-const QUEUE_SAMPLES: u8 = 3;
-/// The share of its `rate-limit sessions` from which a frontend is at that limit.
-const RATE_LIMIT_THRESHOLD: f64 = 0.85;
-/// Time for which a resource shortage stays listed.
+/// Time for which a resource shortage, or a dropped log line, stays listed.
 const SHORTAGE_TIME: Duration = Duration::from_secs(5);
-/// Number of samples for which dropped log lines stay listed.
-const DROPPED_SAMPLES: u8 = 3;
 
 /// How the frontends of one plan use its backends. Only a reload changes that.
 pub(super) struct Routing {
@@ -74,52 +69,34 @@ pub(super) fn find(plan: &Plan, routing: &Routing, history: &History) -> Vec<Pro
         if settings.as_ref().is_some_and(|settings| settings.is_api(frontend)) {
             continue;
         }
-        if let Some(problem) = accept_problem(frontend, &history.of_frontend(frontend), is_process_full) {
-            found.push(problem);
-        } else if !Settings::is_only_monitoring(plan, frontend) || history.worst_listener(frontend).is_some()
-        {
-            found.extend(frontend_loss_problem(frontend, history, &faulty_backends));
-        }
+        let limit = if is_process_full { None } else { losses::limit_of_frontend(frontend, history) };
+        let problem = stopped_problem(frontend).or_else(|| established(limit));
+        found.extend(problem.or_else(|| frontend_loss_problem(plan, frontend, history, &faulty_backends)));
     }
     found
 }
 
-/// Describes the state or limit that keeps `frontend` from accepting clients.
-fn accept_problem(frontend: &Frontend, load: &Load, is_process_full: bool) -> Option<Problem> {
-    let name = &frontend.name;
-    let stopped = match frontend.gate.get() {
-        FrontendState::Paused => Some("disabled"),
-        FrontendState::Shut => Some("shut down"),
-        FrontendState::Open => None,
+fn established(loss: Option<Loss>) -> Option<Problem> {
+    loss.filter(|loss| loss.is_established).map(|loss| loss.problem)
+}
+
+fn stopped_problem(frontend: &Frontend) -> Option<Problem> {
+    let state = match frontend.gate.get() {
+        FrontendState::Paused => "disabled",
+        FrontendState::Shut => "shut down",
+        FrontendState::Open => return None,
     };
-    if let Some(state) = stopped {
-        let text = format!("Frontend {name} is {state}, and accepts no client.");
-        return Some(Problem::critical(codes::FRONTEND_STOPPED, name, text));
-    }
-
-    if load.congested_samples >= FULL_SAMPLES && load::is_full(frontend) && !is_process_full {
-        let count = frontend.connections.current();
-        let text =
-            format!("Frontend {name} is at its maxconn with {count} connections, so new clients wait.");
-        return Some(Problem::critical(codes::FRONTEND_FULL, name, text));
-    }
-
-    let limit = frontend.rate_limit;
-    if limit > 0 && load.session_rate() >= RATE_LIMIT_THRESHOLD * f64::from(limit) {
-        let text = format!("Frontend {name} is at its rate limit of {limit} sessions per second.");
-        return Some(Problem::warning(codes::FRONTEND_FULL, name, text));
-    }
-    None
+    let name = &frontend.name;
+    Some(Problem::critical(
+        codes::FRONTEND_STOPPED,
+        name,
+        format!("Frontend {name} is {state}, and accepts no client."),
+    ))
 }
 
 fn process_problems(plan: &Plan, history: &History) -> Vec<Problem> {
-    let mut found = Vec::new();
-    if history.full_samples >= FULL_SAMPLES && plan.connections.is_full() {
-        let text =
-            format!("The process is at its maxconn of {}, so new clients wait.", plan.connections.max());
-        found.push(Problem::critical(codes::PROCESS_FULL, "", text));
-    }
-    if history.dropped_logs_age.is_some_and(|age| age < DROPPED_SAMPLES) {
+    let mut found = Vec::from_iter(established(losses::of_process(plan, history)));
+    if history.dropped_log_at.is_some_and(|time| history.now.seconds - time < SHORTAGE_TIME.as_secs_f64()) {
         found.push(Problem::warning(codes::LOGS_DROPPED, "", "A log target does not take all lines."));
     }
     for resource in shortage::recent(SHORTAGE_TIME) {
@@ -129,88 +106,38 @@ fn process_problems(plan: &Plan, history: &History) -> Vec<Problem> {
     found
 }
 
-/// Describes the failed handshakes of `frontend`, or else the losses that `faulty_backends` do not explain.
+/// Describes the first loss of `frontend` that `faulty_backends` do not explain.
 fn frontend_loss_problem(
+    plan: &Plan,
     frontend: &Frontend,
     history: &History,
     faulty_backends: &HashMap<&str, Load>,
 ) -> Option<Problem> {
-    let name = &frontend.name;
-    if let Some((address, fault)) = history.worst_listener(frontend) {
-        let percent = fault.loss.share() * 100.0;
-        let text = format!(
-            "Frontend {name} loses {percent:.0} % of its connections to {address} to failed TLS handshakes. Check \
-             its certificates, TLS settings and limits."
-        );
-        return Some(Problem {
-            severity: severity(&fault),
-            ..Problem::warning(codes::FRONTEND_ERRORS, name, text)
-        });
-    }
-
     let load = history.of_frontend(frontend);
     let backends: Vec<&Load> = if faulty_backends.is_empty() || load::has_computed_targets(frontend) {
         faulty_backends.values().collect()
     } else {
         load::targets(frontend).into_iter().filter_map(|target| faulty_backends.get(target)).collect()
     };
-    let Some(fault) = load.fault else {
-        return if backends.is_empty() { Some(lockout_problem(name, load.lockout?)) } else { None };
-    };
-    let is_explained = if fault.loss.cause == Cause::Refused {
-        backends.iter().any(|backend| {
-            backend.fault.is_some_and(|backend_fault| backend_fault.loss.cause == Cause::Refused)
-        })
-    } else {
-        backends.iter().map(|backend| backend.error_rate()).sum::<f64>() > load.error_rate() / 2.0
-    };
-    if is_explained {
-        return None;
-    }
-
-    let mut problem = fault_problem(codes::FRONTEND_ERRORS, "Frontend", name, &load, &fault);
-    if fault.loss.cause == Cause::Refused && load::expects_proxy_header(frontend) {
-        problem.text.push_str(" With 'accept-proxy', that includes connections without a PROXY header.");
-    }
-    if fault.loss.cause == Cause::Refused && frontend.default_backend.get().is_none() {
-        problem.text.push_str(" Requests that match no backend count too.");
-    }
-    Some(problem)
-}
-
-fn lockout_problem(name: &str, Lockout { shut_out, regulars }: Lockout) -> Problem {
-    let text = format!("Frontend {name} no longer serves {shut_out} of its {regulars} regular clients.");
-    let severity = if 2 * shut_out > regulars { State::Critical } else { State::Warning };
-    Problem { severity, ..Problem::warning(codes::FRONTEND_ERRORS, name, text) }
-}
-
-fn is_delay(fault: &Fault) -> bool {
-    fault.loss.cause.is_delay()
-}
-
-/// Returns `Critical` for an outage. Slow responses are only a warning, because the clients are still served.
-fn severity(fault: &Fault) -> State {
-    if fault.is_outage && !is_delay(fault) { State::Critical } else { State::Warning }
-}
-
-fn fault_problem(code: &Code, kind: &str, name: &str, load: &Load, fault: &Fault) -> Problem {
-    let share = format!("{:.0} % of its requests", fault.loss.share() * 100.0);
-    let symptom = match (fault.loss.cause, load.latest_latency) {
-        (Cause::Slow, Some(millis)) => {
-            let time =
-                if millis < 1000.0 { format!("{millis:.0} ms") } else { format!("{:.1} s", millis / 1000.0) };
-            format!("is unusually slow for {share}, and takes {time} to respond on average")
+    let is_refusing = |load: &Load| load.fault.is_some_and(|fault| fault.loss.cause == Cause::Refused);
+    let is_management = Settings::of(plan).is_some_and(|settings| settings.is_management(frontend));
+    let is_reported = |loss: &Loss| match (&loss.symptom, &loss.source) {
+        (Symptom::Handshakes(_), _) => true,
+        _ if is_management => false,
+        (Symptom::Requests, _) if is_refusing(&load) => !backends.iter().any(|backend| is_refusing(backend)),
+        (Symptom::Requests, _) => {
+            backends.iter().map(|backend| backend.error_rate()).sum::<f64>() <= load.error_rate() / 2.0
         }
-        (Cause::Slow | Cause::Waiting, _) => format!("keeps {share} waiting"),
-        (Cause::Refused, _) if fault.loss.kept == 0.0 => {
-            format!("refuses {share} with denials or 4xx responses")
+        // A loss of clients is established before that of requests, which names the backend or the server.
+        (_, Source::Backend(name)) => {
+            let trend = plan.backends.find(name).and_then(|backend| history.trend_of_section(&backend.stats));
+            !faulty_backends.contains_key(name.as_str()) && trend.and_then(Trend::suspected_loss).is_none()
         }
-        (Cause::Refused, _) => {
-            format!("refuses {share} with denials or 4xx responses, and serves fewer than before")
-        }
-        _ => format!("fails {share}, mostly with {}", load.cause()),
+        (Symptom::Timeouts, _) => backends.is_empty(),
+        _ => true,
     };
-    Problem { severity: severity(fault), ..Problem::warning(code, name, format!("{kind} {name} {symptom}.")) }
+    let mut found = losses::of_frontend(plan, frontend, history, f64::MIN).into_iter();
+    established(found.find(|loss| loss.is_established && is_reported(loss)))
 }
 
 /// Appends a hint to `problem` if the failing connections have a VIP as their source address. A firewall that allows
@@ -244,9 +171,8 @@ fn down_reason(server: &Server) -> String {
     }
 
     let report = server.check.as_ref().map(|probe| probe.last().report.clone());
-    match report.filter(|report| report.status.outcome() == lb_proxy::base::check::Outcome::Failed) {
-        Some(report) if report.code != 0 => format!("{}, {}", report.status.text(), report.code),
-        Some(report) => report.status.text().to_owned(),
+    match report.filter(|report| report.status.outcome() == Outcome::Failed) {
+        Some(report) => report.summary(),
         None if server.tracked().is_some() => "the server that it tracks is down".to_owned(),
         None => "an agent, a command or another node has marked it so".to_owned(),
     }
@@ -292,6 +218,9 @@ fn add_backend_problems(
             None if servers.iter().any(|server| is_unresolved(server)) => {
                 Some("Their names do not resolve".to_owned())
             }
+            None if servers.iter().any(|server| server.up() && server.weight() == 0) => {
+                Some("Those that are healthy have weight 0".to_owned())
+            }
             None => None,
         };
         found.extend(no_server_problem(backend, &load, demand, cause));
@@ -315,22 +244,23 @@ fn add_backend_problems(
             found.push(Problem::warning(
                 codes::SERVER_UNRESOLVED,
                 label(),
-                format!("The name of server {} does not resolve.", label()),
+                format!(
+                    "The name of server {} does not resolve, or other servers have all its addresses.",
+                    label()
+                ),
             ));
         }
     }
 
-    let mut losses = if usable > 0 { backend_loss_problems(plan, backend, history) } else { Vec::new() };
-    let queued = if load.congested_samples >= QUEUE_SAMPLES { load::queued(backend) } else { 0 };
-    if queued > 0 && backend.waits_for_server() && !backend.pool.has_accepting_server() {
-        let text = format!("No server of {name} accepts connections, so its requests wait.");
-        losses = vec![Problem::critical(codes::BACKEND_DOWN, name, text)];
-    } else if queued > 0 {
-        losses.retain(|problem| problem.code != codes::BACKEND_SLOW.name);
-        let text = format!("{queued} requests wait for a server of {name}.");
-        losses.push(Problem::warning(codes::BACKEND_QUEUE, name, text));
+    let mut problems = if usable > 0 { backend_loss_problems(plan, backend, history) } else { Vec::new() };
+    if let Some(mut queue) = established(losses::queue_of_backend(backend, history)) {
+        if queue.code == codes::BACKEND_DOWN.name {
+            queue.last_error = problems.drain(..).find_map(|problem| problem.last_error);
+        }
+        problems.retain(|problem| problem.code != codes::BACKEND_SLOW.name);
+        problems.push(queue);
     }
-    found.append(&mut losses);
+    found.append(&mut problems);
 }
 
 /// Describes a backend without a usable server. `failure` is `None` if an operator has taken them all out of service.
@@ -352,24 +282,27 @@ fn no_server_problem(
 /// Describes the servers that have a fault, or the backend if the fault is not theirs alone.
 fn backend_loss_problems(plan: &Plan, backend: &Backend, history: &History) -> Vec<Problem> {
     let load = history.of_backend(backend);
+    let backend_problem = established(losses::requests_of_backend(backend, history));
     // A server's problem is critical only if its backend's is, because the server may have few clients, or they may
     // be redispatched successfully.
-    let max_severity = load.fault.as_ref().map_or(State::Warning, severity);
+    let max_severity = backend_problem.as_ref().map_or(State::Warning, |problem| problem.severity);
     let mut server_problems = Vec::new();
     for server in backend.servers.load().iter().filter(|server| server.usable()) {
+        let Some(trend) = history.trend_of_server(server) else { continue };
+        let Some(fault) = trend.fault() else { continue };
         let server_load = history.of_server(server);
-        let Some(fault) = server_load.fault else { continue };
-        let code = if is_delay(&fault) { codes::SERVER_SLOW } else { codes::SERVER_ERRORS };
+        let code = if fault.loss.cause.is_delay() { codes::SERVER_SLOW } else { codes::SERVER_ERRORS };
+        let label = format!("{}/{}", backend.name, server.name);
         let mut problem =
-            fault_problem(code, "Server", &format!("{}/{}", backend.name, server.name), &server_load, &fault);
+            losses::with_evidence(losses::describe(code, "Server", &label, &server_load, &fault.loss), trend);
         problem.severity = problem.severity.min(max_severity);
         server_problems.push(with_vip_hint(problem, plan, backend, &server_load));
     }
 
-    let Some(fault) = load.fault else { return server_problems };
-    if load.is_fault_of_servers && !server_problems.is_empty() {
-        return server_problems;
+    match backend_problem {
+        Some(problem) if !load.is_fault_of_servers || server_problems.is_empty() => {
+            vec![with_vip_hint(problem, plan, backend, &load)]
+        }
+        _ => server_problems,
     }
-    let code = if is_delay(&fault) { codes::BACKEND_SLOW } else { codes::BACKEND_ERRORS };
-    vec![with_vip_hint(fault_problem(code, "Backend", &backend.name, &load, &fault), plan, backend, &load)]
 }

@@ -13,7 +13,6 @@ use crate::standby::{self, Record};
 use haproxy_cfg_parser::Severity;
 use lb_proxy::model::proxy::Backend;
 use lb_proxy::model::server::{Operational, Server};
-use lb_proxy::serve::outcomes::is_ejection_deferred;
 use lb_wire::net::ServerAddress;
 use lb_wire::process;
 use std::collections::HashMap;
@@ -152,10 +151,6 @@ impl Detector {
         if outliers.is_empty() && samples.iter().any(|sample| sample.own.failures > 0) {
             outliers = self.failing_servers_in_use(backend, &servers, settings, quota).unwrap_or_default();
         }
-        // Ejections are deferred while a new configuration's error rates are sampled, because they would hide errors.
-        // A server that was ejected recently is exempt.
-        outliers
-            .retain(|(server, _)| settings.streak(server.ejection()) > 0 || !is_ejection_deferred(server));
 
         for (server, evidence) in outliers {
             let remaining_quota = quota.for_server(&server);

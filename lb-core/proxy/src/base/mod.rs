@@ -3,6 +3,7 @@
 pub(crate) mod balance;
 pub mod check;
 pub mod discover;
+pub mod first_items;
 pub(crate) mod hash;
 pub mod http;
 pub mod lease;

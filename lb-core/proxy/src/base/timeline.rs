@@ -1,12 +1,15 @@
 //! The recent events of this process, for the HTTP API. Read-only users can see them, so they must contain no secret.
 
 use haproxy_cfg_parser::Severity;
+use lb_wire::clock::unix_seconds;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::LazyLock;
 use std::time::UNIX_EPOCH;
 use tokio::sync::watch;
 
 const MAX_EVENTS: usize = 1024;
+const MAX_CHANGES: usize = 64;
 const MAX_CHARACTERS: usize = 400;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +44,25 @@ pub struct Event {
 
 /// The list is process-wide, because it spans reloads and includes the cluster's events.
 static EVENTS: LazyLock<watch::Sender<VecDeque<Event>>> = LazyLock::new(Default::default);
+
+/// The latest changes by an operator or a failover, each with its Unix time.
+static CHANGES: Mutex<VecDeque<(i64, String)>> = Mutex::new(VecDeque::new());
+
+/// Records a push, reload, command or failover as a possible cause of later problems.
+pub fn record_change(text: &str) {
+    let mut changes = CHANGES.lock();
+    if changes.len() == MAX_CHANGES {
+        changes.pop_front();
+    }
+    changes.push_back((unix_seconds(), summary(text)));
+}
+
+/// Describes the last change up to the Unix time `seconds`.
+pub fn last_change_until(seconds: u64) -> Option<String> {
+    let changes = CHANGES.lock();
+    let (time, text) = changes.iter().rfind(|(time, _)| time.cast_unsigned() <= seconds)?;
+    Some(format!("{}: {text}", jiff::Timestamp::from_second(*time).ok()?))
+}
 
 /// Shortens a message to its first line, without the parser's diagnostics, which quote the configuration.
 pub fn summary(text: &str) -> String {

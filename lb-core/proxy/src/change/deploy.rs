@@ -321,6 +321,16 @@ pub enum DeployError {
     /// This worker is stopping, and the trial of `version` goes on without it.
     #[error("{message}")]
     Continuing { version: u64, message: String },
+    /// An error with advice that names commands or options, which only the command line has.
+    #[error("{error}\n{advice}")]
+    Advised { error: Box<Self>, advice: String },
+}
+
+impl DeployError {
+    #[must_use]
+    pub fn with_advice(self, advice: impl Into<String>) -> Self {
+        Self::Advised { error: Box::new(self), advice: advice.into() }
+    }
 }
 
 /// A change that has passed its trial.

@@ -12,7 +12,7 @@ use crate::model::proxy::{Backend, Frontend, InBackend, Listener};
 use crate::model::rule::Verdict;
 use crate::model::server::{Server, Slot};
 use crate::serve::delivery;
-use crate::serve::outcomes::{self, Outcome, classify_missing_server, record_datagram};
+use crate::serve::delivery::Rejection;
 use crate::upstream::admission::{Admission, admit};
 use crate::upstream::attempts::Attempts;
 use lb_wire::connect::Route;
@@ -136,19 +136,17 @@ impl SessionFactory<'_> {
         }
         self.frontend.stats.counters.mine().dcon.inc();
         self.listener.count(|counters| counters.dcon.inc());
-        record_datagram(exchange, Outcome::Denied);
-        delivery::count(exchange, Delivery::Refused, 0);
+        delivery::count_rejection(self.frontend, Some(&exchange.session), Rejection::Rule);
         Err(Refusal::Denied)
     }
 
     /// Records a client's datagram that is dropped because of its size.
     pub fn record_oversized(&self, src: SocketAddr) {
-        self.record_refusal(src);
+        self.record_refusal(src, "A datagram exceeded 'accepted-payload-size'.");
     }
 
-    fn record_refusal(&self, src: SocketAddr) {
-        delivery::count_client(self.frontend, Some(src), Delivery::Refused);
-        outcomes::record_unserved_client(self.frontend, self.listener, Some(src));
+    fn record_refusal(&self, src: SocketAddr, reason: &str) {
+        delivery::count_rejected_client(self.frontend, self.listener, Some(src), Rejection::Invalid(&reason));
     }
 
     /// Starts a session. If it continues a session on the server named `previous`, it is exempt from `maxconn` and
@@ -172,7 +170,7 @@ impl SessionFactory<'_> {
                 || self.listener.connections.is_full()
                 || shortage::memory() == Memory::Critical)
         {
-            self.record_refusal(src);
+            self.record_refusal(src, "A new client exceeded 'maxconn' or the memory limit.");
             return Err(Refusal::Full);
         }
 
@@ -195,7 +193,6 @@ impl SessionFactory<'_> {
             exchange.termination.phase = Phase::Connect;
             exchange.notify_observers(now);
             crate::model::log::emit(&exchange, now, &mut Vec::new());
-            record_datagram(&exchange, classify_missing_server(&backend));
             delivery::count(&exchange, Delivery::ConnectFailed, 0);
             return Err(Refusal::NoServer);
         };
@@ -357,17 +354,14 @@ impl DatagramSession {
         }
     }
 
-    /// Records that the server has responded, or that a datagram needs no response. The status and the trial of
-    /// a configuration use these records.
+    /// Records that the server has responded, or that a datagram needs no response.
     #[inline]
     pub fn record_success(&self) {
-        record_datagram(&self.exchange, Outcome::Served);
         delivery::count(&self.exchange, Delivery::Served, 0);
     }
 
     /// Records a response that is dropped because of its size.
     pub fn record_oversized_response(&self) {
-        record_datagram(&self.exchange, Outcome::ServerError);
         delivery::count(&self.exchange, Delivery::BadResponse, 0);
     }
 
@@ -406,13 +400,8 @@ impl DatagramSession {
             exchange.termination.cause = cause;
             exchange.termination.phase = Phase::Data;
         }
-        match cause {
-            Cause::Server | Cause::Resource => {
-                record_datagram(exchange, Outcome::ConnectFailed);
-                delivery::count(exchange, Delivery::ConnectFailed, 0);
-            }
-            Cause::ServerTimeout => record_datagram(exchange, Outcome::ServerError),
-            _ => {}
+        if matches!(cause, Cause::Server | Cause::Resource) {
+            delivery::count(exchange, Delivery::ConnectFailed, 0);
         }
 
         let times = exchange.times.stage_times(now);

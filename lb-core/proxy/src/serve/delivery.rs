@@ -4,46 +4,161 @@
 //! Any other end is a loss, and the variant of [`Delivery`] names its kind. `tcp::conversation` decides for the relayed
 //! bytes of TCP sessions and tunnels, and `datagram` for UDP.
 
+mod redirects;
+mod visit;
+
+pub(super) use redirects::is_in_loop;
+
 use crate::model::exchange::{Cause, Exchange, Phase, Session};
-use crate::model::proxy::Frontend;
-use crate::model::proxy::deliveries::Delivery;
+use crate::model::proxy::deliveries::{Deliveries, Delivery, is_disregarded};
+use crate::model::proxy::visits::{ClientId, Outcome, PortId, Refusal, Visit};
+use crate::model::proxy::{Frontend, Listener};
 use crate::serve::ending::count_upstream;
 use crate::serve::http::grpc;
 use lb_wire::clock;
+use std::fmt::Display;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Minimum wait after which a client's disconnect is blamed on the server.
 pub(super) const MIN_WAIT: Duration = Duration::from_secs(1);
+/// Age below which a timeout cuts a session short. An older one is taken to have been idle.
+const MIN_IDLE_AGE: Duration = Duration::from_secs(30);
 
 /// Counts a result for the frontend, the backend and the server.
 #[inline]
 pub(super) fn count(exchange: &Exchange, delivery: Delivery, latency_bucket: usize) {
-    count_client(&exchange.frontend, exchange.src(), delivery);
+    count_for_frontend(exchange, delivery);
     count_for_upstream(exchange, delivery, latency_bucket);
 }
 
-/// Counts a result for the frontend alone.
 #[inline(always)]
-pub(super) fn count_client(frontend: &Frontend, client: Option<SocketAddr>, delivery: Delivery) {
-    frontend.stats.counters.mine().deliveries().count_client(delivery, client);
-}
-
-/// Counts a connection that was refused before its first request.
-pub(super) fn count_refusal(frontend: &Frontend, session: Option<&Session>) {
-    count_client(frontend, session.and_then(|session| session.src), Delivery::Refused);
+pub(super) fn count_for_frontend(exchange: &Exchange, delivery: Delivery) {
+    let deliveries = exchange.frontend.stats.counters.mine().deliveries();
+    if count_in(deliveries, exchange, delivery, 0) {
+        deliveries.visits.offer(move || visit::of_exchange(exchange, delivery));
+    }
 }
 
 /// Counts a result for the backend and the server, where they have been selected.
 #[inline]
 pub(super) fn count_for_upstream(exchange: &Exchange, delivery: Delivery, latency_bucket: usize) {
-    count_upstream(exchange, |counters| counters.deliveries().count(delivery, latency_bucket));
+    count_upstream(exchange, |counters| {
+        count_in(counters.deliveries(), exchange, delivery, latency_bucket);
+    });
+}
+
+/// Returns whether the result counts.
+#[inline(always)]
+fn count_in(deliveries: &Deliveries, exchange: &Exchange, delivery: Delivery, latency_bucket: usize) -> bool {
+    if delivery != Delivery::Served {
+        if is_disregarded(exchange.times.first_byte) {
+            return false;
+        }
+        record_cause(deliveries, exchange, delivery);
+    }
+    deliveries.count(delivery, latency_bucket);
+    true
+}
+
+#[cold]
+fn record_cause(deliveries: &Deliveries, exchange: &Exchange, delivery: Delivery) {
+    if visit::is_intended(exchange) {
+        let intended =
+            if delivery.is_refusal() { &deliveries.intended_refusals } else { &deliveries.intended_errors };
+        intended.inc();
+    }
+    let example = match delivery {
+        // A client that leaves shows no cause.
+        Delivery::Stray | Delivery::Unconfirmed | Delivery::Abandoned | Delivery::Cancelled => return,
+        _ if delivery.is_refusal() => &deliveries.refusal,
+        _ => &deliveries.error,
+    };
+    example.offer(|| visit::describe(exchange, delivery));
+}
+
+/// Counts a further response in a TCP session or tunnel.
+pub(super) fn count_continued(exchange: &Exchange) {
+    let deliveries = exchange.frontend.stats.counters.mine().deliveries();
+    deliveries.count(Delivery::Served, 0);
+    deliveries.visits.offer(|| visit::of_session(&exchange.session, Outcome::Continued));
+    count_for_upstream(exchange, Delivery::Served, 0);
+}
+
+/// The reason why a connection or datagram is refused before it has a request.
+#[derive(Clone, Copy)]
+pub(super) enum Rejection<'a> {
+    Rule,
+    Handshake(&'a lb_tls::Failure),
+    /// Any other reason, as a sentence.
+    Invalid(&'a dyn Display),
+}
+
+/// Like [`count_rejected_client`], for a connection.
+pub(super) fn count_rejection(frontend: &Frontend, session: Option<&Session>, rejection: Rejection<'_>) {
+    if let Some(session) = session {
+        count_rejected_client(frontend, &session.listener, session.src, rejection);
+    }
+}
+
+/// Counts a client that `listener` has refused before its first request.
+#[cold]
+pub(super) fn count_rejected_client(
+    frontend: &Frontend,
+    listener: &Listener,
+    client: Option<SocketAddr>,
+    rejection: Rejection<'_>,
+) {
+    let describe = || match rejection {
+        Rejection::Rule => "A rule refused the connection.".to_owned(),
+        Rejection::Handshake(failure) => format!("{failure}."),
+        Rejection::Invalid(reason) => reason.to_string(),
+    };
+    let is_intended = match rejection {
+        Rejection::Rule => true,
+        Rejection::Handshake(failure) => failure.is_by_settings(),
+        Rejection::Invalid(_) => false,
+    };
+
+    let deliveries = frontend.stats.counters.mine().deliveries();
+    deliveries.count(Delivery::Refused, 0);
+    deliveries.intended_refusals.add(is_intended.into());
+    deliveries.refusal.offer(describe);
+    deliveries.visits.offer(|| Visit {
+        port: PortId::of(listener),
+        peer: ClientId::of(client),
+        request: None,
+        outcome: Outcome::Unserved(Arc::new(Refusal {
+            is_intended,
+            error: describe(),
+            ..Refusal::default()
+        })),
+    });
+}
+
+/// Counts the end of a tunnel or TCP session, if its server has answered.
+pub(super) fn count_session_end(exchange: &Exchange, now: Instant) {
+    if exchange.bytes_out == 0 {
+        return;
+    }
+    let deliveries = exchange.frontend.stats.counters.mine().deliveries();
+    deliveries.ended_sessions.inc();
+    if matches!(exchange.termination.cause, Cause::ClientTimeout | Cause::ServerTimeout)
+        && now.saturating_duration_since(exchange.times.began) < MIN_IDLE_AGE
+    {
+        deliveries.cut_sessions.inc();
+    }
 }
 
 /// Returns `loss`, which any client can provoke, unless its client is a stranger among regular ones.
 pub(super) fn unless_stray(exchange: &Exchange, loss: Delivery) -> Delivery {
     let regulars = &exchange.frontend.stats.regular_clients;
-    if regulars.is_empty() || regulars.contains(exchange.src()) { loss } else { Delivery::Stray }
+    if regulars.is_empty() || regulars.contains(ClientId::of(exchange.src())) {
+        loss
+    } else {
+        Delivery::Stray
+    }
 }
 
 /// Records whether the server must act next.

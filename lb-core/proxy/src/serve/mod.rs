@@ -5,7 +5,6 @@ pub mod datagram;
 pub(crate) mod delivery;
 mod ending;
 pub mod http;
-pub mod outcomes;
 pub mod tcp;
 
 pub mod trace;

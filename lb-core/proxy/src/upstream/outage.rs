@@ -127,7 +127,9 @@ pub(super) fn hold_after_failure(
     let is_held = hold_after_attempt(backend, server, exchange, attempts);
     if is_held {
         exchange.retries += 1;
-        server.counters.mine().deliveries().count(Delivery::ConnectFailed, 0);
+        let error =
+            exchange.server_connection.unopened.as_ref().map_or("no connection", |failure| &failure.reason);
+        server.counters.mine().deliveries().count_failed_attempt(Delivery::ConnectFailed, error);
     }
     is_held
 }

@@ -343,7 +343,7 @@ pub(crate) async fn connect_to_server<W: Waiter>(
         }
         let exchange = waiter.exchange();
         exchange.retries += 1;
-        server.counters.mine().deliveries().count(Delivery::ConnectFailed, 0);
+        server.counters.mine().deliveries().count_failed_attempt(Delivery::ConnectFailed, &failure);
         attempts.fail(Arc::clone(&server), exchange.retries, backend);
         attempts.keep_slot(slot);
         if failure.is_refusal() && !server.is_unix_socket() {

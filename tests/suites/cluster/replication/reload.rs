@@ -56,6 +56,7 @@ fn reload_replays_nothing_on_live_servers_and_local_changes_are_reported() {
     trio.command(0, &format!("@local add map {map} spread 1"));
     trio.set_backend_lines(0, &line(0, "a"));
     trio.reload(0);
+    let wait_for = |text: &str| trio.wait_for_output(1, "show cluster config", text);
     wait_for("lb1 added @local list ");
     assert_eq!(trio.command(0, &format!("@local del map {map} undone")), "\n");
     trio.command(1, &format!("add map {map} spread 1"));

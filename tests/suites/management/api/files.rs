@@ -30,7 +30,8 @@ fn stored_files_are_restricted_and_outlast_a_rollback() {
     // A rollback undoes only pushes, and keeps the stored files.
     let rollback = format!("POST /lb/v1/versions/0/rollback?{QUICK}");
     admin.expect(409, &rollback, "");
-    admin.expect(409, "POST /lb/v1/rollback", "");
+    let refusal = admin.expect(409, "POST /lb/v1/rollback", "").text();
+    assert!(refusal.contains("is a store") && !refusal.contains("lb cluster"), "{refusal}");
     admin.expect(202, &format!("POST configuration/raw?version=3&{QUICK}"), &format!("{text}backend new\n"));
     admin.expect(200, &rollback, "");
     assert_eq!(admin.configuration(), text);

@@ -57,7 +57,7 @@ fn wait_for_evidence(site: &Site) {
         let text = site.cli("show problems");
         let served =
             text.rsplit(", ").next().and_then(|phrase| phrase.split(' ').next()?.parse::<u32>().ok());
-        text.starts_with("OK") && text.contains("requests served") && served >= Some(100)
+        text.starts_with("OK") && text.contains(" in the last minute") && served >= Some(100)
     });
 }
 

@@ -191,11 +191,3 @@ fn a_file_outside_the_directory_is_stored_only_without_restrictions() {
         assert_eq!(site.cli(&format!("show ssl cert {}", path.display())).contains("Serial: 02"), code == 0);
     }
 }
-
-#[test]
-fn a_push_reports_new_redirects() {
-    let (site, text) = start();
-    let _visitors = Visitors::start(site.at[0]);
-    let rule = "http-request redirect location https://elsewhere.test/";
-    push(&site, &text.replace("#RULE", rule), "--watch 3", 0, "requests were redirected; before, 0 of");
-}

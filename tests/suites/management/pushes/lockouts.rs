@@ -15,10 +15,10 @@ fn a_lockout_is_rolled_back_whatever_its_cause() {
     let _visitors = Visitors::start(site.at[0]);
     let bind = format!("bind {}", site.at[0]);
     for (old, new, reason) in [
-        ("#RULE", "http-request auth".to_owned(), "were locked out"),
-        ("#RULE", "http-request return status 200 hdr grpc-status 16".to_owned(), "were locked out"),
-        ("#RULE", "tcp-request connection reject".to_owned(), "were locked out"),
-        (bind.as_str(), format!("{bind} ssl crt site.pem"), "were locked out"),
+        ("#RULE", "http-request auth".to_owned(), "are locked out"),
+        ("#RULE", "http-request return status 200 hdr grpc-status 16".to_owned(), "are locked out"),
+        ("#RULE", "tcp-request connection reject".to_owned(), "are locked out"),
+        (bind.as_str(), format!("{bind} ssl crt site.pem"), "are locked out"),
         (bind.as_str(), format!("bind {}", site.at[2]), "had clients and was removed"),
     ] {
         push(&site, &text.replace(old, &new), TRIAL, 1, reason);
@@ -33,7 +33,7 @@ fn a_ban_of_a_heavy_client_is_no_lockout() {
     let _visitors = Visitors::start(site.at[0]);
     let _heavy = Visitors::single(site.at[0], 99);
     let ban = text.replace("#RULE", "http-request deny if { src 198.51.100.99 }");
-    push(&site, &ban, "--rollback-on lockout --watch 5", 0, "were denied");
+    push(&site, &ban, "--rollback-on lockout --watch 5", 0, "Version 1 runs.");
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn a_store_is_rolled_back_if_it_locks_out_several_clients() {
     site.write("new/empty", "");
 
     let visitors = Visitors::start(site.at[0]);
-    run(&site, &format!("store {TRIAL} lists/allowed empty"), 1, "were locked out");
+    run(&site, &format!("store {TRIAL} lists/allowed empty"), 1, "are locked out");
     drop(visitors);
 
     // The only client is refused, which may be a ban.
@@ -77,7 +77,7 @@ fn a_push_is_judged_by_the_running_versions_level() {
     let (site, text) = start();
     let _visitors = Visitors::start(site.at[0]);
     let lax = text.replace("#GLOBAL", "rollback-on failures");
-    push(&site, &lax.replace("#RULE", "http-request deny"), "", 1, "were locked out");
+    push(&site, &lax.replace("#RULE", "http-request deny"), "", 1, "are locked out");
     push(&site, &lax, "--watch 1", 0, " runs.");
 
     let strict = text.replace("#GLOBAL", "rollback-on lockout").replace("#RULE", "http-request deny");

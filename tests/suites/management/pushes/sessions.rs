@@ -1,8 +1,8 @@
-//! A trial notices cut tunnels, and clients that lose their servers.
+//! A trial notices cut tunnels.
 
 use super::push;
 use crate::support::site::Site;
-use crate::support::visitors::{self, Visitors};
+use lb_harness::wait;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -65,32 +65,11 @@ fn a_timeout_that_cuts_the_tunnels_is_rolled_back() {
     ));
     let guard = Arc::new(());
     open_tunnels(Arc::downgrade(&guard), site.at[0]);
+    let is_evidence =
+        |status: &str| status.rsplit(", ").next().is_some_and(|phrase| phrase.contains(" served"));
+    wait::until("tunnels that have ended", || is_evidence(&site.cli("show problems")));
 
     let text = fs::read_to_string(site.path("haproxy.cfg")).unwrap();
     push(&site, &text.replace("tunnel 1h", "tunnel 200ms"), "", 1, "ended by a timeout");
     push(&site, &text.replace("tunnel 1h", "tunnel 2h"), "--watch 5", 0, "Version 2 runs.");
-}
-
-#[test]
-#[ignore = "runs with ./tests/run --all"]
-fn lost_stickiness_is_noted() {
-    let mut site = Site::new();
-    let origin = visitors::origin(site.at[1]);
-    site.start(&format!(
-        "{GLOBAL}\
-        listen app
-            bind <0>
-            http-request set-src hdr(x-client)
-            balance roundrobin
-            stick-table type ip size 1k
-            stick on src
-            server one <1>
-            server two <2>
-        {origin}
-            bind <2>\n"
-    ));
-    let _visitors = Visitors::start(site.at[0]);
-
-    let text = fs::read_to_string(site.path("haproxy.cfg")).unwrap();
-    push(&site, &text.replace("stick on src", ""), "--watch 3", 0, "in backend app, stickiness was lost");
 }

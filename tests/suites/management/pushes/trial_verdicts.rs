@@ -200,8 +200,14 @@ fn start_echo() -> SocketAddr {
     address
 }
 
+/// Returns the number of served requests that the status gives as its evidence.
+fn served_requests(site: &Site) -> u32 {
+    let status = site.cli("show problems");
+    status.rsplit(", ").next().and_then(|phrase| phrase.split(' ').next()?.parse().ok()).unwrap_or_default()
+}
+
 /// Pushes one change to a new site, and returns the exit code and the output.
-fn try_change((old, new): Change, watch: u64) -> (i32, String) {
+fn try_change((old, new): Change, options: &str) -> (i32, String) {
     let servers = Site::running(SERVERS);
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let [good, broken, slow, closed] = servers.at;
@@ -259,25 +265,34 @@ fn try_change((old, new): Change, watch: u64) -> (i32, String) {
         });
     }
 
+    wait::until("some traffic", || served_requests(&site) >= 100);
     let text = std::fs::read_to_string(site.path("haproxy.cfg")).unwrap();
     assert!(text.contains(&fill(old)), "{old}");
     site.write("new/haproxy.cfg", text.replacen(&fill(old), &fill(new), 1));
-    run_with_output(&site, &format!("push --watch {watch} haproxy.cfg"))
+    run_with_output(&site, &format!("push {options} haproxy.cfg"))
 }
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn lost_service_is_rolled_back() {
-    let reasons =
-        ["in a loop", "aborted the TLS handshake", "ended by a timeout", "in backend pay", "in ", "in "];
-    let lockout = (("crt site.pem", "crt site.pem accept-proxy"), "in frontend secure");
-    for (change, reason) in HARMFUL.into_iter().zip(reasons).chain([lockout]) {
-        let (code, output) = try_change(change, 60);
-        assert!(
-            code == 1 && output.contains("Rolled back") && output.contains(reason),
-            "{change:?}: {output}"
-        );
-    }
+    let reasons = [
+        "a loop",
+        "SSL handshake failure",
+        "ended by a timeout",
+        "Connection refused",
+        "backend app",
+        "backend small",
+    ];
+    let lockout = (("crt site.pem", "crt site.pem accept-proxy"), "frontend secure");
+    std::thread::scope(|scope| {
+        for (change, reason) in HARMFUL.into_iter().zip(reasons).chain([lockout]) {
+            scope.spawn(move || {
+                let (code, output) = try_change(change, "");
+                let is_explained = output.contains("Rolled back") && output.contains(reason);
+                assert!(code == 1 && is_explained, "{change:?}: {output}");
+            });
+        }
+    });
 }
 
 /// Pushes `change` to a site with five requests a second, of which every fifth takes 600 ms. Expects a rollback.
@@ -321,7 +336,18 @@ fn assert_rolled_back_on_a_quiet_site(change: impl Fn(&str) -> String, options: 
 fn a_short_trial_lasts_until_a_hang_is_certain() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let server = format!("server app {} #", silent.local_addr().unwrap());
-    assert_rolled_back_on_a_quiet_site(|text| text.replace("server app", &server), "--watch 2", "waiting");
+    assert_rolled_back_on_a_quiet_site(
+        |text| text.replace("server app", &server),
+        "--watch 2",
+        "backend app",
+    );
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_short_trial_outlasts_the_retries_of_a_connection() {
+    let change = |text: &str| text.replace("server app", "timeout connect 5s\n server app 127.0.0.1:1 #");
+    assert_rolled_back_on_a_quiet_site(change, "--watch 1", "Connection refused");
 }
 
 #[test]
@@ -334,7 +360,7 @@ fn a_minority_of_failures_is_rolled_back() {
 #[ignore = "runs with ./tests/run --all"]
 fn what_the_file_requests_is_kept() {
     for change in HARMLESS.into_iter().take(2) {
-        let (code, output) = try_change(change, 3);
+        let (code, output) = try_change(change, "--watch 3 --rollback-on failures");
         assert_eq!(code, 0, "{change:?}: {output}");
     }
 }
@@ -342,9 +368,9 @@ fn what_the_file_requests_is_kept() {
 #[test]
 #[ignore = "takes ten minutes: `just proxy push-rollbacks`"]
 fn harmful_changes_are_undone_and_harmless_ones_are_not() {
-    let count_undone = |changes: &[Change], watch| {
+    let count_undone = |changes: &[Change], options| {
         let is_undone = |change: &&Change| {
-            let (code, output) = try_change(**change, watch);
+            let (code, output) = try_change(**change, options);
             println!(
                 "{change:?}: {}",
                 output.lines().find(|line| !line.contains("push.sock")).unwrap_or_default()
@@ -356,8 +382,9 @@ fn harmful_changes_are_undone_and_harmless_ones_are_not() {
     };
 
     let (harmful, harmless) = std::thread::scope(|scope| {
-        let harmful = scope.spawn(|| count_undone(&HARMFUL, 15));
-        let harmless = count_undone(&HARMLESS, 8);
+        let harmful = scope.spawn(|| count_undone(&HARMFUL, "--watch 15"));
+        // Some of these close a port or a path on purpose.
+        let harmless = count_undone(&HARMLESS, "--watch 8 --rollback-on failures");
         (harmful.join().unwrap(), harmless)
     });
     println!("undone: {harmful} of 30 harmful changes, and {harmless} of 30 harmless ones");

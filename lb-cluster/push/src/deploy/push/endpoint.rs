@@ -12,25 +12,16 @@ use std::time::Duration;
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Recipient of a push request: this node or a peer.
-pub(super) enum Endpoint {
+pub(crate) enum Endpoint {
     Local,
     Remote(Box<Line>),
 }
 
 /// Push recipients with their node names.
-pub(super) type Endpoints = Vec<(String, Endpoint)>;
+pub(crate) type Endpoints = Vec<(String, Endpoint)>;
 
-/// Returns an endpoint for each non-witness voter, sorted by name.
-pub(super) fn voter_endpoints(node: &Node, me: &str) -> Endpoints {
-    endpoints(node, me, false)
-}
-
-/// Returns an endpoint for each witness, sorted by name.
-pub(super) fn witness_endpoints(node: &Node, me: &str) -> Endpoints {
-    endpoints(node, me, true)
-}
-
-fn endpoints(node: &Node, me: &str, is_witness: bool) -> Endpoints {
+/// Returns an endpoint for each witness, or for each other voter, sorted by name.
+pub(crate) fn endpoints(node: &Node, me: &str, is_witness: bool) -> Endpoints {
     let status = node.status();
     let seats = status.seats.into_iter().filter(|seat| seat.voter && seat.member.witness == is_witness);
     let mut endpoints = Vec::new();
@@ -47,7 +38,7 @@ fn endpoints(node: &Node, me: &str, is_witness: bool) -> Endpoints {
     endpoints
 }
 
-pub(super) async fn send_request(
+pub(crate) async fn send_request(
     files: &Files,
     me: &str,
     endpoint: &mut Endpoint,
@@ -89,7 +80,7 @@ pub(crate) async fn download_from_voters(
     let Some(me) = files.node_name() else { return Vec::new() };
 
     let mut downloads = Vec::new();
-    for (name, endpoint) in voter_endpoints(&node, me) {
+    for (name, endpoint) in endpoints(&node, me, false) {
         if let Endpoint::Remote(mut client) = endpoint {
             downloads.push(async move { (name, download(&mut client, request).await) });
         }

@@ -1,19 +1,19 @@
 //! Task that monitors a pushed configuration during its trial period, then keeps it or rolls it
 //! back.
 
-use super::endpoint::{Endpoints, send_request, voter_endpoints};
-use super::{COMMIT_TIMEOUT, POLL_INTERVAL};
+use super::POLL_INTERVAL;
+use super::endpoint::{Endpoints, send_request};
 use crate::Files;
+use crate::deploy::log::Log;
 use crate::messages::config::{ConfigRequest, ConfigResponse};
-use crate::raft::{Node, Role, View};
-use crate::register::{Register, Trial};
+use crate::raft::Role;
+use crate::register::{Findings, Register, Trial};
 use crate::runtime::{now, sleep};
+use crate::trial::traffic::findings;
 use crate::trial::{TrialMonitor, Verdict};
 use futures_util::future::join_all;
 use lb_proxy::base::operation;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tracing::Instrument;
 
 /// Interval at which the leader polls the nodes while it monitors a pushed configuration.
@@ -21,21 +21,14 @@ const TRIAL_POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 /// While this node is the leader, monitors each pushed configuration during its trial period and commits
 /// the decision to keep it or roll it back. Without a quorum, monitors only this node.
-pub(crate) async fn supervise_trials(
-    node: &Arc<Node>,
-    files: &Files,
-    me: &str,
-    mut view: watch::Receiver<Option<View>>,
-) {
+pub(crate) async fn supervise_trials(log: &Log, files: &Files, me: &str) {
     let mut cluster: Option<ClusterTrial> = None;
     let mut local: Option<LocalTrial> = None;
-    let Some(replica) = files.replica() else { return };
-    let mut commits = replica.places();
+    let mut commits = log.commits(files);
 
     loop {
         let register = files.register();
         let Some(trial) = register.trial.clone() else {
-            files.end_traffic_watch();
             cluster = None;
             if commits.changed().await.is_err() {
                 return;
@@ -45,16 +38,7 @@ pub(crate) async fn supervise_trials(
         };
         let number = trial.version.number;
 
-        // `None` without a quorum.
-        let role = view.borrow_and_update().as_ref().filter(|view| view.quorum).map(|view| view.status.role);
-
-        // A restarted node needs the others' baseline. It would otherwise blame the version for every server that is down.
-        if !files.has_lost_baseline(number) {
-            files.watch_traffic(&trial);
-        } else if role.is_some() {
-            let (samples, observations) = super::gather_baseline(node, files, me, trial.clone()).await;
-            files.adopt_baseline(number, samples, observations);
-        }
+        let role = log.role();
 
         // Without a quorum, no leader can roll back a failing version, so this node monitors itself.
         if role.is_some() {
@@ -68,9 +52,10 @@ pub(crate) async fn supervise_trials(
 
         if role == Some(Role::Leader) {
             cluster = cluster.filter(|cluster| cluster.number == number);
-            let cluster_trial = cluster.get_or_insert_with(|| ClusterTrial::new(node, me, &trial));
+            let cluster_trial = cluster.get_or_insert_with(|| ClusterTrial::new(log, me, &trial));
             if let Some(verdict) = cluster_trial.evaluate(files, me, &trial).await {
-                commit_verdict(node, files, me, &register, &trial, verdict)
+                cluster_trial
+                    .commit(log, files, me, &register, verdict)
                     .instrument(operation::push(number))
                     .await;
             }
@@ -81,24 +66,6 @@ pub(crate) async fn supervise_trials(
     }
 }
 
-/// Commits the decision to keep or roll back the configuration.
-async fn commit_verdict(
-    node: &Node,
-    files: &Files,
-    me: &str,
-    register: &Register,
-    trial: &Trial,
-    verdict: Verdict,
-) {
-    tracing::info!(?verdict, "cluster: the trial has ended");
-    let updated = match verdict {
-        Verdict::Keep => register.settled_with(&super::traffic::findings(node, files, me, trial).await),
-        Verdict::Undo(reason) => register.rolled_back(&reason),
-    };
-    // If the commit fails, the trial continues, and the next poll retries it.
-    let _ = node.commit(updated.decision(), now() + COMMIT_TIMEOUT).await;
-}
-
 /// The leader's supervision of a trial on all nodes that take part in it.
 struct ClusterTrial {
     number: u64,
@@ -107,9 +74,9 @@ struct ClusterTrial {
 }
 
 impl ClusterTrial {
-    fn new(node: &Node, me: &str, trial: &Trial) -> Self {
-        let mut endpoints = voter_endpoints(node, me);
-        endpoints.retain(|(name, _)| trial.nodes.contains(name));
+    fn new(log: &Log, me: &str, trial: &Trial) -> Self {
+        let mut endpoints = log.voters(me);
+        endpoints.retain(|(name, _)| trial.includes(name));
         Self { number: trial.version.number, monitor: TrialMonitor::new(now()), endpoints }
     }
 
@@ -124,6 +91,33 @@ impl ClusterTrial {
         });
         let statuses = join_all(queries).await;
         self.monitor.evaluate(trial, &statuses, now())
+    }
+
+    /// Commits the decision to keep or roll back the version. If that fails, the next poll repeats it.
+    async fn commit(&mut self, log: &Log, files: &Files, me: &str, register: &Register, verdict: Verdict) {
+        let Some(trial) = &register.trial else { return };
+        tracing::info!(?verdict, "the trial has ended");
+        let updated = match &verdict {
+            Verdict::Keep => register.settled_with(&self.gather_findings(files, me, trial).await),
+            Verdict::Undo(reason) => register.rolled_back(reason),
+        };
+        // A full disk must not keep a failed version in force.
+        if let (Err(_), Verdict::Undo(reason)) = (log.commit(files, &updated).await, verdict) {
+            files.abandon_trial(self.number, reason);
+        }
+    }
+
+    /// Returns the nodes' reports of what has changed in their traffic.
+    async fn gather_findings(&mut self, files: &Files, me: &str, trial: &Trial) -> Findings {
+        let queries = self.endpoints.iter_mut().map(async |(name, endpoint)| {
+            match send_request(files, me, endpoint, ConfigRequest::Traffic(trial.version.number)).await {
+                Ok(ConfigResponse::Traffic(report)) => {
+                    Some((files.node_name().map(|_| name.clone()), report))
+                }
+                _ => None,
+            }
+        });
+        findings(trial, &Vec::from_iter(join_all(queries).await.into_iter().flatten()))
     }
 }
 

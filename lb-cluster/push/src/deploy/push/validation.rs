@@ -9,7 +9,7 @@ use crate::{Files, transport};
 use futures_util::future::join_all;
 use haproxy_cfg_parser::PID_SUFFIX;
 use std::fmt::Write;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Maximum time for a node to validate a configuration.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(120);
@@ -34,7 +34,7 @@ impl Validation {
     }
 }
 
-/// Validates the configuration on all nodes. Also returns the time from which they all sample their traffic.
+/// Validates the configuration on all nodes.
 ///
 /// The first reachable node is reserved before the others. Simultaneous pushes could otherwise each reserve some of
 /// the nodes, and all fail.
@@ -43,19 +43,18 @@ pub(super) async fn validate_on_all(
     me: &str,
     endpoints: &mut [(String, Endpoint)],
     request: &ConfigRequest,
-) -> (Vec<(String, Validation)>, Instant) {
+) -> Vec<(String, Validation)> {
     // Contact the nodes one by one until one is reserved, which `poll` reports as `None`.
     let mut validations = Vec::new();
     for (name, endpoint) in endpoints.iter_mut() {
         match poll(files, me, endpoint, request, PollUntil::Reserved).await {
             None => break,
-            Some(Validation::Busy) => return (vec![(name.clone(), Validation::Busy)], now()),
+            Some(Validation::Busy) => return vec![(name.clone(), Validation::Busy)],
             Some(validation) => validations.push((name.clone(), validation)),
         }
     }
 
     // Poll the reserved node and the remaining ones in parallel.
-    let sampling_start = now();
     let mut rest = Vec::new();
     for (name, endpoint) in endpoints.iter_mut().skip(validations.len()) {
         rest.push(async move {
@@ -63,7 +62,7 @@ pub(super) async fn validate_on_all(
         });
     }
     validations.extend(join_all(rest).await.into_iter().flatten());
-    (validations, sampling_start)
+    validations
 }
 
 /// Validates the version `digest` on the `witnesses` if it changes the VIP groups. A group is served only once

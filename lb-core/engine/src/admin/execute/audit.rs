@@ -43,6 +43,8 @@ pub(super) struct Record {
     text: String,
     /// Whether the timeline shows the record. It omits changes of entries, which are frequent and may hold secrets.
     is_notable: bool,
+    /// The description without any entry, for the problems that follow.
+    public: String,
 }
 
 impl Record {
@@ -54,7 +56,7 @@ impl Record {
                 let servers = changes.iter().filter_map(Change::server);
                 let names = Vec::from_iter(servers.map(|(backend, server)| format!("{backend}/{server}")));
                 let text = format!("Statistics page: {peer}: {action} {}", names.join(" "));
-                Some(Self { text, is_notable: true })
+                Some(Self { public: text.clone(), text, is_notable: true })
             }
             Origin::Request => None,
         }
@@ -70,10 +72,15 @@ impl Record {
         let args = Vec::from_iter(words.iter().skip(name_length).map(String::as_str));
         let shown = [name.join(" ")].into_iter().chain(shown_arguments(&name, &args, is_notable));
         let text = format!("Socket: {peer}: {}", Vec::from_iter(shown).join(" ").escape_debug());
-        Self { text, is_notable }
+        let list = args.iter().find(|word| !word.starts_with('@') && matches!(name[..], [_, "acl" | "map"]));
+        let command = Vec::from_iter(name.iter().chain(list).copied()).join(" ");
+        let public =
+            if is_notable { text.clone() } else { format!("Socket: {peer}: {}", command.escape_debug()) };
+        Self { text, is_notable, public }
     }
 
     pub(super) fn write(&self, plan: &Plan) {
+        timeline::record_change(&self.public);
         if self.is_notable {
             timeline::record(timeline::Kind::Audit, Severity::Notice, &self.text);
         }

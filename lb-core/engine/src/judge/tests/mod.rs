@@ -2,6 +2,7 @@
 //!
 //! `LB_SEED` is the first seed, and `LB_HISTORIES` the number of seeds per test. `--nocapture` shows the figures.
 
+mod lockouts;
 mod site;
 
 use super::{Monitor, Window};
@@ -9,7 +10,7 @@ use site::{Event, FAULTS, FRONTEND, HARMLESS, Pattern, Site};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Seconds between the samples of the status, and of a trial.
+/// Seconds between two samples, normally and during the trial of a push.
 const STATUS_STEP: f64 = 2.0;
 const TRIAL_STEP: f64 = 0.5;
 
@@ -55,20 +56,21 @@ struct Status {
     site: Site,
     monitors: Vec<Monitor>,
     time: f64,
+    step: f64,
 }
 
 impl Status {
     /// Starts a minute before the event.
     fn new(seed: u64, events: &[Event]) -> Self {
         let site = Site::new(seed, events);
-        Self { monitors: vec![Monitor::default(); site.object_count()], site, time: -60.0 }
+        Self { monitors: vec![Monitor::default(); site.object_count()], site, time: -60.0, step: STATUS_STEP }
     }
 
     /// Returns, for each sample until `end`, the objects that have a fault.
     fn run_until(&mut self, end: f64) -> Vec<Vec<usize>> {
         let mut reports = Vec::new();
         while self.time < end {
-            let mut sample = self.site.sample(self.time, STATUS_STEP);
+            let mut sample = self.site.sample(self.time, self.step);
             for backend in self.site.backends() {
                 sample[FRONTEND].unrouted += self.monitors[backend].unrouted(&sample[backend]);
             }
@@ -81,7 +83,7 @@ impl Status {
                 }
             }
             reports.push(faulty);
-            self.time += STATUS_STEP;
+            self.time += self.step;
         }
         reports
     }
@@ -181,49 +183,20 @@ fn a_quiet_server_that_fails_every_request_has_a_fault_until_it_succeeds() {
     assert!(!has_fault_after(1.0, 0.0));
 }
 
-#[test]
-fn a_trial_needs_only_a_few_earlier_requests_if_all_are_lost() {
-    let second = Window { seconds: 1.0, ..Window::default() };
-    let mut monitor = Monitor::for_trial(&Window { served: 2.0, ..second });
-    for _ in 0..10 {
-        monitor.add(&Window { refused: 2.0, ..second }, None);
-    }
-    assert!(monitor.fault().is_some());
-}
-
-/// Runs a trial of 30 s after the shortest baseline that a push takes.
-fn is_rolled_back(site: &mut Site) -> bool {
-    let mut baselines = vec![Window::default(); site.object_count()];
-    for step in 1..=10 {
-        for (baseline, window) in
-            baselines.iter_mut().zip(site.sample(-TRIAL_STEP * f64::from(step), TRIAL_STEP))
-        {
-            baseline.append(1.0, &window);
-        }
-        if step >= 2 && baselines.iter().any(|baseline| baseline.total() >= 150.0) {
-            break;
-        }
-    }
-
-    let mut monitors: Vec<Monitor> = baselines.iter().map(Monitor::for_trial).collect();
-    let mut has_fault = false;
-    for step in 0..60 {
-        let sample = site.sample(TRIAL_STEP * f64::from(step), TRIAL_STEP);
-        for (monitor, window) in monitors.iter_mut().zip(&sample) {
-            monitor.add(window, None);
-            has_fault |= monitor.fault().is_some();
-        }
-    }
-    has_fault
+/// Returns whether the status names a fault within a trial of 30 s.
+fn is_rolled_back(status: &mut Status) -> bool {
+    status.run_until(0.0);
+    status.step = TRIAL_STEP;
+    !status.run_until(30.0).concat().is_empty()
 }
 
 #[test]
 fn a_trial_keeps_harmless_changes() {
     let mut score = Score::default();
     for seed in seeds(300) {
-        let mut site = Site::new(seed, HARMLESS);
-        let is_kept = !is_rolled_back(&mut site);
-        score.add(seed, &site, is_kept);
+        let mut status = Status::new(seed, HARMLESS);
+        let is_kept = !is_rolled_back(&mut status);
+        score.add(seed, &status.site, is_kept);
     }
     score.assert_at_most(2.0, "harmless changes undone");
 }
@@ -232,14 +205,14 @@ fn a_trial_keeps_harmless_changes() {
 fn a_trial_undoes_the_loss_of_a_whole_route() {
     let mut score = Score::default();
     for seed in seeds(300) {
-        let mut site = Site::new(
+        let mut status = Status::new(
             seed,
             &[Event::Errors, Event::NotFound, Event::Slow, Event::GiveUp, Event::MissingHeader],
         );
-        site.strength = 1.0;
-        let is_undone = is_rolled_back(&mut site);
-        if is_harmful(&site) {
-            score.add(seed, &site, is_undone);
+        status.site.strength = 1.0;
+        let is_undone = is_rolled_back(&mut status);
+        if is_harmful(&status.site) {
+            score.add(seed, &status.site, is_undone);
         }
     }
     score.assert_at_most(5.0, "harmful changes kept");

@@ -94,6 +94,10 @@ impl Records {
         self.entries.get(&key)?.record.as_deref()
     }
 
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Record> {
+        self.entries.values_mut().filter_map(|entry| entry.record.as_deref_mut())
+    }
+
     pub(super) fn get_mut(&mut self, key: usize) -> Option<&mut Record> {
         self.entries.get_mut(&key)?.record.as_deref_mut()
     }
@@ -103,6 +107,7 @@ impl Records {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::status::load::Moment;
     use haproxy_cfg_parser::model::Mode;
     use lb_proxy::model::proxy::deliveries::Delivery;
 
@@ -136,7 +141,7 @@ mod tests {
             let update = |record: &mut Record| {
                 let mut sample = record.sample_since_last(&self.counters, Mode::Http, SECONDS);
                 record.add_hanging(&mut sample);
-                record.add(&sample, Some(1.0));
+                record.add(&sample, Some(1.0), Moment::default());
             };
             let mut updates = 0;
             for _ in 0..count {
@@ -157,7 +162,7 @@ mod tests {
     }
 
     fn describe(record: &Record) -> String {
-        format!("{:?}", (record.load, &record.monitor, record.totals, record.unserved_seconds))
+        format!("{:?}", (record.load, &record.trend, record.totals, record.unserved_seconds))
     }
 
     #[test]

@@ -231,7 +231,7 @@ impl Driver {
         if state.tls.is_none() && !state.quic.is_handshaking() {
             match self.handshake.as_ref().and_then(|handshake| handshake.outcome.take()) {
                 Some(Outcome { failure: Some(why), info, .. }) => {
-                    self.failure = Some(OpenError::Tls(HandshakeError { why, error: info.error }));
+                    self.failure = Some(OpenError::Tls(HandshakeError { error: info.error, ..why.into() }));
                 }
                 Some(outcome) if !state.quic.is_closed() => Self::establish(state, outcome),
                 _ => {}

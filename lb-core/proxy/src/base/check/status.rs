@@ -184,6 +184,13 @@ impl Report {
         Self { code, ..self }
     }
 
+    /// Describes the result for `lb status`, as in `Layer4 connection problem: Connection refused`.
+    pub fn summary(&self) -> String {
+        let code = if self.status.has_code() { format!(", {}", self.code) } else { String::new() };
+        let info = if self.info.is_empty() { String::new() } else { format!(": {}", escaped(&self.info)) };
+        format!("{}{code}{info}", self.status.text())
+    }
+
     /// Formats the report for logs: `, reason: TEXT, code: N, info: "TEXT", check duration: Nms`.
     pub(crate) fn describe(&self) -> String {
         use std::fmt::Write;

@@ -4,7 +4,14 @@
 #[derive(Debug, PartialEq, Eq)]
 pub struct Code {
     pub name: &'static str,
+    /// The advice, in which `OBJECT` stands for the name of the problem's object.
     pub remedy: &'static str,
+}
+
+impl Code {
+    pub(super) fn remedy_for(&self, object: &str) -> String {
+        if object.is_empty() { self.remedy.to_owned() } else { self.remedy.replace("OBJECT", object) }
+    }
 }
 
 macro_rules! codes {
@@ -15,34 +22,34 @@ macro_rules! codes {
 }
 
 codes! { OF_NODE:
-    FRONTEND_STOPPED = "frontend-stopped": "Run 'enable frontend', or, outside a cluster, reload after 'shutdown frontend' or a pause.";
-    FRONTEND_FULL = "frontend-full": "Raise the 'maxconn' of the frontend or its 'bind' line, or its 'rate-limit'. Shorter idle timeouts may help too.";
-    PROCESS_FULL = "process-full": "Raise the global 'maxconn', or shorten the idle timeouts.";
-    FRONTEND_ERRORS = "frontend-errors": "Read the termination codes in the log; a rule, a certificate or a missing backend causes these errors.";
+    FRONTEND_STOPPED = "frontend-stopped": "Run 'lb ctl enable frontend OBJECT', or, outside a cluster, reload after 'shutdown frontend' or a pause.";
+    FRONTEND_FULL = "frontend-full": "Raise the 'maxconn' of the frontend or its 'bind' line, or its 'rate-limit'. 'lb ctl show sess' lists who holds the connections.";
+    PROCESS_FULL = "process-full": "Raise the global 'maxconn', or shorten the idle timeouts. 'lb ctl show sess' lists who holds the connections.";
+    FRONTEND_ERRORS = "frontend-errors": "Repair the cause of the last error. \"lb ctl tap if '{ fe_name OBJECT }'\" traces the requests, and 'lb explain URL' shows which rule refuses a client.";
     PORT_SHARED = "port-shared": "Find the other process with 'ss -ltnp', and stop it.";
-    BACKEND_DOWN = "backend-down": "Restore its servers, or end their maintenance.";
-    BACKEND_ERRORS = "backend-errors": "Check what the servers have in common, such as a database or their latest release.";
-    BACKEND_SLOW = "backend-slow": "Check what the servers have in common, such as a database, or add servers.";
-    BACKEND_QUEUE = "backend-queue": "Add servers, raise their 'maxconn', or find out why they are slow.";
-    SERVER_DOWN = "server-down": "Repair the server, or put it into maintenance.";
-    SERVER_UNRESOLVED = "server-unresolved": "Check its host name and the name servers.";
+    BACKEND_DOWN = "backend-down": "Restore its servers, or end their maintenance. 'lb servers OBJECT' shows the state of each.";
+    BACKEND_ERRORS = "backend-errors": "Repair the cause of the last error, which the servers share. \"lb ctl tap if '{ be_name OBJECT }'\" traces their requests.";
+    BACKEND_SLOW = "backend-slow": "Find what the servers wait for, or add servers. \"lb ctl tap if '{ be_name OBJECT }'\" times their requests.";
+    BACKEND_QUEUE = "backend-queue": "Add servers, or raise their 'maxconn'. 'lb servers OBJECT' shows the sessions of each.";
+    SERVER_DOWN = "server-down": "Repair the server, or run 'lb ctl set server OBJECT state maint'.";
+    SERVER_UNRESOLVED = "server-unresolved": "Check its host name. 'lb ctl show resolvers' counts the errors of each name server.";
     SERVERS_OMITTED = "servers-omitted": "Raise the count of the 'server-template', or the 'max' of the 'discover' line.";
-    SERVER_ERRORS = "server-errors": "Drain the server and read its log. A stricter health check would take it out automatically.";
-    SERVER_SLOW = "server-slow": "Drain the server, and check its load.";
+    SERVER_ERRORS = "server-errors": "Run 'lb ctl set server OBJECT state drain', and repair the cause of the last error.";
+    SERVER_SLOW = "server-slow": "Run 'lb ctl set server OBJECT state drain', and check the server's load.";
     SERVICE_FAILING = "service-failing": "Restore the service that the cause names, or correct its address and timeout.";
-    PEER_DOWN = "peer-down": "Start the peer, and check its name and the firewall. 'show peers' has the last status.";
-    TABLE_FULL = "table-full": "Raise its 'size', shorten its 'expire', or remove 'nopurge'.";
+    PEER_DOWN = "peer-down": "Start the peer, and check its name and the firewall. 'lb ctl show peers' has the last status.";
+    TABLE_FULL = "table-full": "Raise its 'size', shorten its 'expire', or remove 'nopurge'. 'lb ctl show table OBJECT' lists its entries.";
     RESOURCE_EXHAUSTED = "resource-exhausted": "Raise the limit that the cause names.";
-    THREAD_STUCK = "thread-stuck": "Reload, which starts a new worker. The log names what the thread is running.";
-    LOGS_DROPPED = "logs-dropped": "Check the log targets.";
-    CERTIFICATE_EXPIRY = "certificate-expiry": "Renew the certificate, and load it with 'lb cluster store' or a reload.";
-    CHAIN_INCOMPLETE = "chain-incomplete": "Add the missing certificate or CRL to the file. From certbot, use 'fullchain.pem'.";
-    CRL_EXPIRY = "crl-expiry": "Load a current CRL. With an expired one, no client certificate is accepted.";
-    RENEWAL_FAILED = "renewal-failed": "Read the CA's error in the log, and then run 'acme renew'.";
+    THREAD_STUCK = "thread-stuck": "Run 'systemctl reload lb', which starts a new worker. The log names what the thread is running.";
+    LOGS_DROPPED = "logs-dropped": "Restore the log target, or send the lines through a 'ring'. 'lb ctl show info' counts them as DroppedLogs.";
+    CERTIFICATE_EXPIRY = "certificate-expiry": "Renew the certificate, and reload, or run 'lb cluster store OBJECT NEW_FILE'.";
+    CHAIN_INCOMPLETE = "chain-incomplete": "Add the missing certificate or CRL to the file, and reload. From certbot, use 'fullchain.pem'.";
+    CRL_EXPIRY = "crl-expiry": "Reload with a current CRL, or run 'lb cluster store OBJECT NEW_FILE'. With an expired one, no client certificate is accepted.";
+    RENEWAL_FAILED = "renewal-failed": "Read the CA's error in the log, and then run 'lb ctl acme renew OBJECT'.";
     DISK_FULL = "disk-full": "Free some space. Until then, pushes, renewals and replicated commands can fail.";
-    RELOAD_FAILED = "reload-failed": "Find the cause in the log, correct it and reload.";
-    FILES_INVALID = "files-invalid": "Run 'lb -c' and correct the files before the next restart.";
-    FILES_UNCHECKED = "files-unchecked": "Read the status again. If this lasts, run 'lb -c' and reload.";
+    RELOAD_FAILED = "reload-failed": "Find the cause in the log, or with 'lb -c -f FILE'. Correct it and reload.";
+    FILES_INVALID = "files-invalid": "Run 'lb -c -f FILE' on the configuration, and correct it before the next restart.";
+    FILES_UNCHECKED = "files-unchecked": "Read the status again. If this lasts, run 'lb -c -f FILE' on the configuration, and reload.";
     SOURCE_FAILING = "source-failing": "Restore the source. lb keeps the last data, and tries again by itself.";
 }
 
@@ -50,10 +57,10 @@ codes! { OF_CLUSTER:
     VIP_UNHELD = "vip-unheld": "Run 'systemctl start lb' on the nodes that are down. 'lb ctl show cluster events' shows why a running node has released the VIP.";
     NO_QUORUM = "no-quorum": "Run 'systemctl start lb' on the nodes that are down, and open the cluster's port, TCP and UDP, between all nodes.";
     NODE_REMOVED = "node-removed": "Stop it, empty its data-dir, and add it again with 'lb cluster invite NODE' or 'lb cluster add-node' on a member.";
-    NODE_DOWN = "node-down": "Run 'systemctl start lb' on it. While the cluster has a quorum, 'lb cluster remove-node NODE' removes a lost node.";
-    NODE_MAINTENANCE = "node-maintenance": "End it with 'lb cluster maintenance off NODE'.";
+    NODE_DOWN = "node-down": "Run 'systemctl start lb' on it. While the cluster has a quorum, 'lb cluster remove-node OBJECT' removes a lost node.";
+    NODE_MAINTENANCE = "node-maintenance": "End it with 'lb cluster maintenance off OBJECT'.";
     NODE_UNHEALTHY = "node-unhealthy": "On that node, 'journalctl -u lb' names the failing backend, listener or script, and 'ip link' shows the interfaces.";
-    NODE_CERTIFICATE = "node-certificate": "Create a new certificate with 'lb cluster keygen DIRECTORY NODE', install it, and reload.";
+    NODE_CERTIFICATE = "node-certificate": "Create a new certificate with 'lb cluster keygen DIRECTORY OBJECT', install it, and reload.";
     NODE_SLOW = "node-slow": "Check the load of both nodes with 'top', and the packet loss and MTU between them with 'ping -M do -s 1472'.";
     NODE_UNCHECKED = "node-unchecked": "Run 'lb status' on that node.";
     NO_REDUNDANCY = "no-redundancy": "Add a node with 'lb cluster invite NODE', or with 'lb cluster add-node' if the file lists the nodes.";

@@ -52,18 +52,27 @@ pub struct Problem {
     /// The nodes that have found it. It is empty without a cluster, and for a finding about the cluster itself.
     #[serde(default)]
     pub nodes: Vec<String>,
+    /// A recent error that shows the cause, such as the system's reason why a connection failed.
+    #[serde(default)]
+    pub last_error: Option<String>,
+    /// The last push, reload, command or failover before the problem began, with its time.
+    #[serde(default)]
+    pub last_change: Option<String>,
 }
 
 impl Problem {
     pub fn warning(code: &Code, object: impl Into<String>, text: impl Into<String>) -> Self {
+        let object = object.into();
         Self {
             severity: State::Warning,
             text: text.into(),
             code: code.name.to_owned(),
-            object: object.into(),
+            remedy: code.remedy_for(&object),
+            object,
             since: None,
-            remedy: code.remedy.to_owned(),
             nodes: Vec::new(),
+            last_error: None,
+            last_change: None,
         }
     }
 

@@ -13,6 +13,8 @@ pub(crate) struct ConnectFailure {
     pub(crate) fault: Option<&'static Fault>,
     /// `Some` if the TLS handshake failed, with the TLS library's error if there is one.
     pub(crate) tls: Option<Option<LibraryError>>,
+    /// The system's or the TLS library's words, for traces and `lb status`.
+    pub(crate) reason: String,
 }
 
 impl ConnectFailure {
@@ -20,17 +22,21 @@ impl ConnectFailure {
     pub(crate) fn after_handshake(io: &Io) -> Option<Self> {
         let Io::Tls(tls) = io else { return None };
         let error = LibraryError::first_of(tls.read_error()?);
-        Some(Self { fault: Some(&Fault { code: 43, text: "SSL fatal error" }), tls: Some(error) })
+        const FAULT: &Fault = &Fault { code: 43, text: "SSL fatal error" };
+        let reason = error.as_ref().map_or(FAULT.text, |error| &error.text).to_owned();
+        Some(Self { fault: Some(FAULT), tls: Some(error), reason })
     }
 
     #[cold]
     pub(crate) fn from_error(reason: &OpenError) -> Self {
         match reason {
-            OpenError::Connection(error) => Self { fault: fault(error), tls: None },
+            OpenError::Connection(error) => {
+                Self { fault: fault(error), tls: None, reason: error.to_string() }
+            }
             OpenError::Tls(failure) => {
                 let fault = failure.why.of_server();
                 let tls = if fault.is_some() { Some(failure.error.clone()) } else { None };
-                Self { fault, tls }
+                Self { fault, tls, reason: failure.to_string() }
             }
         }
     }
@@ -79,7 +85,7 @@ impl From<OpenError> for ConnectError {
         match reason {
             OpenError::Connection(error) => error,
             OpenError::Tls(HandshakeError { why: Failure::Timeout, .. }) => Self::Timeout,
-            OpenError::Tls(failure) => Self::Refused(std::io::Error::other(failure.why.to_string())),
+            OpenError::Tls(failure) => Self::Refused(std::io::Error::other(failure.to_string())),
         }
     }
 }

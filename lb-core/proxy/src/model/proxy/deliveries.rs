@@ -1,9 +1,14 @@
 //! Counters of what the clients of a frontend, backend or server have received, for `lb status`.
 
 use super::latency::BUCKETS;
+use super::visits::{ClientId, MAX_VISITS, Visit};
+use crate::base::first_items::FirstItems;
+use lb_wire::clock;
 use lb_wire::thread::Counter;
-use std::net::{IpAddr, SocketAddr};
+use std::fmt::Display;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
 
 /// What a client has received. Only the first variant is a success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +45,11 @@ pub enum Delivery {
 
 impl Delivery {
     pub const COUNT: usize = Self::Unconfirmed as usize + 1;
+
+    /// Returns whether any client can provoke this result.
+    pub fn is_refusal(self) -> bool {
+        matches!(self, Self::Refused | Self::Stray | Self::Unmatched | Self::Challenged)
+    }
 }
 
 /// One thread's counters.
@@ -51,9 +61,17 @@ pub struct Deliveries {
     pub unserved: [Counter; Delivery::COUNT],
     /// Number of requests for which a server must act next.
     pub awaited: Counter,
-    /// A frontend's clients since the status last took these sets.
-    pub served_clients: SharedClientSet,
-    pub unserved_clients: SharedClientSet,
+    /// The refusals, and the other unserved requests, that a rule or an operator has asked for.
+    pub intended_refusals: Counter,
+    pub intended_errors: Counter,
+    /// A frontend's TCP sessions and tunnels that have ended, and those of them that a timeout has cut short.
+    pub ended_sessions: Counter,
+    pub cut_sessions: Counter,
+    /// A frontend's first requests since the status last took them.
+    pub visits: FirstItems<Visit, MAX_VISITS>,
+    /// The description of a refusal, and of another error, since the status last took it.
+    pub refusal: FirstItems<String, 1>,
+    pub error: FirstItems<String, 1>,
 }
 
 impl Deliveries {
@@ -68,121 +86,70 @@ impl Deliveries {
         }
     }
 
-    /// Like [`Self::count`], for a frontend.
-    #[inline]
-    pub(crate) fn count_client(&self, delivery: Delivery, client: Option<SocketAddr>) {
+    /// Counts an attempt that has failed on a server, and that lb repeats.
+    #[cold]
+    pub(crate) fn count_failed_attempt(&self, delivery: Delivery, error: impl Display) {
         self.count(delivery, 0);
-        if delivery == Delivery::Served {
-            self.served_clients.insert(client);
-        } else if delivery != Delivery::Unconfirmed {
-            self.unserved_clients.insert(client);
-        }
+        self.error.offer(|| format!("An attempt failed: {error}."));
     }
+}
+
+/// The start and the end of the last period whose configuration was rolled back, on the process's clock.
+static DISREGARDED_FROM: AtomicU64 = AtomicU64::new(0);
+static DISREGARDED_UNTIL: AtomicU64 = AtomicU64::new(0);
+
+/// Stops counting the losses of requests that began in `period`. They may fail long after its configuration has gone.
+pub fn disregard(period: Range<Instant>) {
+    DISREGARDED_FROM.store(clock::at(period.start), Relaxed);
+    DISREGARDED_UNTIL.store(clock::at(period.end), Relaxed);
+}
+
+pub(crate) fn is_disregarded(began: Instant) -> bool {
+    let until = DISREGARDED_UNTIL.load(Relaxed);
+    until > 0 && (DISREGARDED_FROM.load(Relaxed)..until).contains(&clock::at(began))
 }
 
 const WORDS: usize = 4;
 
-/// A set of clients. Each is a number below [`Self::CAPACITY`], which is a hash of its address.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ClientSet([u64; WORDS]);
-
-impl ClientSet {
-    pub const CAPACITY: usize = WORDS * 64;
-
-    pub fn contains(&self, client: usize) -> bool {
-        self.0.get(client / 64).is_some_and(|word| word & 1 << (client % 64) != 0)
-    }
-
-    pub fn len(&self) -> usize {
-        self.0.iter().map(|word| word.count_ones() as usize).sum()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.0 == [0; WORDS]
-    }
-
-    /// Moves the clients of `shared` into this set.
-    pub fn take_from(&mut self, shared: &SharedClientSet) {
-        for (word, more) in self.0.iter_mut().zip(&shared.0) {
-            if more.load(Relaxed) != 0 {
-                *word |= more.swap(0, Relaxed);
-            }
-        }
-    }
-}
-
-impl FromIterator<usize> for ClientSet {
-    fn from_iter<I: IntoIterator<Item = usize>>(clients: I) -> Self {
-        let mut set = Self::default();
-        for client in clients {
-            set.0[client / 64 % WORDS] |= 1 << (client % 64);
-        }
-        set
-    }
-}
-
-/// A [`ClientSet`] that traffic threads share with the status thread.
+/// A set of clients that the status thread shares with the traffic threads. It has one bit for many clients, so it may
+/// seem to contain others too.
 #[derive(Debug, Default)]
 pub struct SharedClientSet([AtomicU64; WORDS]);
 
 impl SharedClientSet {
-    pub fn replace(&self, set: &ClientSet) {
-        for (word, new) in self.0.iter().zip(set.0) {
+    pub fn replace(&self, clients: impl IntoIterator<Item = ClientId>) {
+        let mut words = [0; WORDS];
+        for client in clients {
+            let (index, bit) = position(client);
+            words[index] |= bit;
+        }
+        self.store(words);
+    }
+
+    /// Adds all possible clients.
+    pub fn fill(&self) {
+        self.store([u64::MAX; WORDS]);
+    }
+
+    fn store(&self, words: [u64; WORDS]) {
+        for (word, new) in self.0.iter().zip(words) {
             if word.load(Relaxed) != new {
                 word.store(new, Relaxed);
             }
         }
     }
 
-    fn load(&self) -> ClientSet {
-        ClientSet(self.0.each_ref().map(|word| word.load(Relaxed)))
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
-        self.load().is_empty()
+        self.0.iter().all(|word| word.load(Relaxed) == 0)
     }
 
-    pub(crate) fn contains(&self, client: Option<SocketAddr>) -> bool {
-        self.load().contains(client_number(client).into())
-    }
-
-    #[inline]
-    fn insert(&self, client: Option<SocketAddr>) {
-        let number = usize::from(client_number(client));
-        let word = &self.0[number / 64];
-        let bit = 1 << (number % 64);
-        if word.load(Relaxed) & bit == 0 {
-            word.fetch_or(bit, Relaxed);
-        }
+    pub(crate) fn contains(&self, client: ClientId) -> bool {
+        let (index, bit) = position(client);
+        self.0[index].load(Relaxed) & bit != 0
     }
 }
 
-/// Hashes a client's IPv4 address or IPv6 /64 prefix. Multiplying by the golden ratio keeps neighbouring addresses apart.
-#[inline]
-fn client_number(client: Option<SocketAddr>) -> u8 {
-    let network = match client.map(|address| address.ip().to_canonical()) {
-        Some(IpAddr::V4(ip)) => u64::from(ip.to_bits()),
-        Some(IpAddr::V6(ip)) => (ip.to_bits() >> 64) as u64,
-        None => 0,
-    };
-    (network.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn neighbouring_addresses_are_different_clients() {
-        let shared = SharedClientSet::default();
-        for host in 0..100 {
-            shared.insert(Some(SocketAddr::from(([10, 0, 0, host], 80))));
-            shared.insert(Some(SocketAddr::from(([10, 0, 0, host], 81))));
-        }
-        for expected in [100, 0] {
-            let mut set = ClientSet::default();
-            set.take_from(&shared);
-            assert_eq!(set.len(), expected);
-        }
-    }
+/// Returns the index of the word for `client`, and its bit.
+fn position(ClientId(hash): ClientId) -> (usize, u64) {
+    ((hash / u64::BITS) as usize % WORDS, 1 << (hash % u64::BITS))
 }

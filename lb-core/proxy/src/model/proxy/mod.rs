@@ -13,6 +13,7 @@ mod page;
 mod stick;
 mod switch;
 mod totals;
+pub mod visits;
 
 pub use average_times::average_time;
 pub use backends::{Backends, Roster};

@@ -9,7 +9,7 @@ use crate::model::exchange::{Cause, Exchange, Phase, Session, Times};
 use crate::model::proxy::{Frontend, ProxyCounters};
 use crate::model::rule::{Ruleset, Verdict};
 use crate::serve::delivery;
-use crate::serve::outcomes::{Outcome, record_missing_header, record_refusal};
+use crate::serve::delivery::Rejection;
 use crate::serve::trace;
 use lb_wire::process;
 use lb_wire::proxy_protocol::{self, Kind, Refusal};
@@ -46,9 +46,6 @@ async fn run_admission(mut arrival: Box<Arrival>) -> Option<Box<Arrival>> {
     {
         arrival = Box::new(wrap_in_tls(*arrival, &endpoint)?);
         if let Err(failure) = handshake(&mut arrival, &frontend).await {
-            if !failure.is_silent() {
-                record_refusal(&frontend, arrival.session.as_deref(), Outcome::HandshakeFailed);
-            }
             if !(failure.is_silent() && frontend.options.dontlognull) {
                 log(&mut arrival, &frontend, &failure.to_string());
             }
@@ -137,14 +134,11 @@ async fn admit_connection(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bo
             if let Some(session) = &mut arrival.session {
                 session.fault = Some(refusal.fault(kind));
             }
-            if !refusal.is_silent() {
-                record_refusal(frontend, arrival.session.as_deref(), Outcome::HandshakeFailed);
-            }
             // A timeout without any data also means a missing header: a client of a protocol such as SMTP waits for
             // the server's greeting.
             if !refusal.is_silent() || matches!(refusal, Refusal::TimedOut) {
-                record_missing_header(frontend, arrival.session.as_deref());
-                delivery::count_refusal(frontend, arrival.session.as_deref());
+                let reason = format_args!("{}.", refusal.fault(kind).text);
+                delivery::count_rejection(frontend, arrival.session.as_deref(), Rejection::Invalid(&reason));
             }
             let silent = refusal.is_silent() && frontend.options.dontlognull;
             if !silent {
@@ -248,8 +242,7 @@ fn run_rules(
     }
 
     denial_counter(frontend.stats.counters.mine()).inc();
-    record_refusal(frontend, arrival.session.as_deref(), Outcome::Denied);
-    delivery::count_refusal(frontend, arrival.session.as_deref());
+    delivery::count_rejection(frontend, arrival.session.as_deref(), Rejection::Rule);
     if let Some(session) = &arrival.session {
         session.listener.count(|counters| denial_counter(counters).inc());
     }

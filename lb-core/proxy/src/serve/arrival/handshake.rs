@@ -5,7 +5,7 @@ use super::Arrival;
 use crate::model::plan::Plan;
 use crate::model::proxy::{Frontend, Listener, ProxyStats};
 use crate::serve::delivery;
-use crate::serve::outcomes::record_handshake;
+use crate::serve::delivery::Rejection;
 use lb_tls::{Endpoint, Failure, LibraryError, SessionInfo};
 use lb_wire::net::{Io, Tls};
 use lb_wire::thread::handshake_queue::{Step, Ticket};
@@ -69,7 +69,7 @@ pub(super) async fn handshake(arrival: &mut Arrival, frontend: &Frontend) -> Res
         let was_resumed = result.is_ok().then(|| tls.ssl().session_reused());
         count_handshake(plan, frontend, &session.listener, was_resumed, lb_tls::stapling_outcome(tls.ssl()));
     }
-    record_handshake(frontend, session, result.as_ref().err());
+    session.listener.handshakes.count(result.as_ref().err());
     let mut info = SessionInfo::of(tls.ssl(), reason);
     info.early = tls.has_early();
     session.tls = Some(Arc::new(info));
@@ -78,7 +78,7 @@ pub(super) async fn handshake(arrival: &mut Arrival, frontend: &Frontend) -> Res
         let is_silent = matches!(failure, Failure::Closed | Failure::Broken | Failure::Timeout);
         // A TCP probe sends no hello, unlike a client that distrusts the certificate and leaves without an alert.
         if !is_silent || lb_tls::has_received_hello(tls.ssl()) {
-            delivery::count_refusal(frontend, Some(session));
+            delivery::count_rejection(frontend, Some(session), Rejection::Handshake(failure));
         }
         tls.drain();
     }

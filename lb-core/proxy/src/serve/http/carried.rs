@@ -16,7 +16,7 @@ use crate::model::proxy::{Frontend, InitialAction, Listener, ProxyCounters, Prox
 use crate::model::rule::{Ruleset, Verdict};
 use crate::serve::arrival::{Counted, count_handshake};
 use crate::serve::delivery;
-use crate::serve::outcomes::{self, record_refusal};
+use crate::serve::delivery::Rejection;
 use crate::serve::trace;
 use haproxy_cfg_parser::model::Timeouts;
 use lb_tls::{Failure, quic};
@@ -83,7 +83,7 @@ impl Candidate {
             let applies = condition.as_ref().is_none_or(|condition| condition.holds(&self.0));
             if applies && !self.0.has_failure() {
                 if matches!(action, InitialAction::Drop | InitialAction::Reject) {
-                    outcomes::record_unserved(&self.0.frontend, Some(&*self.0.session));
+                    delivery::count_rejection(&self.0.frontend, Some(&self.0.session), Rejection::Rule);
                 }
                 return *action;
             }
@@ -103,8 +103,8 @@ impl Candidate {
         // A reload may have replaced the listener during the handshake.
         let session = &mut *self.0.session;
         if let Some(frontend) = Listener::serving(&mut session.listener) {
-            outcomes::record_handshake(&frontend, session, Some(failure));
-            delivery::count_refusal(&frontend, Some(session));
+            session.listener.handshakes.count(Some(failure));
+            delivery::count_rejection(&frontend, Some(session), Rejection::Handshake(failure));
         }
     }
 
@@ -117,10 +117,9 @@ impl Candidate {
         *number = process::live().next_exchange();
         session.end_handshake();
         session.fault = outcome.failure.as_ref().map(Failure::fault);
-        outcomes::record_handshake(frontend, session, outcome.failure.as_ref());
-        if outcome.failure.is_some() {
-            record_refusal(frontend, Some(&**session), outcomes::Outcome::HandshakeFailed);
-            delivery::count_refusal(frontend, Some(&**session));
+        session.listener.handshakes.count(outcome.failure.as_ref());
+        if let Some(failure) = &outcome.failure {
+            delivery::count_rejection(frontend, Some(session), Rejection::Handshake(failure));
         }
         outcome.failure
     }
@@ -153,8 +152,7 @@ impl Candidate {
         }
 
         denial_counter(frontend.stats.counters.mine()).inc();
-        record_refusal(frontend, Some(&**session), outcomes::Outcome::Denied);
-        delivery::count_refusal(frontend, Some(&**session));
+        delivery::count_rejection(frontend, Some(session), Rejection::Rule);
         session.listener.count(|counters| denial_counter(counters).inc());
         Err(if matches!(verdict, Verdict::SilentDrop { .. }) { Refusal::Silent } else { Refusal::Denied })
     }

@@ -14,8 +14,8 @@ use crate::model::log;
 use crate::model::plan::Plan;
 use crate::model::plan::current::{self, on_plan};
 use crate::model::proxy::{Listener, ProxyStats};
+use crate::serve::delivery;
 use crate::serve::trace;
-use crate::serve::{delivery, outcomes};
 use haproxy_cfg_parser::model::Timeouts;
 use lb_wire::http::defect::Defect;
 use lb_wire::http::h2::{IdlePing, Liveness, Shared};
@@ -102,8 +102,7 @@ pub(super) fn log_malformed(session: &mut Session, defect: Defect) {
     let reason = ErrorReason::InvalidRequest(defect);
     exchange.error_reason = Some(reason);
     exchange.count_tracked(&[(Event::Request, 1), (Event::Error, 1)]);
-    outcomes::record_bad_request(&exchange);
-    delivery::count_refusal(&exchange.frontend, Some(session));
+    delivery::count_rejection(&exchange.frontend, Some(session), delivery::Rejection::Invalid(&reason));
 
     // Setting `peeked` marks the exchange as having no valid HTTP request, as in a TCP session.
     // HTTP sample fetches in the log format then return no value.

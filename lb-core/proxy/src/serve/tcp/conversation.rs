@@ -113,9 +113,13 @@ impl Conversation {
                 return;
             }
         }
+        if self.is_answered {
+            delivery::count_continued(exchange);
+        } else {
+            delivery::count(exchange, Delivery::Served, 0);
+        }
         self.is_answered = true;
         self.next_count_at = now + COUNT_INTERVAL;
-        delivery::count(exchange, Delivery::Served, 0);
     }
 
     fn has_finished_handshake(&self, client_bytes: u64) -> bool {

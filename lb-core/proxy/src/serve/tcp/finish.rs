@@ -39,16 +39,13 @@ impl TcpSession {
     /// Counts the finished session and writes its log line.
     pub(super) fn finish(&mut self) {
         self.exchange.end_filters();
-        if self.exchange.times.connected.is_none() {
-            crate::serve::outcomes::record(&self.exchange);
-            if let Some(result) = delivery::of_exchange(&self.exchange) {
-                delivery::count(&self.exchange, result, 0);
-            }
-        } else {
-            crate::serve::outcomes::record_session_end(&self.exchange);
+        let now = Instant::now();
+        if self.exchange.times.connected.is_some() {
+            delivery::count_session_end(&self.exchange, now);
+        } else if let Some(result) = delivery::of_exchange(&self.exchange) {
+            delivery::count(&self.exchange, result, 0);
         }
 
-        let now = Instant::now();
         let exchange = &self.exchange;
         self.meter.flush(exchange, exchange.bytes_in, exchange.bytes_out);
         if let Some(backend) = &exchange.backend {

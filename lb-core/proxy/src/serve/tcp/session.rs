@@ -281,7 +281,6 @@ impl TcpSession {
         if !self.exchange.is_rehearsal() {
             trace::end(&mut self.exchange);
         }
-        crate::serve::outcomes::record(&self.exchange);
 
         self.entry.enter(Stage::Data);
         let Some(mut relay) = self.new_relay(&backend, &upstream.io) else { return };

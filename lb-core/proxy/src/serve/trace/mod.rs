@@ -3,7 +3,7 @@
 
 mod lines;
 mod mask;
-mod reason;
+pub(super) mod reason;
 mod report;
 pub mod tap;
 

@@ -1,14 +1,19 @@
-//! Explains termination codes in English sentences, for the trace of a request.
+//! Explains termination codes in English sentences, for the trace of a request and for `lb status`.
 
 use crate::model::exchange::{Cause, Exchange, Phase};
 use lb_tls::{LibraryError, SessionInfo};
 
-pub(super) fn termination(exchange: &Exchange) -> String {
+pub(crate) fn termination(exchange: &Exchange) -> String {
     if let Some(reason) = exchange.error_reason {
         return reason.to_string();
     }
 
     let cause = exchange.termination.cause;
+    if let Some(failure) = &exchange.server_connection.unopened
+        && matches!(cause, Cause::Server | Cause::ServerTimeout | Cause::Resource)
+    {
+        return format!("The connection to the server failed: {}.", failure.reason);
+    }
     let phase = exchange.termination.phase;
     let waits_for_server = exchange.backend.as_ref().is_some_and(|backend| backend.waits_for_server());
     let message = match (cause, phase, exchange.status()) {

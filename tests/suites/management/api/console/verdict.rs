@@ -65,12 +65,6 @@ fn check_results_of_actions(console: &Console, site: &Site) {
     console.0.type_into("[name=source]", "nonsense");
     console.0.type_into("[name=url]", &format!("http://{}/{ENTER}", site.at[1]));
     console.shows("main .critical", "'source' must be an IP address, not 'nonsense'.");
-
-    let refusal = "Nothing was changed: a.map was edited. To discard that, use --force.";
-    assert_eq!(
-        console.call("api", "withoutCommands", &json!([refusal])),
-        "Nothing was changed: a.map was edited."
-    );
 }
 
 #[test]

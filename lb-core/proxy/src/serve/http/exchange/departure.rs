@@ -7,7 +7,7 @@
 use super::Run;
 use crate::model::proxy::deliveries::Delivery;
 use crate::model::server::RequestKey;
-use crate::serve::{delivery, outcomes};
+use crate::serve::delivery;
 use crate::upstream::judgement::record_abandoned;
 use std::time::{Duration, Instant};
 
@@ -45,6 +45,5 @@ impl Run<'_> {
         exchange.server_connection.is_abandoned = true;
         delivery::set_awaited(exchange, false);
         delivery::count(exchange, loss, 0);
-        outcomes::record(exchange);
     }
 }

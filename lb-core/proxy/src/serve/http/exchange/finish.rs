@@ -33,7 +33,6 @@ impl Run<'_> {
         counters.req_tot.inc();
         counters.req_rate.add(1, clock::at(self.exchange.times.first_byte));
         counters.ereq.inc();
-        crate::serve::outcomes::record_bad_request(&self.exchange);
         if self.exchange.termination.cause == Cause::Proxy {
             delivery::count(&self.exchange, Delivery::Refused, 0);
         }
@@ -65,7 +64,7 @@ impl Run<'_> {
     pub(super) fn finish(&mut self) {
         self.exchange.end_filters();
         let status = self.exchange.status();
-        if crate::serve::outcomes::record_response(&self.exchange, status) {
+        if delivery::is_in_loop(&self.exchange, status) {
             self.exchange.server_connection.delivery = Some(Delivery::Looped);
         }
         let now = clock::now();
@@ -132,11 +131,12 @@ impl Run<'_> {
     #[inline(never)]
     fn count_other_delivery(&self, status: u16, latency_bucket: usize) {
         let exchange = &self.exchange;
-        // Tunnels and abandoned requests have already been counted, and a monitor is no client.
-        if exchange.server_connection.is_tunnel
-            || exchange.server_connection.is_abandoned
-            || self.is_monitor()
-        {
+        if exchange.server_connection.is_tunnel {
+            delivery::count_session_end(exchange, clock::now());
+            return;
+        }
+        // An abandoned request has already been counted, and a monitor is no client.
+        if exchange.server_connection.is_abandoned || self.is_monitor() {
             return;
         }
         let Some(result) = delivery::of_exchange(exchange) else { return };
@@ -147,7 +147,7 @@ impl Run<'_> {
             && (200..400).contains(&status);
         if !matches!(self.skipped, Skipped::Fork(_)) {
             let result = if is_substituted { Delivery::Served } else { result };
-            delivery::count_client(&exchange.frontend, exchange.src(), result);
+            delivery::count_for_frontend(exchange, result);
         }
     }
 

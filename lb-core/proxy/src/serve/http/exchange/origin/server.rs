@@ -191,9 +191,13 @@ impl Run<'_> {
         // attempt starts.
         server.counters.mine().wretr.inc();
         backend.stats.counters.mine().wretr.inc();
-        let result =
-            if self.exchange.response.status >= 400 { Delivery::ErrorStatus } else { Delivery::BadResponse };
-        server.counters.mine().deliveries().count(result, 0);
+        let deliveries = server.counters.mine().deliveries();
+        match self.exchange.response.status {
+            status @ 400.. => {
+                deliveries.count_failed_attempt(Delivery::ErrorStatus, format_args!("status {status}"))
+            }
+            _ => deliveries.count_failed_attempt(Delivery::BadResponse, "no valid response"),
+        }
         attempts.fail(server, self.exchange.retries, backend);
         attempts.keep_slot(slot);
         if let Some(connected) = self.exchange.times.connected {

@@ -381,7 +381,6 @@ impl Run<'_> {
         self.exchange.times.request = None;
         self.exchange.response.status = 500;
         self.terminate(Cause::Internal, Phase::Request);
-        crate::serve::outcomes::record(&self.exchange);
         delivery::count(&self.exchange, Delivery::ErrorStatus, 0);
         self.log();
         self.close = true;

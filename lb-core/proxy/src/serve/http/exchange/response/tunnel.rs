@@ -108,7 +108,6 @@ impl Run<'_> {
         self.close = true;
         self.set_stage(Stage::Data);
         let Err(failure) = self.send_interim().await else {
-            crate::serve::outcomes::record(&self.exchange);
             self.switched = Some(upstream);
             return;
         };

@@ -29,7 +29,7 @@ const FORWARDING: usize = 1;
 const TIMEOUTS: usize = 2;
 
 impl Hashes {
-    pub(super) fn new(plan: &Plan) -> Self {
+    pub(crate) fn new(plan: &Plan) -> Self {
         let index = DependencyIndex::new(plan);
         let tls_files = pinned::hash(&plan.store.file_hashes());
         let mut proxies: BTreeMap<String, [u64; 3]> = BTreeMap::new();
@@ -85,16 +85,18 @@ pub(crate) struct ChangeScope {
     is_global: bool,
     /// The sections whose own lines or files have changed.
     pub(super) changed: BTreeSet<String>,
+    /// Those of them that are new.
+    pub(super) added: BTreeSet<String>,
     /// The changed sections that may forward requests differently.
     forwarding: BTreeSet<String>,
     /// The backends of the frontends in `forwarding`.
     downstream: BTreeSet<String>,
-    /// The sections whose sessions may have other timeouts.
+    /// The frontends whose sessions may have other timeouts.
     timeouts: BTreeSet<String>,
 }
 
 impl ChangeScope {
-    pub(super) fn between(before: &Hashes, plan: &Plan) -> Self {
+    pub(crate) fn between(before: &Hashes, plan: &Plan) -> Self {
         let after = Hashes::new(plan);
         let changed = |position: usize| -> BTreeSet<String> {
             let differs = |(name, hashes): &(&String, &[u64; 3])| {
@@ -103,22 +105,27 @@ impl ChangeScope {
             after.proxies.iter().filter(differs).map(|(name, _)| name.clone()).collect()
         };
         let forwarding = changed(FORWARDING);
-        let mut timeouts = changed(TIMEOUTS);
 
         let routes = Routes::of(&plan.config);
         let mut downstream = BTreeSet::new();
         for frontend in plan.config.proxies.iter().filter(|proxy| forwarding.contains(&proxy.name)) {
             let backends =
                 Vec::from_iter(routes.backends(frontend).iter().map(|backend| backend.name.clone()));
-            if timeouts.contains(&frontend.name) {
-                timeouts.extend(backends.clone());
-            }
             downstream.extend(backends);
         }
+        // A session has the timeouts of its frontend and of its backend.
+        let own_timeouts = changed(TIMEOUTS);
+        let has_other_timeouts = |frontend: &&Proxy| {
+            own_timeouts.contains(&frontend.name)
+                || routes.backends(frontend).iter().any(|backend| own_timeouts.contains(&backend.name))
+        };
+        let timeouts =
+            plan.config.proxies.iter().filter(has_other_timeouts).map(|proxy| proxy.name.clone()).collect();
 
         Self {
             is_global: before.global != after.global,
             changed: changed(ALL),
+            added: after.proxies.keys().filter(|name| !before.proxies.contains_key(*name)).cloned().collect(),
             forwarding,
             downstream,
             timeouts,
@@ -129,7 +136,7 @@ impl ChangeScope {
         !self.is_global && self.changed.is_empty()
     }
 
-    /// Returns whether the change may have slowed the section down.
+    /// Returns whether the change may have affected the section's own rules and limits.
     pub(super) fn touches(&self, section: &str) -> bool {
         self.changed.contains(section) || self.changes_forwarding_of(section)
     }

@@ -4,8 +4,9 @@
 //! If its request for `/b` is redirected too, the chain moves to the new location with length 2, and so on. A chain
 //! that reaches [`LOOP_LENGTH`] counts as a loop.
 
-use super::{hash_client, original_target};
+use super::visit::original_target;
 use crate::model::exchange::Exchange;
+use crate::model::proxy::visits::ClientId;
 use lb_wire::http::HeaderId;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -19,21 +20,27 @@ const SLOT_COUNT: usize = 1024;
 /// The bits of a slot that hold the length of a chain. The others identify a client and a URL.
 const LENGTH_MASK: u64 = 0xff;
 
+/// One table for the process, because a chain of redirects can pass through several threads and frontends.
+static CHAINS: Chains = Chains::new();
+
+/// Records an exchange that has finished with `status`. Returns whether it is a redirect in a loop.
 #[inline]
-pub(super) fn is_redirect(status: u16) -> bool {
+pub(crate) fn is_in_loop(exchange: &Exchange, status: u16) -> bool {
     matches!(status, 301..=303 | 307 | 308)
+        && CHAINS.record(exchange, lb_wire::clock::at(exchange.times.first_byte))
 }
 
 /// The number of redirects that have led each client to a URL. A collision only restarts a chain.
-pub(super) struct Chains([AtomicU64; SLOT_COUNT]);
+struct Chains([AtomicU64; SLOT_COUNT]);
 
 impl Chains {
-    pub(super) const fn new() -> Self {
+    const fn new() -> Self {
         Self([const { AtomicU64::new(0) }; SLOT_COUNT])
     }
 
     /// Records a redirect. Returns whether it leads to the requested URL, or continues a long chain.
-    pub(super) fn record(&self, exchange: &Exchange, now_millis: u64) -> bool {
+    #[cold]
+    fn record(&self, exchange: &Exchange, now_millis: u64) -> bool {
         let request = &exchange.request;
         let response = &exchange.response;
         let Some(location) = response.headers.first_of(HeaderId::Location) else { return false };
@@ -77,7 +84,7 @@ fn hash_url(exchange: &Exchange, url: &[u8], period: u64) -> u64 {
     });
     let scheme: &[u8] = if is_https { b"https" } else { b"http" };
 
-    let mut hash = (period << u32::BITS) | u64::from(hash_client(exchange.src()));
+    let mut hash = (period << u32::BITS) | u64::from(ClientId::of(exchange.src()).0);
     for part in [scheme, host, path] {
         hash = xxh3_64_with_seed(part, hash);
     }

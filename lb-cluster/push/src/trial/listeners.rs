@@ -1,7 +1,8 @@
 //! Finds the addresses that had clients before a change, and no longer have a listener.
 
+use lb_engine::status::change::Before;
 use lb_proxy::compile::{BindSpec, Plan};
-use lb_proxy::serve::outcomes;
+use lb_proxy::model::proxy::visits::PortId;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of used listeners that are recorded. The removal of any further listener is not reported.
@@ -10,14 +11,11 @@ const MAX_NOTES: usize = 20;
 
 /// A listener with clients. A new worker inherits it as JSON, so rename no field.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct UsedListener {
+pub(crate) struct UsedListener {
     frontend: String,
     address: String,
     port: u16,
     is_udp: bool,
-    /// Whether a client was served or is still connected. Otherwise the clients may have been scanners.
-    #[serde(default)]
-    pub(super) has_served: bool,
 }
 
 fn is_udp(bind: &BindSpec) -> bool {
@@ -42,30 +40,25 @@ impl UsedListener {
     }
 }
 
-/// Lists the frontends' listeners that have had clients since sampling began.
-pub(super) fn used(plan: &Plan, visits: &outcomes::Visits) -> Vec<UsedListener> {
-    let is_used = outcomes::listener_usage();
-    // Skip the listeners of `stats socket` lines, which have an access `level`, and of `peers` sections.
-    let binds = plan.binds.iter().filter(|bind| {
-        bind.listener.level.is_none() && bind.listener.peers.is_none() && is_used(&bind.listener)
-    });
-    let has_served = |bind: &BindSpec| {
-        let clients = visits.0.get(&outcomes::Visits::key(&bind.listener));
-        bind.listener.connections.current() > 0
-            || clients.is_some_and(|clients| !clients.connections.satisfied().is_empty())
+/// Lists the frontends' listeners that have regular clients, or open connections.
+pub(crate) fn used(plan: &Plan, traffic: &Before) -> Vec<UsedListener> {
+    let is_used = |bind: &&BindSpec| {
+        bind.listener.connections.current() > 0 || traffic.ports.contains_key(&PortId::of(&bind.listener))
     };
+    // Skip the listeners of `stats socket` lines, which have an access `level`, and of `peers` sections.
+    let binds =
+        plan.binds.iter().filter(|bind| bind.listener.level.is_none() && bind.listener.peers.is_none());
     let describe = |bind: &BindSpec| UsedListener {
         frontend: bind.proxy.clone(),
         address: bind.listener.address.clone(),
         port: bind.listener.port,
         is_udp: is_udp(bind),
-        has_served: has_served(bind),
     };
-    binds.take(MAX_LISTENERS).map(describe).collect()
+    binds.filter(is_used).take(MAX_LISTENERS).map(describe).collect()
 }
 
 /// Describes those of the `used` listeners that `plan` lacks.
-pub(super) fn removed(used: &[UsedListener], plan: &Plan) -> Vec<String> {
+pub(crate) fn removed(used: &[UsedListener], plan: &Plan) -> Vec<String> {
     let mut binds = Vec::from_iter(plan.binds.iter());
     binds.sort_by_key(|bind| bind.listener.port);
     let is_gone = |old: &&UsedListener| {
