@@ -70,6 +70,8 @@ pub(crate) struct ConfigWriter {
     rehearsal: Option<rehearsal::Running>,
     /// Caches whether lb could start with the files that are on the disk.
     startup_check: StartupCheck,
+    /// The lists as they were before the operator's last reload.
+    reload: Option<Load>,
 }
 
 /// The reason why an order was not carried out.
@@ -136,6 +138,7 @@ impl ConfigWriter {
             sources: options.files.clone(),
             running_sources: Vec::new(),
             rehearsal: None,
+            reload: None,
             startup_check: StartupCheck::default(),
         };
         writer.loaded();
@@ -514,8 +517,13 @@ impl PushHandler for ConfigWriter {
         writer::answer(&self.socket, &report).is_ok()
     }
 
+    fn loading(&mut self) {
+        self.reload = self.file.as_ref().map(ConfigFile::before_reload);
+    }
+
     fn loaded(&mut self) {
-        self.record_load(None);
+        let reload = self.reload.take();
+        self.record_load(reload.as_ref());
     }
 }
 

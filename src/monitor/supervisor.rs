@@ -44,6 +44,9 @@ impl Supervisor {
         signals: &mut Signals,
     ) -> Result<Attempt, String> {
         let failed = |error: std::io::Error| format!("Cannot pass the configuration to the worker: {error}.");
+        if let Some(writer) = &mut self.config_writer {
+            writer.loading();
+        }
         let reloader = &self.reloader;
         // Loading is slow, so it runs on a thread that yields the CPU to traffic.
         let outcome = run_yielding(|| load_and_record(reloader, kind)).map_err(|error| error.to_string())?;

@@ -737,3 +737,19 @@ fn a_problem_has_its_last_error_and_the_last_change() {
     site.cli("set weight shop/one 0");
     wait::for_text("Those that are healthy have weight 0.", || site.cli("show problems"));
 }
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_full_process_still_exports_that_problem() {
+    let site = Site::running(
+        "frontend shop
+             bind <0>
+         frontend metrics
+             bind <1>
+             http-request use-service prometheus-exporter",
+    );
+    site.cli("set maxconn global 5");
+    let _clients = connect(site.at[0], 8);
+    wait::for_text("process-full", || site.cli("show problems"));
+    wait::for_text("code=\"process-full\"", || client::get(site.at[1], "/metrics", &[]).text());
+}

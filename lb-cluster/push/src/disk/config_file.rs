@@ -90,6 +90,14 @@ impl ConfigFile {
         file
     }
 
+    /// Reads the lists just before a reload does, for [`Self::record_load`]. A ban that is appended during the reload may
+    /// not be in force, so it must not count as loaded.
+    pub fn before_reload(&self) -> Load {
+        let mut lists = Loaded::default();
+        lists.update(&self.tree, self.loaded.usage.lists.names().cloned().collect());
+        Load { pinned: lists.files, ..Load::default() }
+    }
+
     /// Records that the files of `usage` have just been loaded from the disk, except those that `load` has in memory.
     pub fn record_load(&mut self, mut usage: Usage, load: Option<&Load>) {
         // A list that is out of use for a while must still merge by key.

@@ -480,6 +480,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::disk::config_file::Usage;
+    use crate::merge::tests::lists;
     use std::fs;
 
     #[test]
@@ -489,7 +490,7 @@ mod tests {
         let bans = home.path().join("bans");
         fs::write(&config, "old\n").unwrap();
         fs::write(&bans, "a\n").unwrap();
-        let usage = || Usage { files: vec!["bans".to_owned()], ..Usage::default() };
+        let usage = || Usage { files: vec!["bans".to_owned()], lists: lists(), ..Usage::default() };
         let mut file = ConfigFile::new(&config, &home.path().join("data"));
         file.record_load(usage(), None);
 
@@ -499,5 +500,10 @@ mod tests {
         assert_eq!(*file.retained(&load, false)[&bans].content, *b"a\n");
         file.record_load(usage(), Some(&load));
         assert_eq!(*file.loaded.files["bans"].content, *b"a\n");
+
+        let reload = file.before_reload();
+        fs::write(&bans, "a\nlate\nlater\n").unwrap();
+        file.record_load(usage(), Some(&reload));
+        assert_eq!(*file.loaded.files["bans"].content, *b"a\nlate\n");
     }
 }
