@@ -431,14 +431,17 @@ impl Files {
         let StagingArea { version, results, .. } = &*self.staging();
 
         // A node that has restarted copies the baseline from another. Until then, it assumes that all servers were up.
-        let regression = checked_trial.and_then(|(trial, mut availability)| {
+        let regression = checked_trial.and_then(|(trial, availability)| {
             let baseline =
                 results.baseline.as_ref().filter(|baseline| baseline.version == trial.version.number);
             // Consider only the backends whose health checks the version can affect.
-            if let Some(reach) = baseline.and_then(|baseline| baseline.reach.as_ref()) {
-                availability.retain(|backend| reach.directly_affects(backend));
-            }
-            availability.find_regression(baseline.map(|baseline| &baseline.servers), trial.min_up)
+            let reach = baseline.and_then(|baseline| baseline.reach.as_ref());
+            let is_affected = |backend: &str| reach.is_none_or(|reach| reach.directly_affects(backend));
+            availability.find_regression(
+                baseline.map(|baseline| &baseline.servers),
+                trial.min_up,
+                is_affected,
+            )
         });
 
         let not_loaded = |failure: &Option<(u64, String)>| {

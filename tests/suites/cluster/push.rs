@@ -477,7 +477,8 @@ fn push_that_needs_new_workers_is_followed_to_its_verdict() {
     fleet.assert_runs("three", &three);
     assert_eq!(fleet.all_logs().matches("because 'nbthread' has changed").count(), members().len());
 
-    let (code, output) = fleet.push(0, &fleet.config("four", &dead.replace("dead", "new")), "--watch 3");
+    let (code, output) =
+        fleet.push(0, &fleet.config("four", &dead.replace(":1", ":2").replace("dead", "new")), "--watch 3");
     assert!(code == 1 && output.contains("Rolled back version 3: "), "{output}");
     fleet.assert_runs("three", &three);
     for seen in watch.into_iter().map(Watch::stop) {
@@ -562,12 +563,15 @@ fn refused_handshakes_on_one_port_roll_back_all_nodes() {
     let _served = crate::support::visitors::Visitors::start(fleet.own[follower]);
     let _refused = crate::support::visitors::Visitors::start(fleet.spare[follower]);
     let encrypted = two.replace("bind \"$MORE\"", "bind \"$MORE\" ssl crt \"$PLACE/site.pem\"");
-    for options in ["--watch 10", "--watch 10 --rollback-on denials"] {
+    // With `denials`, the frontend's share of refusals may be the first evidence.
+    let port = fleet.spare[follower].to_string();
+    for (options, object) in
+        [("--watch 10", port.as_str()), ("--watch 10 --rollback-on denials", "frontend own")]
+    {
         let (code, output) = fleet.push(leader, &encrypted, options);
         let place = format!("on lb{}, ", follower + 1);
-        let port = fleet.spare[follower].to_string();
         assert!(
-            code == 1 && [&place, &port, "SSL handshake failure"].iter().all(|part| output.contains(*part)),
+            code == 1 && [&place, object, "SSL handshake failure"].iter().all(|part| output.contains(*part)),
             "{output}"
         );
         fleet.assert_runs("two", &two);

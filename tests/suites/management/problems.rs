@@ -719,18 +719,18 @@ fn a_problem_has_its_last_error_and_the_last_change() {
         "listen shop
              bind <0>
              retries 0
-             server one {} ssl verify required ca-file {} weight 0",
+             server one {} ssl verify required ca-file {}",
         origin.at[0],
         origin.path("expired.pem").display()
     ));
+    site.cli("set weight shop/one 2");
     let running = Arc::new(());
     send_traffic(site.at[0], &running);
-    site.cli("set weight shop/one 1");
 
     wait::for_text("its certificate was rejected: certificate has expired", || site.cli("show problems"));
     let report = site.cli("show problems");
     assert!(
-        report.contains("set weight shop/one 1\n") && report.contains("set server shop/one state"),
+        report.contains("set weight shop/one 2\n") && report.contains("set server shop/one state"),
         "{report}"
     );
 

@@ -57,15 +57,16 @@ impl Availability {
         Self(counts)
     }
 
-    pub(crate) fn retain(&mut self, keep: impl Fn(&str) -> bool) {
-        self.0.retain(|backend, _| keep(backend));
-    }
-
-    /// Returns a message about the first backend whose availability has regressed. That means its percentage of servers
+    /// Returns a message about the first backend that `is_affected` and has regressed. That means its percentage of servers
     /// up is below `min_up` and also lower than in `before`. Without `before`, every backend is compared with 100%.
-    pub(crate) fn find_regression(&self, before: Option<&Self>, min_up: u8) -> Option<String> {
+    pub(crate) fn find_regression(
+        &self,
+        before: Option<&Self>,
+        min_up: u8,
+        is_affected: impl Fn(&str) -> bool,
+    ) -> Option<String> {
         let minimum = ServerCount { up: usize::from(min_up), total: 100, addresses: 0 };
-        for (backend, count) in &self.0 {
+        for (backend, count) in self.0.iter().filter(|(backend, _)| is_affected(backend)) {
             let ServerCount { up, total, addresses } = *count;
             let earlier = before.and_then(|before| {
                 let is_renamed = |(name, earlier): &(&String, &ServerCount)| {
@@ -107,7 +108,8 @@ mod tests {
     #[test]
     fn only_reduced_availability_is_a_regression() {
         let before = levels(&[("a", 4, 4), ("b", 1, 4), ("c", 0, 0)]);
-        let regression = |now: &[(&str, usize, usize)]| levels(now).find_regression(Some(&before), 50);
+        let regression =
+            |now: &[(&str, usize, usize)]| levels(now).find_regression(Some(&before), 50, |_| true);
         assert_eq!(regression(&[("a", 2, 4), ("b", 1, 4), ("c", 0, 0)]), None);
         // Backend `b` goes from 25% to 33% of its servers up. That is below 50%, but it is not a
         // regression.
@@ -115,13 +117,16 @@ mod tests {
         let text = "of backend a, 1 of 4 servers are up; before, 4 of 4 were";
         assert_eq!(regression(&[("a", 1, 4)]).as_deref(), Some(text));
         assert!(regression(&[("b", 0, 4)]).is_some());
-        assert_eq!(levels(&[("e, renamed", 0, 1)]).find_regression(Some(&levels(&[("e", 0, 1)])), 50), None);
+        assert_eq!(
+            levels(&[("e, renamed", 0, 1)]).find_regression(Some(&levels(&[("e", 0, 1)])), 50, |_| true),
+            None
+        );
         for unknown in ["c", "d"] {
             let text = format!("of backend {unknown}, 0 of 2 servers are up");
             assert_eq!(regression(&[(unknown, 0, 2)]), Some(text));
             assert_eq!(regression(&[(unknown, 1, 3)]), None);
         }
-        assert!(levels(&[("d", 2, 3)]).find_regression(Some(&before), 100).is_some());
-        assert_eq!(levels(&[("a", 0, 4)]).find_regression(Some(&before), 0), None);
+        assert!(levels(&[("d", 2, 3)]).find_regression(Some(&before), 100, |_| true).is_some());
+        assert_eq!(levels(&[("a", 0, 4)]).find_regression(Some(&before), 0, |_| true), None);
     }
 }
