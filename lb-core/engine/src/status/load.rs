@@ -1,7 +1,7 @@
 //! The recent traffic of each frontend, backend and server (an *object*), for `lb status` and the console.
 //!
 //! About every two seconds, [`History`] turns the increase of each object's counters into a sample. The sample updates
-//! the object's [`Load`], which has the rates for display, and its [`Trend`], which reports a *fault* if clients keep
+//! the object's [`Load`], which has the rates for display, and its `Trend`, which reports a *fault* if clients keep
 //! losing requests. The state of one object takes about a kilobyte once it has had traffic.
 
 mod frontend;

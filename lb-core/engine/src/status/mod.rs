@@ -1,6 +1,6 @@
 //! The list of problems, which `lb status`, `lb cluster status`, the console and the metric `lb_problem` all show.
 //!
-//! Each node finds its own problems. `load` samples the counters and detects lost requests with [`crate::judge`],
+//! Each node finds its own problems. `load` samples the counters and detects lost requests with `judge`,
 //! `losses` describes them, `traffic` selects those that are causes, and `certificates` audits the TLS files. Tasks and
 //! modules raise further problems. A cluster merges the nodes' lists, and adds whatever would prevent a failover.
 //! [`change`] shows the same losses to the trial of a push.
