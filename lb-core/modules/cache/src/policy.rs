@@ -1,6 +1,7 @@
 //! Rules for which requests may be served from a cache and which responses may be stored (RFC 9111 3).
 
 use crate::cache::Settings;
+use lb_proxy::model::auth::credentials::suggests_credential;
 use lb_proxy::model::exchange::Exchange;
 use lb_wire::clock::unix_seconds;
 use lb_wire::http::{HeaderId, HeaderKey, Headers, Method, Request, Response, Version};
@@ -171,16 +172,24 @@ pub(crate) fn invalidates(exchange: &Exchange) -> bool {
         && (200..400).contains(&exchange.response.status)
 }
 
-/// Returns how long a cache with these `settings` may use `response`, or `None` if it must not be stored.
-pub(crate) fn lifetime_of(response: &Response, settings: &Settings) -> Option<Lifetime> {
+/// Returns how long a cache with these `settings` may use the response to `request`, or `None` if it must not be stored.
+pub(crate) fn lifetime_of(request: &Request, response: &Response, settings: &Settings) -> Option<Lifetime> {
     if response.status != 200 || response.version < Version::Http11 {
         return None;
     }
-    lifetime(&response.headers, settings, unix_seconds())
+    lifetime(&request.headers, &response.headers, settings, unix_seconds())
 }
 
-/// Computes the lifetime of a response from its headers, at the time `now` in seconds since 1970.
-fn lifetime(headers: &Headers, settings: &Settings, now: i64) -> Option<Lifetime> {
+/// Returns whether the server may have recognised a user by a login that lb does not know, such as a session cookie.
+/// `Authorization` is left to `Exchange::is_authenticated`, which tells a client's from lb's own.
+fn may_identify_user(request: &Headers) -> bool {
+    request
+        .iter()
+        .any(|(name, _)| name != b"authorization" && suggests_credential(&String::from_utf8_lossy(name)))
+}
+
+/// Computes the lifetime of a response from its `headers`, at the time `now` in seconds since 1970.
+fn lifetime(request: &Headers, headers: &Headers, settings: &Settings, now: i64) -> Option<Lifetime> {
     let directives = Directives::parse(headers)?;
     // `private="..."` and `no-cache="..."` count like the unqualified forms (RFC 9111 5.2.2.4).
     if directives.has_any(&["no-store", "no-cache", "private"]) || has_pragma_no_cache(headers) {
@@ -198,9 +207,13 @@ fn lifetime(headers: &Headers, settings: &Settings, now: i64) -> Option<Lifetime
     let explicit =
         directives.seconds(&DirectiveKey::SMaxAge).or_else(|| directives.seconds(&DirectiveKey::MaxAge));
     let has_validator = headers.contains(&ETAG) || headers.contains(&MODIFIED);
+    let is_for_all_users = directives.has_any(&["public", "s-maxage"]);
     let ttl = match explicit.map(|fresh| fresh.saturating_sub(age)).or_else(until_expires) {
         Some(fresh) => Duration::from_secs(fresh).min(settings.max_age),
-        None if has_validator => settings.max_age.saturating_sub(Duration::from_secs(age)),
+        // Frameworks add a validator to every page, so it does not show that a page is the same for all users.
+        None if has_validator && (is_for_all_users || !may_identify_user(request)) => {
+            settings.max_age.saturating_sub(Duration::from_secs(age))
+        }
         None => return None,
     };
     if ttl.is_zero() {
@@ -210,7 +223,7 @@ fn lifetime(headers: &Headers, settings: &Settings, now: i64) -> Option<Lifetime
     Some(Lifetime {
         age: Duration::from_secs(age),
         ttl,
-        is_for_all_users: directives.has_any(&["public", "s-maxage"]),
+        is_for_all_users,
         stale_while_revalidate: directives.stale_period(
             &DirectiveKey::StaleWhileRevalidate,
             settings.stale_while_revalidate,
@@ -237,7 +250,7 @@ mod tests {
         for (name, value) in lines.split('|').filter_map(|line| line.split_once(": ")) {
             headers.append(name.as_bytes(), value.as_bytes());
         }
-        lifetime(&headers, &Settings::new(section), NOW)
+        lifetime(&Headers::default(), &headers, &Settings::new(section), NOW)
     }
 
     #[test]

@@ -8,7 +8,6 @@
 
 mod challenges;
 mod checks;
-mod credentials;
 mod explore;
 mod guards;
 mod inspect;

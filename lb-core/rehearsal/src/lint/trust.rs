@@ -3,12 +3,12 @@
 //! For example, if a rule sets `X-User` only after a login, an anonymous client can send that header itself. Each check
 //! varies a request that reaches the rule (`base`) or matches it (`witness`), and returns `None` to stop early.
 
-use super::credentials::is_credential;
 use super::{Cause, Linter, Trial, checks};
 use crate::derive::edit::{Edit, Field, Value, edited};
 use crate::listener::bound_ip;
 use crate::request::{Experiment, Request, Response, Url, header_value};
 use haproxy_cfg_parser::model::ActionArg;
+use lb_proxy::model::auth::credentials::suggests_credential;
 use lb_proxy::serve::trace::RuleLine;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -69,7 +69,7 @@ impl<'a> Linter<'a> {
     pub(super) fn ban_evasions(&mut self, line: &RuleLine<'a>, banned: &Request) -> Vec<Request> {
         let Some(source) = banned.source else { return Vec::new() };
         // Only a trusted proxy may know the secret.
-        if self.source_headers.is_empty() || banned.headers.iter().any(|header| is_credential(header)) {
+        if self.source_headers.is_empty() || banned.headers.iter().any(|header| suggests_credential(header)) {
             return Vec::new();
         }
         let stranger = Request { source: None, ..banned.clone() };
@@ -116,7 +116,7 @@ impl<'a> Linter<'a> {
     /// Returns whether the request has a secret or goes to a loopback listener.
     fn may_be_from_trusted_proxy(&self, request: &Request) -> bool {
         let listener = Url::parse(&request.url).and_then(|url| self.subject.listener(request, &url));
-        request.headers.iter().any(|line| is_credential(line))
+        request.headers.iter().any(|line| suggests_credential(line))
             || listener.ok().and_then(bound_ip).is_some_and(|ip| ip.is_loopback())
     }
 
@@ -166,7 +166,8 @@ impl<'a> Linter<'a> {
         let request = &witness.request;
 
         // A header is a credential if the request is refused without it, and admitted with another value.
-        for index in (0..request.headers.len()).filter(|index| is_credential(&request.headers[*index])) {
+        for index in (0..request.headers.len()).filter(|index| suggests_credential(&request.headers[*index]))
+        {
             let mut anonymous = request.clone();
             let mut other = request.clone();
             anonymous.headers.remove(index);

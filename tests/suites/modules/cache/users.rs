@@ -84,6 +84,25 @@ fn authenticated_requests_share_only_public_responses() {
 }
 
 #[test]
+fn a_validator_alone_does_not_share_a_page_behind_an_unknown_login() {
+    let origin = origin();
+    let rules = format!("{LOOKUP}\n http-request del-header cookie if {{ path_beg /static }}");
+    let site = Site::running(&config("", "", &rules, &origin));
+    for (target, header, is_shared) in [
+        ("/a?no-transform", "cookie", false),
+        ("/b?no-transform", "X-API-Key", false),
+        ("/c?no-transform", "accept-language", true),
+        ("/d?max-age=600", "cookie", true),
+        ("/e?public", "cookie", true),
+        ("/static?no-transform", "cookie", true),
+    ] {
+        let first = get(site.at[0], target, &[(header, "ann")]).text();
+        let stranger = get(site.at[0], target, &[]).text();
+        assert_eq!(first == stranger, is_shared, "{target}");
+    }
+}
+
+#[test]
 fn a_client_certificate_counts_if_the_configuration_reads_it() {
     let mut site = Site::new();
     let origin = origin();

@@ -143,7 +143,9 @@ impl Lookup {
         {
             return;
         }
-        let Some(lifetime) = policy::lifetime_of(response, &cache.settings) else { return };
+        let Some(lifetime) = policy::lifetime_of(&exchange.request, response, &cache.settings) else {
+            return;
+        };
         if !lifetime.is_shared_with(exchange) {
             return;
         }

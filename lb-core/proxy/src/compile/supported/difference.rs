@@ -161,6 +161,12 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         subject: "Cache",
+        text: "the response to a request with a cookie or an API key is stored only with a lifetime or 'public' in \
+               Cache-Control; to store static files without either, delete 'Cookie' from their requests",
+        places: |config| uses(config, |word| word.name.ends_with("cache-store")),
+    },
+    Difference {
+        subject: "Cache",
         text: "a hit also passes the redirects, switching rules and backend rules that a miss would pass, and each \
                backend has its own responses; HAProxy responds at once",
         places: |config| uses(config, |word| word.name.ends_with("cache-use")),

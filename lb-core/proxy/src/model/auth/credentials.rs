@@ -1,9 +1,24 @@
-//! Recognises the rules that handle a client's credentials, so that caches do not share the response.
+//! Recognises a client's credentials and the rules that handle them, so that caches do not share the response.
 
 use crate::model::rule::action::{Action, BuildResult, act};
 use crate::model::sample::scan;
 use haproxy_cfg_parser::model::{ActionArg, Arg, FormatPart, Proxy, Rule, Scope};
 use lb_wire::http::HeaderId;
+
+#[rustfmt::skip]
+const NAME_PARTS: &[&str] = &[
+    "assertion", "auth", "bearer", "cook", "credential", "csrf", "hmac", "jwt", "key", "otp", "pass", "pwd", "saml",
+    "secret", "sess", "sig", "ticket", "token", "websocket-protocol", "xsrf",
+];
+/// Short names, which count only as whole words.
+const WORDS: &[&str] = &["code", "pin", "pw", "sid"];
+
+/// Returns whether a header's name or line suggests that it has a credential.
+pub fn suggests_credential(header: &str) -> bool {
+    let header = header.to_lowercase();
+    NAME_PARTS.iter().any(|part| header.contains(part))
+        || header.split(|c: char| !c.is_alphanumeric()).any(|word| WORDS.contains(&word))
+}
 
 fn edits_authorization(rule: &Rule) -> bool {
     let edits_header = matches!(
