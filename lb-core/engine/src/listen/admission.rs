@@ -9,8 +9,8 @@
 //! of the old and the new configuration are compared. For example, after adding `tcp-request connection reject if
 //! { src 192.0.2.1 }`, open connections are *readmitted*: they run the new rules, and close only if those reject them.
 
-use haproxy_cfg_parser::model::{Mode, Proxy, Rule};
-use haproxy_cfg_parser::pinned;
+use haproxy_cfg_parser::model::{AclTest, Mode, Proxy, Rule, Test};
+use haproxy_cfg_parser::pinned::{self, Pinned};
 use lb_proxy::compile::{BindSpec, Plan};
 use lb_proxy::model::plan::{Dependencies, DependencyIndex, Routes, connects};
 use std::collections::{HashMap, HashSet};
@@ -163,14 +163,24 @@ fn sets_session_variables(proxy: &Proxy) -> bool {
     }
 
     let actions = rulesets.into_iter().flatten().map(|rule| &rule.action);
+    if names_session_variable(proxy, &Vec::from_iter(actions)) {
+        return true;
+    }
+
     // A converter in a condition can set a variable too.
     let conditions = rulesets.into_iter().flatten().filter_map(|rule| rule.condition.as_ref());
-    let tests = (Vec::from_iter(conditions), &proxy.acls);
-    let has_variable =
-        |words: &std::collections::BTreeSet<String>| words.iter().any(|word| word.starts_with("sess."));
-    let action_words = Dependencies::in_section(proxy, &Vec::from_iter(actions)).words;
-    let condition_words = Dependencies::in_section(proxy, &tests).words;
-    has_variable(&action_words) || has_variable(&condition_words) && condition_words.contains("set-var")
+    let terms = conditions.flat_map(|condition| condition.any_of.iter().flatten());
+    let anonymous = terms.filter_map(|term| match &term.test {
+        Test::Anonymous(test) => Some(test),
+        Test::Named(_) => None,
+    });
+    let tests: Vec<&AclTest> = anonymous.chain(proxy.acls.iter().map(|acl| &acl.test)).collect();
+    let mut converters = tests.iter().flat_map(|test| &test.expr.converters);
+    converters.any(|call| call.name == "set-var") && names_session_variable(proxy, &tests)
+}
+
+fn names_session_variable(proxy: &Proxy, part: &dyn Pinned) -> bool {
+    Dependencies::in_section(proxy, part).words.iter().any(|word| word.starts_with("sess."))
 }
 
 /// Returns the checks with only `rules` and `tracking` set.
@@ -195,4 +205,25 @@ fn connection_rule_hashes(index: &DependencyIndex<'_>, proxy: &Proxy) -> CheckHa
         if all().any(tracks) { index.of(proxy, &kept).state } else { 0 }
     };
     CheckHashes { rules: rules.state, tracking: is_repeatable.then(tracking), ..CheckHashes::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::sets_session_variables;
+    use haproxy_cfg_parser::{Source, SystemWorld, parse};
+
+    #[test]
+    fn actions_and_converters_set_session_variables() {
+        for (line, expected) in [
+            ("http-request set-var(sess.a) path", true),
+            ("http-request deny if { path,set-var(sess.a) -m found }", true),
+            ("acl stored path,set-var(sess.a) -m found", true),
+            ("http-request deny if { path,set-var(txn.a) -m found }", false),
+            ("http-request deny if { var(sess.a) -m found }", false),
+        ] {
+            let text = format!("backend b\n mode http\n {line}\n");
+            let (config, _) = parse(&[Source::new("a.cfg", text)], &SystemWorld::default());
+            assert_eq!(sets_session_variables(&config.proxies[0]), expected, "{line}");
+        }
+    }
 }
