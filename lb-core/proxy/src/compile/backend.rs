@@ -124,7 +124,7 @@ pub(super) fn backend(
         response_delay: proxy.tcp_response_delay,
         reads_http: std::mem::take(&mut context.reads_http),
         rdp_cookie: rdp_cookie(proxy),
-        server_selector: Selector::new(use_server.iter().map(|rule| rule.condition.as_ref())),
+        server_selector: Selector::new(use_server.iter().map(|rule| rule.condition.as_ref()), context),
         use_server,
         cases,
         compression: Compression::of(proxy),

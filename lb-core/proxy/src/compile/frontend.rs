@@ -104,7 +104,7 @@ pub(super) fn frontend(
         inspect_delay: proxy.tcp_inspect_delay,
         asks_kernel: context.uses_tcp_info(),
         reads_http: std::mem::take(&mut context.reads_http),
-        switch_selector: Selector::new(switching.iter().map(|rule| rule.condition.as_ref())),
+        switch_selector: Selector::new(switching.iter().map(|rule| rule.condition.as_ref()), context),
         switching,
         backends: OnceLock::new(),
         switch_places: proxy

@@ -17,6 +17,7 @@ use crate::base::pattern::lookup_key::LookupKey;
 use crate::base::pattern::versions::Edit;
 use crate::base::pattern::view::View;
 use crate::model::exchange::Exchange;
+use crate::model::plan::Context;
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
@@ -147,8 +148,15 @@ impl fmt::Debug for Selector {
 
 impl Selector {
     /// Builds a prefilter for a rule list. `conditions` yields each rule's condition, in rule order. Returns
-    /// `None` if the prefilter would save no work.
-    pub(crate) fn new<'a>(conditions: impl Iterator<Item = Option<&'a Condition>>) -> Option<Box<Self>> {
+    /// `None` if the prefilter would save no work, as in a plan that is only validated.
+    pub(crate) fn new<'a>(
+        conditions: impl Iterator<Item = Option<&'a Condition>>,
+        context: &Context<'_>,
+    ) -> Option<Box<Self>> {
+        if context.is_validating {
+            return None;
+        }
+
         let mut required: Vec<RequiredAcls<'_>> =
             conditions.map(|condition| condition.and_then(Condition::required_acls)).collect();
         if required.len() < MIN_GROUP_SIZE {

@@ -233,6 +233,7 @@ impl Ruleset {
     /// Compiles rules. Invalid ones are reported in `context` and omitted.
     pub(crate) fn compile(rules: &[model::Rule], kind: Kind, context: &mut Context<'_>) -> Self {
         let mut compiled = take_hash_rules(kind, context);
+        compiled.reserve(rules.len());
         for rule in rules {
             let rule = compile(rule, kind, context);
             // The rules that hash passwords go before the rule that needs them.
@@ -252,7 +253,8 @@ impl Ruleset {
             return Self::default();
         }
         let rules: Arc<[Rule]> = compiled.into();
-        let selector = Selector::new(rules.iter().map(|rule| rule.condition.as_ref())).map(Arc::from);
+        let selector =
+            Selector::new(rules.iter().map(|rule| rule.condition.as_ref()), context).map(Arc::from);
         let safeguards: Vec<Rule> = rules.iter().filter_map(Rule::safeguard).collect();
         Self { rules, selector, safeguards: (!safeguards.is_empty()).then(|| safeguards.into()) }
     }

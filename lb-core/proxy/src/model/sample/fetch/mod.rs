@@ -10,6 +10,8 @@ use crate::base::sample::{Needs, Sample, Type};
 use crate::model::exchange::Exchange;
 use crate::model::plan::Context;
 use haproxy_cfg_parser::model::Place;
+use std::collections::HashMap;
+use std::sync::LazyLock;
 
 /// A compiled fetch.
 pub trait Fetch: Send + Sync {
@@ -49,9 +51,17 @@ pub fn rows() -> impl Iterator<Item = &'static FetchSpec> {
         .chain(crate::model::module::rows(|module| module.fetches))
 }
 
-/// Finds a fetch by name. The linear search only runs while loading the configuration.
+/// Finds a fetch by name.
 pub fn row(name: &str) -> Option<&'static FetchSpec> {
-    rows().find(|row| row.name == name)
+    // The fetches are fixed at link time, so one index serves the whole process.
+    static BY_NAME: LazyLock<HashMap<&'static str, &'static FetchSpec>> = LazyLock::new(|| {
+        let mut by_name = HashMap::new();
+        for row in rows() {
+            by_name.entry(row.name).or_insert(row);
+        }
+        by_name
+    });
+    BY_NAME.get(name).copied()
 }
 
 /// Creates a fetch definition.
