@@ -41,6 +41,9 @@ const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long an exiting process waits for modules to send their buffered data, such as OpenTelemetry spans.
 /// Slightly longer than the one second that each module is allowed for this.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(1200);
+/// The minimum time from one update of the tasks to the next one that a runtime change causes. A burst of commands
+/// then wakes the thread once per interval, not once per command.
+const REVISION_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Handle to the control thread.
 pub(super) struct Control {
@@ -222,13 +225,17 @@ impl ControlThread {
             drop(yielding);
 
             is_revised = false;
+            let next_revision = async {
+                tokio::time::sleep(REVISION_INTERVAL).await;
+                revised.changed().await
+            };
             tokio::select! {
                 // If a reload and a shutdown are both pending, handle the reload first. Requests may already
                 // have used the new configuration, and their data, such as trace spans, must still be
                 // exported.
                 biased;
                 Ok(()) = self.reloads.changed() => {}
-                Ok(()) = revised.changed() => is_revised = true,
+                Ok(()) = next_revision => is_revised = true,
                 Some(request) = self.flush_rx.recv() => {
                     flush(&mut modules).await;
                     drop(request);
