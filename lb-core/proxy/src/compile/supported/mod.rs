@@ -130,11 +130,16 @@ fn unsupported_uses(config: &Config) -> impl Iterator<Item = Use> {
 /// Returns a diagnostic for each use of an ignored or rejected keyword, and for each unsupported argument that the
 /// parser has recorded.
 pub(super) fn check(config: &Config) -> Vec<Diagnostic> {
+    let keywords = unsupported_uses(config).filter_map(|used| diagnostic(&used, support(&used.word)));
+    // A context is costly to create, and every `add server` runs this check.
+    if config.modules.refusals.is_empty() {
+        return keywords.collect();
+    }
+
     let mut context = crate::model::plan::Context::new(config, None);
     for (place, refusal) in &config.modules.refusals {
         context.error(place, format!("{refusal}."));
     }
-    let keywords = unsupported_uses(config).filter_map(|used| diagnostic(&used, support(&used.word)));
     keywords.chain(context.take_diagnostics()).collect()
 }
 
