@@ -391,6 +391,10 @@ impl Files {
             ConfigRequest::LocalEdits(offset) => self.edits_chunk(offset).await,
             ConfigRequest::ListHistory(offset) => push::chunk_response(self.encode_list_history(), offset),
             ConfigRequest::OldestChange(offset) => push::chunk_response(self.0.turns.encode_age(), offset),
+            ConfigRequest::RequestedNames(certificate, offset) => {
+                let names = self.names_requested_here(&certificate);
+                push::chunk_response(postcard::to_allocvec(&names).ok(), offset)
+            }
             ConfigRequest::RestoreNotes(offset) => {
                 let restored = self.staging().restored.clone();
                 push::chunk_response(postcard::to_allocvec(&restored).ok(), offset)

@@ -468,6 +468,11 @@ fn choose(session: &mut SslRef, ciphers: &[u8], table: &CertificateTable) -> Res
         }
         return Ok(false);
     };
+    if let Some(name) = name {
+        for pair in choice.pairs() {
+            pair.record_request(name);
+        }
+    }
     choice.apply_to(session, ciphers)?;
     Ok(true)
 }

@@ -12,6 +12,7 @@
 //! | `pem`, `pair`, `companion`, `ca`, `crl`, `list` | Parsers for certificates, their companion files, CA files, CRLs and crt-lists. |
 //! | `settings`, `versions`, `context` | The TLS keywords, and the library contexts built from them. |
 //! | `endpoint`, `table`, `names`, `generate` | TLS for a `bind` line, and the selection of its certificates. |
+//! | `requested` | The names that clients have requested from each certificate. |
 //! | `connector`, `system_cas` | TLS for a `server` line, and the CAs with which it must verify a name. |
 //! | `tickets`, `ocsp`, `updates` | Session ticket keys, OCSP responses and their update schedule. |
 //! | `session_info`, `capture`, `certificate` | Data for sample fetches and logs. |
@@ -60,6 +61,7 @@ mod provenance;
 pub mod providers;
 pub mod quic;
 mod rehearsal;
+mod requested;
 mod session_info;
 mod settings;
 mod store;

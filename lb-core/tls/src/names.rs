@@ -77,7 +77,7 @@ impl Filter {
 }
 
 /// Returns `name` without its first label.
-fn domain_of(name: &str) -> &str {
+pub(crate) fn domain_of(name: &str) -> &str {
     name.find('.').and_then(|dot| name.get(dot..)).unwrap_or_default()
 }
 

@@ -18,7 +18,7 @@ use openssl::ocsp::OcspCertId;
 use openssl::pkey::{Id, PKey, Params, Private};
 use openssl::x509::{X509, X509Ref, X509VerifyResult};
 use std::io;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// Why a certificate cannot be loaded. The messages are HAProxy's, including their irregular spaces and quotes.
@@ -122,8 +122,10 @@ pub struct CertifiedKey {
     pub key: PKey<Private>,
     /// All the data that this certificate was built from.
     pub parts: CertificateDraft,
-    /// The certificate's DNS alternative names and common names, in lower case.
+    /// The certificate's DNS alternative names and common names, in lower case and sorted.
     pub names: Vec<String>,
+    /// For each of `names`, whether a client has requested it.
+    pub(crate) requested: Box<[AtomicBool]>,
     /// The DER-encoded OCSP id; set if stapling is enabled for this certificate.
     pub(crate) ocsp_id: OnceLock<Vec<u8>>,
     /// The OCSP response to staple, which can be replaced at run time.
@@ -292,6 +294,7 @@ impl CertificateDraft {
             certificate,
             key,
             parts: self,
+            requested: names.iter().map(|_| AtomicBool::new(false)).collect(),
             names,
             ocsp_id,
             ocsp: ArcSwapOption::empty(),

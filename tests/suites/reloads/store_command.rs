@@ -1,11 +1,13 @@
 //! `lb cluster store` beside trials, scripts and stale checkouts.
 
+use crate::support::client::Tls;
 use crate::support::machine::Machine;
 use crate::support::pki::Ca;
 use lb_harness::host::Need;
 use lb_harness::loopback::Network;
 use lb_harness::skip;
 use std::fs;
+use std::net::SocketAddr;
 use std::process::{Child, Stdio};
 
 const PUSH: &str = "lb cluster push --watch 1 --rollback-on none checkout/haproxy.cfg";
@@ -322,15 +324,43 @@ fn a_rollback_names_the_command_that_it_ends_and_revives_none() {
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn a_certificate_that_loses_a_name_needs_force() {
-    let (node, ca) = start_with_certificate();
+    let network = Network::reserve().unwrap();
+    let node = Machine::new("lb1", network.host(1), None);
+    let ca = Ca::new(&node.path(""), "ca.pem");
+    fs::rename(ca.issue("old.test", 2), node.path("site.pem")).unwrap();
     ca.issue("shop.test", 3);
     ca.issue("blog.test", 4);
-    node.run("lb cluster store site.pem shop.test.pem");
+    node.configure(&format!(
+        "global
+             shared-config restricted
+             stats socket unix@admin.sock level admin cluster-write
+         frontend site
+             bind {}:8443 ssl crt site.pem\n",
+        node.address
+    ));
+    node.run("mkdir checkout; cp haproxy.cfg checkout");
+    node.start();
+    let request = |host: &str| {
+        let address = SocketAddr::new(node.address, 8443);
+        Tls::new(None).handshake(address, |ssl| ssl.set_hostname(host).unwrap()).unwrap();
+    };
 
-    node.expect("lb cluster store site.pem blog.test.pem", 1, "clients of shop.test would reject");
-    let push =
-        "mkdir copy; cp -r .lb *.cfg copy; cp blog.test.pem copy/site.pem; lb cluster push copy/haproxy.cfg";
-    node.expect(push, 1, "clients of shop.test would reject");
+    // Only a push may drop a name that no client has requested.
+    request("other.test");
+    node.expect("lb cluster store site.pem shop.test.pem", 1, "clients of old.test would reject");
+    node.wait_for(&format!("cp shop.test.pem checkout/site.pem; {PUSH}"), 0, "Version");
+
+    // A request counts after a renewal by a push, which reloads, and after one by a command.
+    request("SHOP.test");
+    ca.issue("shop.test", 5);
+    node.run(&format!("cp shop.test.pem checkout/site.pem; {PUSH}"));
+    ca.issue("shop.test", 6);
+    node.run("lb ctl --payload shop.test.pem set ssl cert site.pem; lb ctl commit ssl cert site.pem");
+    node.expect(
+        &format!("cp blog.test.pem checkout/site.pem; {PUSH}"),
+        1,
+        "clients of shop.test would reject",
+    );
     node.expect("lb ctl show ssl cert site.pem", 0, "DNS:shop.test");
     node.run("lb cluster store --force site.pem blog.test.pem");
     node.expect("lb ctl show ssl cert site.pem", 0, "DNS:blog.test");

@@ -126,6 +126,10 @@ pub enum ConfigRequest {
     ///
     /// Response: the `Piece` that starts at the given byte offset, which is `None` if there is no such change.
     OldestChange(usize),
+    /// Downloads the host names that the receiver's clients have requested from the certificate with the given name.
+    ///
+    /// Response: the `Piece` that starts at the given byte offset.
+    RequestedNames(String, usize),
 }
 
 /// Response to a peer's request during a configuration push. Variant order is part of the wire format.

@@ -3,17 +3,20 @@
 
 use crate::Files;
 use crate::deploy::compose::Intent;
+use crate::deploy::push::download_from_voters;
 use crate::deploy::tls_edits::pem_in_force;
 use crate::disk::config_file::TlsWrite;
 use crate::disk::writer::Order;
 use crate::merge::crl::Flaw;
 use crate::merge::{TlsFiles, TlsRole, crl};
+use crate::messages::config::ConfigRequest;
+use crate::state::FeatureLevel;
 use lb_proxy::change::deploy::DeployError;
 
 impl Files {
-    /// Fails if one of `writes` has an older CRL than the one in force. Except in a rollback, also fails for a
-    /// certificate that loses a name. In a store, also fails for any other that clients would reject, and for a CRL with any
-    /// other [`Flaw`].
+    /// Fails if one of `writes` has an older CRL than the one in force. In a push, also fails for a certificate that
+    /// loses a name that clients have requested. In a store, also fails for a certificate that loses any name or that
+    /// clients would reject, and for a CRL with any other [`Flaw`].
     pub(super) async fn require_valid_tls_files(
         &self,
         writes: &[TlsWrite],
@@ -38,14 +41,24 @@ impl Files {
                 .iter()
                 .fold(by_command.unwrap_or_else(|| own.clone()), |file, other| crl::with_newer(&file, other));
 
-            let lost_name = || object_to_names(name, &new, &in_force, &tls_files);
             let older_crl =
                 || Some(describe(name, (Flaw::Superseded, crl::superseded_issuer(&new, &in_force)?)));
             let objection = match intent {
-                Intent::Store(_) => object_to_certificate(name, &new, own).or_else(lost_name).or_else(|| {
-                    Some(describe(name, crl::find_flaw(&new, &in_force, lb_wire::clock::unix_seconds())?))
-                }),
-                Intent::Push(_) | Intent::Replace(_) => lost_name().or_else(older_crl),
+                Intent::Store(_) => object_to_certificate(name, &new, own)
+                    .or_else(|| object_to_names(name, &lost_names(name, &new, &in_force, &tls_files)))
+                    .or_else(|| {
+                        Some(describe(name, crl::find_flaw(&new, &in_force, lb_wire::clock::unix_seconds())?))
+                    }),
+                Intent::Push(_) | Intent::Replace(_) => {
+                    let mut lost = lost_names(name, &new, &in_force, &tls_files);
+                    if !lost.is_empty()
+                        && let Some(file) = tls_files.get(name)
+                    {
+                        let requested = self.names_requested_anywhere(&file.runtime_name).await;
+                        lost.retain(|host| requested.contains(host));
+                    }
+                    object_to_names(name, &lost).or_else(older_crl)
+                }
                 Intent::RollBack(_) | Intent::Undo(_) => older_crl(),
             };
             if let Some(objection) = objection {
@@ -55,6 +68,26 @@ impl Files {
         }
         Ok(())
     }
+
+    /// Returns the host names that this node's clients have requested from `certificate`, which is a runtime name.
+    pub(crate) fn names_requested_here(&self, certificate: &str) -> Vec<String> {
+        self.running_plan().map(|plan| plan.store.requested_names(certificate)).unwrap_or_default()
+    }
+
+    /// Like [`Self::names_requested_here`], for all reachable nodes.
+    async fn names_requested_anywhere(&self, certificate: &str) -> Vec<String> {
+        let mut names = self.names_requested_here(certificate);
+        // An older member cannot decode the request, and the cluster accepts no push while it has one.
+        if self.replica().is_some_and(|replica| replica.member_below(FeatureLevel::V0_8).is_some()) {
+            return names;
+        }
+
+        let request = move |offset: usize| ConfigRequest::RequestedNames(certificate.to_owned(), offset);
+        for (_, download) in download_from_voters(self, request).await {
+            names.extend(download.decode::<Vec<String>>().unwrap_or_default());
+        }
+        names
+    }
 }
 
 fn object_to_certificate(name: &str, new: &[u8], old: &[u8]) -> Option<String> {
@@ -63,11 +96,15 @@ fn object_to_certificate(name: &str, new: &[u8], old: &[u8]) -> Option<String> {
     Some(format!("clients would reject the certificate. {}", defect.describe(name)))
 }
 
-fn object_to_names(name: &str, new: &[u8], in_force: &[u8], tls_files: &TlsFiles) -> Option<String> {
+fn lost_names(name: &str, new: &[u8], in_force: &[u8], tls_files: &TlsFiles) -> Vec<String> {
     if tls_files.role(name) != Some(TlsRole::Certificate) {
-        return None;
+        return Vec::new();
     }
-    let host = lb_tls::audit::lost_name(new, in_force)?;
+    lb_tls::audit::lost_names(new, in_force)
+}
+
+fn object_to_names(name: &str, lost: &[String]) -> Option<String> {
+    let host = lost.first()?;
     Some(format!("clients of {host} would reject the certificate. The new {name} lacks that name."))
 }
 

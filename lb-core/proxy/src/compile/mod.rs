@@ -182,7 +182,7 @@ pub fn compile(
         return Err(without_duplicates(compiler.diagnostics));
     }
 
-    compiler.store.finish_loading();
+    compiler.store.finish_loading(options.previous.map(|plan| &*plan.store));
     let unused = unused_acls::compile(config, &compiler.references, unrebased_options.world);
     compiler.directory.unused_acls.get_or_init(|| unused);
     compiler.referred.extend(link::referred_by_acls(config));

@@ -105,18 +105,19 @@ pub fn regression(new: &[u8], old: &[u8], now: i64) -> Option<Defect> {
     check_chain(&new, &old, now).filter(|defect| defect.is_fatal)
 }
 
-/// Returns a host name that the certificate in the PEM file `old` covers, and the one in `new` does not. A self-signed
-/// certificate has no names to lose: it is a placeholder, or its clients accept no other certificate anyway.
-/// After the first name, only fully qualified ones count, because tools add aliases such as `localhost`.
-pub fn lost_name(new: &[u8], old: &[u8]) -> Option<String> {
-    let new = certificates(new).ok()?.into_iter().next()?;
-    let old = certificates(old).ok()?.into_iter().next().filter(|leaf| !is_root(leaf))?;
-    let names = old.subject_alt_names()?;
+/// Returns the host names that the certificate in the PEM file `old` covers, and the one in `new` does not, in lower
+/// case. A self-signed certificate has no names to lose: it is a placeholder, or its clients accept no other certificate
+/// anyway. After the first name, only fully qualified ones count, because tools add aliases such as `localhost`.
+pub fn lost_names(new: &[u8], old: &[u8]) -> Vec<String> {
+    let leaf_of = |text: &[u8]| certificates(text).ok()?.into_iter().next();
+    let Some(new) = leaf_of(new) else { return Vec::new() };
+    let Some(old) = leaf_of(old).filter(|leaf| !is_root(leaf)) else { return Vec::new() };
+    let Some(names) = old.subject_alt_names() else { return Vec::new() };
     let hosts = names.iter().filter_map(|name| name.dnsname()).enumerate();
-    let mut in_use =
+    let relevant =
         hosts.filter(|(position, host)| *position == 0 || host.contains('.')).map(|(_, host)| host);
-    let lost = in_use.find(|host| !is_covered(host, &new))?;
-    Some(lost.replace(char::is_control, " "))
+    let lost = relevant.filter(|host| !is_covered(host, &new));
+    lost.map(|host| host.to_ascii_lowercase().replace(char::is_control, " ")).collect()
 }
 
 /// Returns the worst defect of `chain`, which starts with the leaf. `former` is an earlier chain of the same file.

@@ -124,9 +124,9 @@ fn a_renewal_covers_the_names_of_its_predecessor() {
         ("shop.test", "*.shop.test", Some("shop.test")),
         ("*.shop.test", "www.shop.test", Some("*.shop.test")),
     ] {
-        assert_eq!(lost_name(&pem(new, "one"), &pem(old, "other")).as_deref(), expected, "{old}, {new}");
+        assert_eq!(lost_names(&pem(new, "one"), &pem(old, "other")), expected.as_slice(), "{old}, {new}");
     }
-    assert_eq!(lost_name(&pem("shop.test", "root"), &pem("placeholder.test", "placeholder.test")), None);
+    assert!(lost_names(&pem("shop.test", "root"), &pem("placeholder.test", "placeholder.test")).is_empty());
 }
 
 #[test]

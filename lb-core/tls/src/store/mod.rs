@@ -192,8 +192,12 @@ impl Store {
         (store, errors)
     }
 
-    /// Frees the parsed files of the previous configuration, once all lines of this one are compiled.
-    pub fn finish_loading(&self) {
+    /// Frees the parsed files of the previous configuration, once all lines of this one are compiled. On a reload,
+    /// also takes over the requested names from the `previous` store.
+    pub fn finish_loading(&self, previous: Option<&Self>) {
+        if let Some(previous) = previous {
+            self.inherit_requests(previous);
+        }
         crate::parsed::finish_load();
         *self.built_clients.lock() = None;
     }

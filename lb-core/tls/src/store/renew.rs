@@ -86,6 +86,12 @@ impl Store {
         }
 
         // Every rebuild has succeeded, so install the results.
+        if kind == Kind::Certificate
+            && let Some(old) = self.certificate(name)
+            && let Some(new) = files.pair(name)
+        {
+            new.inherit_requests(&old);
+        }
         *self.files() = files;
         for (endpoint, table) in tables {
             endpoint.set_table(table);

@@ -169,3 +169,22 @@ fn an_edited_table_selects_the_same_certificates_as_a_new_one() {
         assert!(edit_count > 75, "only {edit_count} changes have avoided a rebuild");
     }
 }
+
+#[test]
+fn a_certificate_records_only_the_requests_that_it_covers() {
+    let group = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1).unwrap();
+    let key = PKey::from_ec_key(EcKey::generate(&group).unwrap()).unwrap();
+    for (subject, host, is_recorded) in [
+        ("a.x.test", "A.x.TEST", true),
+        ("a.x.test", "b.x.test", false),
+        ("*.x.test", "a.X.test", true),
+        ("*.x.test", "x.test", false),
+        ("*.x.test", "a.b.x.test", false),
+    ] {
+        let old = certificate("a.pem", subject, &key);
+        old.record_request(host);
+        let renewed = certificate("a.pem", subject, &key);
+        renewed.inherit_requests(&old);
+        assert_eq!(renewed.requested_names().any(|name| name == subject), is_recorded, "{subject}, {host}");
+    }
+}

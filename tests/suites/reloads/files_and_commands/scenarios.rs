@@ -4,7 +4,7 @@ use super::fleet::{
     Fleet, QUICK, ctl, deploy, push, roll_back, served_serial, store_ban, store_renewal, visit,
 };
 use crate::support::client::get;
-use crate::support::pki::self_signed;
+use crate::support::pki::{Ca, self_signed};
 use lb_harness::{command, wait};
 use std::fs;
 use std::net::SocketAddr;
@@ -353,4 +353,26 @@ fn a_list_keeps_its_stored_bans_while_it_is_out_of_use() {
     node.run("echo 10.3.0.1 >> checkout/lists/banned");
     push(node, "");
     fleet.await_refused(&[INTRUDER, "10.3.0.1"]);
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_push_keeps_a_name_that_clients_request_from_another_node() {
+    let fleet = Fleet::start(3);
+    let node = &fleet.nodes[0];
+    let ca = Ca::new(&node.path(""), "ca.pem");
+    let check_out = |name: &str, serial: u8| {
+        fs::rename(ca.issue(name, serial), node.path("checkout/certs/site.pem")).unwrap();
+    };
+    check_out("unused.test", 2);
+    push(node, "");
+    check_out("site.test", 3);
+    push(node, "");
+
+    assert_eq!(served_serial(&fleet.nodes[1]), 3);
+    check_out("blog.test", 4);
+    let command = format!("lb cluster push {QUICK} checkout/haproxy.cfg");
+    node.expect(&command, 1, "clients of site.test would reject");
+    push(node, "--force");
+    fleet.await_serial(4);
 }

@@ -74,7 +74,7 @@ pub(crate) fn chunk_response(bytes: Option<Vec<u8>>, offset: usize) -> ConfigRes
 /// request for the chunk at a byte offset.
 pub(crate) async fn download_from_voters(
     files: &Files,
-    request: fn(usize) -> ConfigRequest,
+    request: impl Fn(usize) -> ConfigRequest + Copy,
 ) -> Vec<(String, Download)> {
     let Some(node) = files.node() else { return Vec::new() };
     let Some(me) = files.node_name() else { return Vec::new() };
@@ -88,7 +88,7 @@ pub(crate) async fn download_from_voters(
     join_all(downloads).await
 }
 
-async fn download(client: &mut Line, request: fn(usize) -> ConfigRequest) -> Download {
+async fn download(client: &mut Line, request: impl Fn(usize) -> ConfigRequest) -> Download {
     let mut bytes = Vec::new();
     loop {
         let chunk = match request_patiently(client, request(bytes.len()), REQUEST_TIMEOUT).await {
