@@ -19,13 +19,13 @@ fn stored_files_are_restricted_and_outlast_a_rollback() {
     assert!(refusal.text().contains("restricted"), "{}", refusal.text());
     admin.expect(400, "POST configuration/raw", &text);
 
-    admin.expect(202, "PUT storage/maps/app.map?version=1", "/ new\n");
+    admin.expect(202, "PUT storage/maps/app.map?version=1", "# Root\n/   new\n\n");
     let refusal = admin.expect(409, "PUT storage/maps/app.map?version=1", "/ stale\n").text();
     // The history calls the current version 1, which is the number that this API has just refused.
     assert!(refusal.contains("version mismatch") && !refusal.contains('1'), "{refusal}");
     assert_eq!(mapped(&site, "/"), "new");
     admin.expect(201, "POST runtime/maps/app/entries?force_sync=true", r#"{"key":"/a","value":"b"}"#);
-    assert_eq!(std::fs::read_to_string(site.path("maps/app.map")).unwrap(), "/ new\n/a b\n");
+    assert_eq!(std::fs::read_to_string(site.path("maps/app.map")).unwrap(), "# Root\n/   new\n\n/a b\n");
     assert_eq!(admin.get("/lb/v1/versions/1")["configuration"], text);
     admin.expect(404, "POST /lb/v1/versions/9/rollback", "");
 

@@ -11,7 +11,7 @@ use haproxy_cfg_parser::raw;
 use lb_proxy::base::pattern::Entry;
 use lb_proxy::change::deploy::{OUTSIDE, Selection, Stored, is_file_name};
 use lb_proxy::change::{Change, PatternEdit};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 /// The values of each key. A lookup finds the first.
@@ -42,15 +42,18 @@ pub(super) async fn edit_and_save(call: &Call, edit: PatternEdit) -> Result<()> 
 
     let _files = lock_files(call).await;
     let stored = call.store()?.read(Selection::Named(Vec::new())).await?;
-    let list = Kind::Map.find(call)?;
-    let file = file_name(&stored, &list.name())?;
+    let map_name = Kind::Map.find(call)?.name();
+    let file = file_name(&stored, &map_name)?;
+    let mut on_disk = call.store()?.read(Selection::Named(vec![file.clone()])).await?.bundle.files;
+    let old_content = on_disk.remove(&file).flatten().unwrap_or_default();
 
+    let list = Kind::Map.find(call)?;
     let mut copy = list.versions().clone();
     let before = values(copy.entries().cloned());
     if let Some((_, edit)) = change.as_patterns() {
         edit.apply_idempotent(&mut copy, "map").map_err(Error::invalid)?;
     }
-    let content = file_content(copy.entries())?;
+    let content = file_content(&old_content, copy.entries())?;
     deploy_file(call, &file, Some(content), stored.version).await?;
 
     let states =
@@ -74,10 +77,40 @@ fn file_name(stored: &Stored, name: &str) -> Result<String> {
     })
 }
 
-/// Formats a map file. Restores the bytes that are not UTF-8, which the entries hold as escapes.
-fn file_content<'a>(entries: impl Iterator<Item = &'a Entry>) -> Result<Vec<u8>> {
-    let text = entries.map(line).collect::<Result<String>>()?;
+/// Returns the map file `old` with exactly these `entries`, in their order. Comments, blank lines and the lines of
+/// unchanged entries stay. Restores the bytes that are not UTF-8, which the entries hold as escapes.
+fn file_content<'a>(old: &[u8], entries: impl Iterator<Item = &'a Entry>) -> Result<Vec<u8>> {
+    let old = raw::list::decode(old)
+        .map_err(|error| Error::invalid(format!("The map's file cannot be read: {error}.")))?;
+    let old_keys: HashSet<&str> = old.lines().filter_map(parse_line).map(|(key, _)| key).collect();
+
+    let mut entries = entries.peekable();
+    let mut text = String::new();
+    for old_line in old.lines() {
+        if let Some((key, value)) = parse_line(old_line) {
+            while let Some(added) = entries.next_if(|entry| !old_keys.contains(&*entry.key)) {
+                text.push_str(&line(added)?);
+            }
+            // Otherwise the key has been deleted, or has moved to a later position.
+            let Some(entry) = entries.next_if(|entry| *entry.key == *key) else { continue };
+            if entry.value.as_deref().unwrap_or_default() != value {
+                text.push_str(&line(entry)?);
+                continue;
+            }
+        }
+        text.push_str(old_line);
+        text.push('\n');
+    }
+    for added in entries {
+        text.push_str(&line(added)?);
+    }
     Ok(raw::bytes(&text).into_owned())
+}
+
+/// Returns the key and the value in a line of a map file, or `None` for a comment or a blank line.
+fn parse_line(text: &str) -> Option<(&str, &str)> {
+    let (_, entry) = raw::list::entries(text).next()?;
+    Some(raw::list::key_and_value(entry))
 }
 
 /// Formats an entry, unless the file would be read back with other keys. `set-map` can store any text that a client
@@ -172,7 +205,29 @@ mod tests {
         let text = raw::list::decode(file).unwrap_or_default();
         let (key, value) = raw::list::key_and_value(&text);
         let entries = [entry(key, value)];
-        assert_eq!(file_content(entries.iter()).ok(), Some(file.to_vec()));
+        assert_eq!(file_content(b"", entries.iter()).ok(), Some(file.to_vec()));
+    }
+
+    #[test]
+    fn a_saved_map_keeps_the_lines_that_have_not_changed() {
+        let old = b"# A\n/a\t1\n\n# B\n  /b   2\n/c 3";
+        for (entries, expected) in [
+            (
+                vec![("/a", "1"), ("/b", "2"), ("/c", "3"), ("/d", "4")],
+                "# A\n/a\t1\n\n# B\n  /b   2\n/c 3\n/d 4\n",
+            ),
+            (vec![("/a", "9"), ("/b", "2")], "# A\n/a 9\n\n# B\n  /b   2\n"),
+            (vec![("/b", "2"), ("/a", "1")], "# A\n\n# B\n  /b   2\n/a 1\n"),
+            (vec![("/d", "4"), ("/a", "1"), ("/a", "5")], "# A\n/d 4\n/a\t1\n\n# B\n/a 5\n"),
+            (vec![], "# A\n\n# B\n"),
+        ] {
+            let entries = Vec::from_iter(entries.into_iter().map(|(key, value)| entry(key, value)));
+            assert_eq!(
+                file_content(old, entries.iter()).ok(),
+                Some(expected.as_bytes().to_vec()),
+                "{expected}"
+            );
+        }
     }
 
     #[test]
