@@ -63,8 +63,8 @@ fn start_with(config: &str, script: &str) -> Machine {
     node
 }
 
-/// Starts a node that serves `site.pem`, a certificate for shop.test. Also returns the CA.
-fn start_with_certificate() -> (Machine, Ca) {
+/// Starts a node that serves `site.pem`, a certificate for shop.test.
+fn start_with_certificate() -> Machine {
     let node = Machine::new("lb1", Network::reserve().unwrap().host(1), None);
     let ca = Ca::new(&node.path(""), "ca.pem");
     fs::rename(ca.issue("shop.test", 2), node.path("site.pem")).unwrap();
@@ -73,7 +73,7 @@ fn start_with_certificate() -> (Machine, Ca) {
     );
     node.run("touch banned.lst read.lst");
     node.start();
-    (node, ca)
+    node
 }
 
 fn spawn(node: &Machine, line: &str) -> Child {
@@ -369,7 +369,7 @@ fn a_certificate_that_loses_a_name_needs_force() {
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn content_of_the_wrong_kind_is_refused_with_its_cause() {
-    let (node, _) = start_with_certificate();
+    let node = start_with_certificate();
     let certificate = openssl::x509::X509::from_pem(&fs::read(node.path("site.pem")).unwrap()).unwrap();
     fs::write(node.path("site.der"), certificate.to_der().unwrap()).unwrap();
     node.expect("lb cluster store site.pem site.der", 1, "site.pem is not in PEM format");
