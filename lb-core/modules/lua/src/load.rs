@@ -258,7 +258,7 @@ fn call_with_loader(
                 // A refresh cannot reload a map that failed to load or that an init function has loaded.
                 _ => shared.dependencies.require_restart(),
             }
-            Ok(results(lua, handle.map(Datum::object)))
+            Ok(results(lua, handle.map(|map| Datum::int(vm.environment.maps.add(map)))))
         };
         loader.set("map", scope.create_function(map)?)?;
 

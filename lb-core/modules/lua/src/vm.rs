@@ -59,6 +59,7 @@ impl Vm {
             events: Events::new(shared),
             samples: Mutex::default(),
             variables: Mutex::default(),
+            maps: Default::default(),
             memory: Default::default(),
         });
 

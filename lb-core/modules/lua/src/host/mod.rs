@@ -41,6 +41,7 @@ pub(crate) struct Environment {
     pub(crate) events: Arc<Events>,
     pub(crate) samples: Mutex<samples::Cache>,
     pub(crate) variables: Mutex<foldhash::HashMap<Vec<u8>, RuntimeName>>,
+    pub(crate) maps: patterns::Maps,
     pub(crate) memory: memory::Account,
 }
 

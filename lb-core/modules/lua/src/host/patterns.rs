@@ -12,6 +12,7 @@ use lb_proxy::base::sample::{Place, Sample, Type};
 use lb_proxy::model::plan::Context;
 use lb_proxy::model::sample::{converter, fetch};
 use lb_proxy::model::written;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -61,6 +62,20 @@ impl MapHandle {
     }
 }
 
+/// The maps of one interpreter. Scripts refer to them by index, because borrowing a userdata costs more than a lookup.
+/// Only start-up code can add one.
+#[derive(Default)]
+pub(crate) struct Maps(Mutex<Vec<Arc<MapHandle>>>);
+
+impl Maps {
+    /// Adds `map`, and returns its index.
+    pub(crate) fn add(&self, map: Arc<MapHandle>) -> usize {
+        let mut maps = self.0.lock();
+        maps.push(map);
+        maps.len() - 1
+    }
+}
+
 /// Fails the request for which the script runs, and returns the Lua error. That alone would only skip the script.
 pub(super) fn fail_request(frame: &Frame<'_>, error: MatchError) -> String {
     if let Some(exchange) = frame.inputs.exchange() {
@@ -96,7 +111,9 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
         if frame.inputs.exchange().is_none() && !environment.shared.control.lock().is_loaded {
             environment.shared.dependencies.require_restart();
         }
-        let map = args.object::<Arc<MapHandle>>(0)?;
+        let index = args.int::<usize>(0)?;
+        let maps = environment.maps.0.lock();
+        let map = maps.get(index).ok_or("unknown map")?;
         let view = map.view.load();
         // A missing key must not be looked up as 0.
         if args.is_nil(1) {

@@ -1,7 +1,7 @@
 -- The classes Regex, Map and Patref, and the functions of `core` that edit pattern lists.
 local host, exports = ...
 local pairs, setmetatable, type = pairs, setmetatable, type
-local check, raise = exports.check, exports.raise
+local check, map_lookup, raise = exports.check, host.map_lookup, exports.raise
 
 local Regex = exports.class()
 _G.Regex = Regex
@@ -41,8 +41,8 @@ function Map.new(file, matcher)
   return setmetatable({ _map = exports.unwrap(exports.loader.map(check(file, "string", "new"), matcher)) }, Map)
 end
 
-function Map:lookup(key) return host.map_lookup(self._map, key) end
-function Map:slookup(key) return host.map_lookup(self._map, key) or "" end
+function Map:lookup(key) return map_lookup(self._map, key) end
+function Map:slookup(key) return map_lookup(self._map, key) or "" end
 
 -- These functions have no result, and an error would skip the rest of the script. The reason may quote a secret key.
 local function add(name, operation, entry)
