@@ -9,6 +9,7 @@ use crate::host::{Args, Outcome};
 use crate::value::{Datum, Scalar, Text};
 use mlua::ffi::{self, lua_State};
 use mlua::{Function, IntoLua, LightUserData, Lua, Table, Value, WeakLua};
+use parking_lot::Mutex;
 use std::ffi::c_int;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -29,6 +30,20 @@ type Body = dyn Fn(&Args) -> Outcome + Send + Sync;
 struct Primitive {
     lua: WeakLua,
     body: Box<Body>,
+    /// The latest result that was a string. No stack frame may own it while Lua copies it, because a memory error would
+    /// skip the destructor. A protected call would cost more than many primitives do.
+    last_string: Mutex<Vec<u8>>,
+}
+
+/// What remains to be done after a primitive has run. This has no destructor, so a Lua error may skip its owner.
+#[derive(Clone, Copy)]
+enum Completion {
+    /// The result is on the stack.
+    Return,
+    /// The result is the primitive's `last_string`.
+    PushString { start: *const u8, length: usize },
+    /// The reason for the failure is on the stack.
+    Raise,
 }
 
 /// Creates a Lua function that calls `body`.
@@ -37,7 +52,8 @@ pub(crate) fn create_primitive(
     exports: &Table,
     body: impl Fn(&Args) -> Outcome + Send + Sync + 'static,
 ) -> mlua::Result<Function> {
-    let primitive = Arc::new(Primitive { lua: lua.weak(), body: Box::new(body) });
+    let primitive =
+        Arc::new(Primitive { lua: lua.weak(), body: Box::new(body), last_string: Mutex::default() });
     let pointer = LightUserData(Arc::as_ptr(&primitive).cast_mut().cast());
 
     // mlua drops its application data after closing the interpreter, so the pointer outlives every call.
@@ -89,40 +105,58 @@ unsafe extern "C-unwind" fn call_method(state: *mut lua_State) -> c_int {
 /// `state` must be running [`call_function`] or [`call_method`], and `layout` must describe that function.
 unsafe fn call(state: *mut lua_State, layout: Layout) -> c_int {
     // SAFETY: the caller upholds the contract. A Lua error skips this frame, which has no value with a destructor.
+    // Only the next call of the primitive replaces `last_string`. The interpreter is locked, and `lua_pushlstring` runs
+    // finalisers only after it has copied the string.
     unsafe {
-        if !push_outcome(state, layout) {
-            ffi::lua_getfield(state, ffi::lua_upvalueindex(EXPORTS), c"raise_for_primitive".as_ptr());
-            ffi::lua_insert(state, -2);
-            ffi::lua_call(state, 1, 1);
+        match run_primitive(state, layout) {
+            Completion::Return => {}
+            Completion::PushString { start, length } => {
+                ffi::lua_pushlstring(state, start.cast(), length);
+            }
+            Completion::Raise => {
+                ffi::lua_getfield(state, ffi::lua_upvalueindex(EXPORTS), c"raise_for_primitive".as_ptr());
+                ffi::lua_insert(state, -2);
+                ffi::lua_call(state, 1, 1);
+            }
         }
     }
     1
 }
 
-/// Runs the primitive, and pushes its result or the reason for its failure. Returns whether it has succeeded.
+/// Runs the primitive without raising a Lua error.
 ///
 /// # Safety
 ///
 /// As for [`call`].
-unsafe fn push_outcome(state: *mut lua_State, layout: Layout) -> bool {
+unsafe fn run_primitive(state: *mut lua_State, layout: Layout) -> Completion {
     // SAFETY: the caller upholds the contract, and `create_primitive` keeps the primitive alive.
     let primitive =
         unsafe { &*ffi::lua_touserdata(state, ffi::lua_upvalueindex(PRIMITIVE)).cast::<Primitive>() };
-    let run = || -> Result<bool, String> {
+    // Returns `None` if memory is exhausted.
+    let run = || -> Result<Option<Completion>, String> {
         // Finalisers also run while the interpreter closes.
         let lua = primitive.lua.try_upgrade().ok_or("Lua state is closing")?;
         // SAFETY: the state is valid.
         let passed = unsafe { ffi::lua_gettop(state) - layout.skipped };
         let args = Args::Stack(Stack { lua, state, layout, count: layout.bound + passed.max(0) });
-        let datum = (primitive.body)(&args)?;
-        // SAFETY: the state is running a C function that has pushed nothing yet.
-        Ok(unsafe { push(state, &primitive.lua, datum) })
+        match (primitive.body)(&args)? {
+            Datum::Bytes(bytes) => {
+                let mut string = primitive.last_string.lock();
+                *string = bytes;
+                Ok(Some(Completion::PushString { start: string.as_ptr(), length: string.len() }))
+            }
+            datum => {
+                // SAFETY: the state is running a C function that has pushed nothing yet.
+                let is_pushed = unsafe { push(state, &primitive.lua, datum) };
+                Ok(is_pushed.then_some(Completion::Return))
+            }
+        }
     };
 
     // A panic must not unwind through the interpreter.
     let is_pushed = match catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err(record_panic())) {
-        Ok(true) => return true,
-        Ok(false) => false,
+        Ok(Some(completion)) => return completion,
+        Ok(None) => false,
         // SAFETY: as above.
         Err(reason) => unsafe { push(state, &primitive.lua, Datum::from(reason)) },
     };
@@ -130,7 +164,7 @@ unsafe fn push_outcome(state: *mut lua_State, layout: Layout) -> bool {
         // SAFETY: as above. For the prelude, `true` stands for exhausted memory.
         unsafe { ffi::lua_pushboolean(state, 1) };
     }
-    false
+    Completion::Raise
 }
 
 /// Fails the request, because a Lua error would only skip the script. Returns that error.
