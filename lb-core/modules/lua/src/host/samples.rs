@@ -21,10 +21,12 @@ const CALL_SIZE: usize = 1024;
 /// Maximum size of the key of a cached call.
 const MAX_KEY: usize = 1024;
 
-/// The positions of the arguments: the keyword, whether the result must be a string, and a converter's input.
+/// The positions of the arguments: the keyword, the unique number of the method that calls it, whether the result must be
+/// a string, and a converter's input.
 const NAME: usize = 0;
-const AS_STRING: usize = 1;
-const INPUT: usize = 2;
+const METHOD: usize = 1;
+const AS_STRING: usize = 2;
+const INPUT: usize = 3;
 
 #[derive(Default)]
 pub(crate) struct Cache {
@@ -119,9 +121,10 @@ fn find_or_compile(
 
     // The cache key identifies the caller, the keyword and its arguments.
     key.clear();
-    key.extend([args_start as u8, call.place as u8]);
     key.extend(call.proxy.unwrap_or(usize::MAX).to_ne_bytes());
-    for index in [NAME].into_iter().chain(args_start..args.count()) {
+    key.extend(args.int::<u32>(METHOD)?.to_ne_bytes());
+    key.push(call.place as u8);
+    for index in args_start..args.count() {
         let text = text(args, index)?;
         key.extend(text.len().to_ne_bytes());
         key.extend_from_slice(&text);

@@ -3,6 +3,9 @@ local host, exports = ...
 local ipairs, pairs, setmetatable, type = ipairs, pairs, setmetatable, type
 local check, method = exports.check, host.method
 
+-- Each keyword's method has a number, by which the primitives find its compiled calls.
+local method_count = 0
+
 -- Returns a table that has a method for each keyword, created on first use.
 local function keywords(are_converters, as_string)
   local run = are_converters and host.convert or host.fetch
@@ -10,7 +13,8 @@ local function keywords(are_converters, as_string)
     __index = function(methods, name)
       local keyword = type(name) == "string" and host.find_keyword(are_converters, name)
       if not keyword then return nil end
-      local run_keyword = method(run, keyword, as_string)
+      method_count = method_count + 1
+      local run_keyword = method(run, keyword, method_count, as_string)
       methods[name] = run_keyword
       return run_keyword
     end,
