@@ -109,7 +109,12 @@ impl<'a> Sample<'a> {
             Self::Str(bytes) | Self::Bin(bytes) | Self::Method(_, bytes) => bytes,
             Self::Bool(value) => Cow::Borrowed(if value { b"1" } else { b"0" }),
             Self::Int(value) => Cow::Owned(itoa::Buffer::new().format(value).as_bytes().to_vec()),
-            Self::Ip(address) => Cow::Owned(address.to_string().into_bytes()),
+            Self::Ip(IpAddr::V4(address)) => {
+                let mut text = Vec::with_capacity("255.255.255.255".len());
+                write_ipv4(address, &mut text);
+                Cow::Owned(text)
+            }
+            Self::Ip(IpAddr::V6(address)) => Cow::Owned(address.to_string().into_bytes()),
         }
     }
 
@@ -131,7 +136,8 @@ impl<'a> Sample<'a> {
             Self::Str(bytes) | Self::Bin(bytes) | Self::Method(_, bytes) => out.extend_from_slice(bytes),
             Self::Bool(value) => out.push(if *value { b'1' } else { b'0' }),
             Self::Int(value) => out.extend_from_slice(itoa::Buffer::new().format(*value).as_bytes()),
-            Self::Ip(address) => {
+            Self::Ip(IpAddr::V4(address)) => write_ipv4(*address, out),
+            Self::Ip(IpAddr::V6(address)) => {
                 use std::io::Write as _;
                 // Writing to a vector cannot fail.
                 let _ = write!(out, "{address}");
@@ -211,6 +217,17 @@ impl Type {
                     | (Bin, Str)
                     | (Method, Str | Bin)
             )
+    }
+}
+
+/// Appends an address in dotted notation, without the cost of `core::fmt`.
+#[inline]
+pub(crate) fn write_ipv4(ip: Ipv4Addr, out: &mut Vec<u8>) {
+    for (index, octet) in ip.octets().into_iter().enumerate() {
+        if index > 0 {
+            out.push(b'.');
+        }
+        out.extend_from_slice(itoa::Buffer::new().format(octet).as_bytes());
     }
 }
 

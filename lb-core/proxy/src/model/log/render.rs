@@ -1,10 +1,11 @@
 //! Low-level formatting of log fields: quoting, escaping and hexadecimal numbers.
 
 use super::timers::Timers;
+use crate::base::sample::value::write_ipv4;
 use crate::model::exchange::Exchange;
 use haproxy_cfg_parser::model::FormatFlags;
 use std::cell::OnceCell;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 /// Context for rendering a log-format alias.
@@ -105,16 +106,6 @@ impl Render<'_> {
             Some(address) => self.number_or_hex(address.port().into(), 4, out),
             None => self.text(b"", out),
         }
-    }
-}
-
-#[inline]
-fn write_ipv4(ip: Ipv4Addr, out: &mut Vec<u8>) {
-    for (index, octet) in ip.octets().into_iter().enumerate() {
-        if index > 0 {
-            out.push(b'.');
-        }
-        out.extend_from_slice(itoa::Buffer::new().format(octet).as_bytes());
     }
 }
 
