@@ -131,7 +131,10 @@ impl Undeclared {
         name: &Arc<str>,
         value: Sample<'static>,
     ) -> Result<(), VarError> {
-        self.remove(key);
+        if let Some((_, current)) = self.entries.get_mut(&key.0) {
+            *current = value;
+            return Ok(());
+        }
         if self.size + cost(name) > MAX_NAMES_SIZE {
             return Err(VarError::TooManyNames);
         }
