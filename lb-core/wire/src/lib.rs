@@ -16,6 +16,7 @@
 //! | `process::shortage` | The state of ports, descriptors and memory, by which the other crates shed work. |
 //! | `channel`, `backoff` | lb's only implementations of messages between processes and of back-off. |
 //! | `file`, `process::child` | lb's only implementations of atomic file replacement and of child timeouts. |
+//! | `line` | Reads the lines of a log, up to a maximum length. |
 //! | `text` | The escaping of untrusted text for messages and the output of commands. |
 //! | `tuning` | The thread's copy of its plan's settings, for the codecs. |
 //!
@@ -38,6 +39,7 @@ pub mod clock;
 pub mod connect;
 pub mod file;
 pub mod http;
+pub mod line;
 pub mod net;
 pub mod process;
 pub mod protocol_counters;

@@ -1,6 +1,5 @@
 //! Bounds the memory of a report's tables, whose keys come from the log and so from clients.
 
-use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 
 /// Approximate size of a count in a tree, in bytes.
@@ -40,18 +39,19 @@ impl Budget {
         }
     }
 
-    /// Returns the row for `name`, unless it is new and there is no room.
-    pub(super) fn row<'a, T: Default>(
+    /// Calls `update` with the row for `name`, unless it is new and there is no room.
+    pub(super) fn update_row<T: Default, R>(
         &mut self,
-        table: &'a mut HashMap<Vec<u8>, T>,
+        table: &mut HashMap<Vec<u8>, T>,
         name: &[u8],
-    ) -> Option<&'a mut T> {
-        match table.entry(name.to_vec()) {
-            Entry::Occupied(row) => Some(row.into_mut()),
-            Entry::Vacant(row) => {
-                let fits = self.reserve(ROW_SIZE + name.len());
-                if fits { Some(row.insert(T::default())) } else { None }
-            }
+        update: impl FnOnce(&mut T) -> R,
+    ) -> Option<R> {
+        if let Some(row) = table.get_mut(name) {
+            return Some(update(row));
         }
+        if !self.reserve(ROW_SIZE + name.len()) {
+            return None;
+        }
+        Some(update(table.entry(name.to_vec()).or_default()))
     }
 }

@@ -89,7 +89,12 @@ impl<'a> Line<'a> {
 
     /// Returns the timers in the order of the log: five for HTTP, three for TCP.
     pub(super) fn timer_values(&self) -> Result<impl Iterator<Item = i64>, Unusable> {
-        Ok(self.field(Field::Timers)?.split(|byte| *byte == b'/').map(|text| number(text).max(-1)))
+        let mut remaining = Some(self.field(Field::Timers)?);
+        Ok(std::iter::from_fn(move || {
+            let (value, rest) = split_number(remaining?);
+            remaining = rest.iter().position(|byte| *byte == b'/').map(|slash| &rest[slash + 1..]);
+            Some(value.max(-1))
+        }))
     }
 
     pub(super) fn timers(&self) -> Result<Timers, Unusable> {
@@ -190,18 +195,35 @@ fn take_until(text: &[u8], is_end: impl Fn(u8) -> bool) -> &[u8] {
 
 /// Parses the integer that `text` begins with, or returns 0. `option logasap` puts a `+` before some numbers.
 pub(super) fn number(text: &[u8]) -> i64 {
-    let (sign, text) = match text {
+    split_number(text).0
+}
+
+/// Returns the [`number`] that `text` begins with, and the bytes after it.
+#[inline]
+fn split_number(text: &[u8]) -> (i64, &[u8]) {
+    let (sign, mut digits) = match text {
         [b'-', rest @ ..] => (-1, rest),
         [b'+', rest @ ..] => (1, rest),
         _ => (1, text),
     };
-    let digits = take_until(text, |byte| !byte.is_ascii_digit()).iter();
-    sign * digits.fold(0_i64, |value, digit| value.saturating_mul(10).saturating_add(i64::from(digit - b'0')))
+    let mut value = 0_i64;
+    while let [digit @ b'0'..=b'9', rest @ ..] = digits {
+        value = value.saturating_mul(10).saturating_add(i64::from(*digit - b'0'));
+        digits = rest;
+    }
+    (sign * value, digits)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_timer_is_the_number_that_it_begins_with() {
+        let text = b"[07/Mar/2026:10:20:30.004] web app/a 12/-7//3x4/+99999999999999999999/ 200";
+        let values = Line::parse(text, 0).and_then(|line| line.timer_values().map(Vec::from_iter));
+        assert_eq!(values.ok(), Some(vec![12, -1, 0, 3, i64::MAX, 0]));
+    }
 
     #[test]
     fn dates_are_parsed_as_by_strptime() {

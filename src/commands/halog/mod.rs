@@ -11,15 +11,16 @@ mod words;
 
 use crate::cli::message::note;
 use budget::Budget;
+use lb_wire::line::read_line;
 use line::{Line, Unusable};
 use options::{Format, Options};
 use report::Report;
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 
 pub(super) const COMMAND: &str = "halog";
 
 /// Longer lines are cut to this many bytes. lb itself logs at most 65,535.
-const MAX_LINE: u64 = 1 << 20;
+const MAX_LINE: usize = 1 << 20;
 const BUFFER_SIZE: usize = 64 << 10;
 /// Limit on the size of a report's tables, in bytes.
 const MAX_TABLES_SIZE: usize = 1 << 30;
@@ -71,7 +72,7 @@ fn analyse(
     let mut printed = Vec::new();
 
     while lines_out < options.max_lines {
-        if !read_line(input, &mut text)? {
+        if !read_line(input, MAX_LINE, &mut text)? {
             break;
         }
         lines_in += 1;
@@ -124,18 +125,6 @@ fn process_line(
     let line = Line::parse(text, options.date_field)?;
     let is_selected = filter::matches_all(&options.filters, &line)? != options.is_inverted;
     if is_selected { report.add(&line, printed) } else { Ok(false) }
-}
-
-/// Replaces `text` with the next line, without its line feed. Returns false at the end of the input.
-fn read_line(input: &mut impl BufRead, text: &mut Vec<u8>) -> io::Result<bool> {
-    text.clear();
-    let length = input.by_ref().take(MAX_LINE).read_until(b'\n', text)?;
-    if text.ends_with(b"\n") {
-        text.pop();
-    } else if length as u64 == MAX_LINE {
-        input.skip_until(b'\n')?;
-    }
-    Ok(length > 0)
 }
 
 #[cfg(test)]

@@ -68,25 +68,26 @@ impl<'a> Report<'a> {
             Format::CookieCodes => *self.codes.entry(line.cookie_code()?).or_default() += 1,
             Format::Servers => {
                 // A server that has only TCP connections is listed too.
-                let Some(server) = self.budget.row(&mut self.servers, line.field(Field::Server)?) else {
-                    return Ok(false);
+                let add = |server: &mut ServerTotals| -> Result<(), Unusable> {
+                    server.add(&line.timers()?, line.field(Field::Status)?);
+                    Ok(())
                 };
-                server.add(&line.timers()?, line.field(Field::Status)?);
+                self.budget.update_row(&mut self.servers, line.field(Field::Server)?, add).transpose()?;
             }
             Format::Clients => {
                 let timers = line.timers()?;
                 let bytes = bytes()?;
                 let is_error = timers.request < 0 || timers.total < 0;
-                let Some(client) = self.budget.row(&mut self.totals, line.client()) else { return Ok(false) };
-                client.add(timers.request, timers.total, is_error, bytes);
+                self.budget.update_row(&mut self.totals, line.client(), |client| {
+                    client.add(timers.request, timers.total, is_error, bytes);
+                });
             }
             Format::Urls(_) => {
                 let timers = line.timers()?;
                 let bytes = bytes()?;
-                let Some(url) = self.budget.row(&mut self.totals, line.url(self.options.keeps_query)?) else {
-                    return Ok(false);
-                };
-                url.add(timers.response, timers.total, !timers.are_complete(), bytes);
+                self.budget.update_row(&mut self.totals, line.url(self.options.keeps_query)?, |url| {
+                    url.add(timers.response, timers.total, !timers.are_complete(), bytes);
+                });
             }
         }
         Ok(false)

@@ -103,7 +103,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "sessions",
             "process thread",
             "tuning",
-            "backoff clock file rdp sys text tls_hello",
+            "backoff clock file line rdp sys text tls_hello",
         ],
     ),
     (
