@@ -209,6 +209,21 @@ fn regular_expressions_count_towards_the_memory_limit() {
 }
 
 #[test]
+fn a_result_that_exceeds_the_memory_limit_raises_an_error() {
+    let script = r#"core.register_action("fill", { "http-req" }, function(txn)
+          local _, result = pcall(function()
+            local kept, text = {}, ("a"):rep(8000)
+            for number = 1, 1000 do kept[number] = txn.c:upper(text) end
+            return "filled"
+          end)
+          txn:done({ body = txn.c:upper(result) })
+        end)"#;
+    let mut site = Site::new();
+    start(&mut site, script, " tune.lua.maxmem 4\nfrontend f\n bind <0>\n http-request lua.fill");
+    assert_eq!(get(site.at[0], "/", &[]).text(), "NOT ENOUGH MEMORY");
+}
+
+#[test]
 fn time_without_the_cpu_aborts_no_script() {
     // The blocking read simulates a stall. The loop also runs in a coroutine, where only the burst timeout applies.
     let script = r#"core.register_action("guard", { "http-req" }, function()

@@ -29,6 +29,19 @@ fn caught_errors_are_strings_that_name_the_line() {
 }
 
 #[test]
+fn each_map_has_its_own_entries() {
+    let script = r#"local first, second = Map.new("first.map", Map._str), Map.new("second.map", Map._beg)
+        core.register_action("find", { "http-req" }, function(txn)
+          txn:done({ body = first:lookup("a") .. second:lookup("ab") .. first:slookup("ab") })
+        end)"#;
+    let mut site = Site::new();
+    site.write("first.map", "a 1\n");
+    site.write("second.map", "a 2\n");
+    start(&mut site, script, "frontend f\n bind <0>\n http-request lua.find");
+    assert_eq!(get(site.at[0], "/", &[]).text(), "12");
+}
+
+#[test]
 fn arguments_keep_their_type_and_identity_in_any_coroutine() {
     let script = r#"core.register_action("pass", { "http-req" }, function(txn)
           local function pass()
