@@ -118,7 +118,9 @@ impl Family {
             Self::Table((_, doc, _)) => doc,
             Self::Column(_, metric) if metric.form == Form::Codes => "Responses by status class",
             Self::Column(_, metric) => {
-                column::named(metric.column).map_or(metric.column, |column| column.doc)
+                let doc = column::named(metric.column).map_or(metric.column, |column| column.doc);
+                // The metric's name has the unit, which is not the column's.
+                doc.trim_end_matches(", in milliseconds")
             }
             Self::Extra(_, column) => column.doc,
             Self::Latency(_, index) => LATENCIES.get(index).map_or("", |one| one.1),

@@ -112,6 +112,13 @@ fn sources_exist() {
 }
 
 #[test]
+fn no_metric_in_seconds_is_described_in_milliseconds() {
+    for family in family::all().into_iter().filter(|family| family.name().contains("_seconds")) {
+        assert!(!family.help().contains("millisecond"), "{}", family.name());
+    }
+}
+
+#[test]
 fn labels_and_values_match_haproxy() {
     let text = scrape("");
     for line in [
