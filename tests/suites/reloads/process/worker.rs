@@ -347,6 +347,32 @@ fn a_daemon_releases_its_standard_output_under_chroot() {
 }
 
 #[test]
+fn a_daemon_releases_the_standard_streams_to_which_it_logs() {
+    for mode in ["-D", "-W"] {
+        let sandbox = Sandbox::new();
+        let global = "log stdout local0\nlog fd@2 local0\npidfile lb.pid";
+        sandbox.write(
+            "lb.cfg",
+            &config(&sandbox, global, "one").replace("defaults\n", "defaults\n log global\n"),
+        );
+        let (mut reader, writer) = std::io::pipe().unwrap();
+        let status = Command::new(program::path())
+            .args([mode, "-D", "-f", "lb.cfg"])
+            .current_dir(sandbox.dir.path())
+            .stdout(writer.try_clone().unwrap())
+            .stderr(writer)
+            .status();
+        assert!(status.unwrap().success());
+
+        let (sender, receiver) = std::sync::mpsc::channel();
+        std::thread::spawn(move || sender.send(std::io::copy(&mut reader, &mut std::io::sink()).is_ok()));
+        let has_ended = receiver.recv_timeout(std::time::Duration::from_secs(30));
+        kill(Pid::from_raw(sandbox.pid_in("lb.pid").unwrap()), Signal::SIGTERM).unwrap();
+        assert_eq!(has_ended, Ok(true), "{mode}");
+    }
+}
+
+#[test]
 fn a_reload_resumes_listeners_and_restores_the_pid_file() {
     let sandbox = Sandbox::new();
     let master = start_master(&sandbox, &config(&sandbox, "pidfile lb.pid\nsetenv KEY a", "one"));

@@ -137,6 +137,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
     use super::*;
+    use crate::model::log::target::Descriptor;
     use haproxy_cfg_parser::model::{Address, StandardStream};
     use std::os::unix::net::UnixDatagram;
 
@@ -144,7 +145,7 @@ mod tests {
     fn open() -> (Arc<Destination>, UnixDatagram) {
         let (near, far) = UnixDatagram::pair().unwrap();
         far.set_nonblocking(true).unwrap();
-        let target = Arc::new(Target::Stream(near.into()));
+        let target = Arc::new(Target::Stream(Descriptor::Other(near.into())));
         (Destination::new(1, target, Address::Standard(StandardStream::Stdout)), far)
     }
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use socket2::{SockRef, Type};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net as unix;
 use std::os::unix::net::UnixDatagram;
@@ -48,11 +48,29 @@ pub(super) enum Target {
     Udp(UdpSocket, SocketAddr),
     Unix(UnixDatagram, unix::SocketAddr),
     /// A descriptor that carries a stream of bytes, such as a pipe or a file. One write may hold several lines.
-    Stream(OwnedFd),
+    Stream(Descriptor),
     /// An inherited socket on which each write is one message.
-    Datagrams(OwnedFd),
+    Datagrams(Descriptor),
     Ring(Arc<Ring>),
     Backend(Box<BackendTarget>),
+}
+
+/// A descriptor that lb has inherited. The standard streams are not duplicated, so that a daemon can release them.
+#[derive(Debug)]
+pub(super) enum Descriptor {
+    Stdout(io::Stdout),
+    Stderr(io::Stderr),
+    Other(OwnedFd),
+}
+
+impl AsFd for Descriptor {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match self {
+            Self::Stdout(stream) => stream.as_fd(),
+            Self::Stderr(stream) => stream.as_fd(),
+            Self::Other(descriptor) => descriptor.as_fd(),
+        }
+    }
 }
 
 impl Target {
@@ -74,13 +92,15 @@ impl Target {
                         .map_err(|error| format!("'{}': {error}", name.display()))?;
                 unix_target(address)
             }
-            Address::Standard(StandardStream::Stdout) => {
-                descriptor_target(io::stdout().as_fd().try_clone_to_owned())
+            Address::Standard(StandardStream::Stdout) | Address::Fd(1) => {
+                descriptor_target(Ok(Descriptor::Stdout(io::stdout())))
             }
-            Address::Standard(StandardStream::Stderr) => {
-                descriptor_target(io::stderr().as_fd().try_clone_to_owned())
+            Address::Standard(StandardStream::Stderr) | Address::Fd(2) => {
+                descriptor_target(Ok(Descriptor::Stderr(io::stderr())))
             }
-            Address::Fd(number) => descriptor_target(lb_wire::sys::descriptors::duplicate(*number)),
+            Address::Fd(number) => {
+                descriptor_target(lb_wire::sys::descriptors::duplicate(*number).map(Descriptor::Other))
+            }
             Address::Ring(name) => {
                 let ring = context.rings.iter().find(|ring| ring.name == *name);
                 ring.cloned()
@@ -158,7 +178,7 @@ fn unix_target(address: unix::SocketAddr) -> Result<Target, String> {
 
 /// Creates a target from a file descriptor, made non-blocking so that a slow reader cannot stall
 /// logging.
-fn descriptor_target(descriptor: io::Result<OwnedFd>) -> Result<Target, String> {
+fn descriptor_target(descriptor: io::Result<Descriptor>) -> Result<Target, String> {
     match descriptor.and_then(into_nonblocking) {
         Ok(descriptor) if is_message_socket(&descriptor) => Ok(Target::Datagrams(descriptor)),
         Ok(descriptor) => Ok(Target::Stream(descriptor)),
@@ -166,11 +186,11 @@ fn descriptor_target(descriptor: io::Result<OwnedFd>) -> Result<Target, String> 
     }
 }
 
-fn is_message_socket(descriptor: &OwnedFd) -> bool {
+fn is_message_socket(descriptor: &Descriptor) -> bool {
     SockRef::from(descriptor).r#type().is_ok_and(|kind| kind != Type::STREAM)
 }
 
-fn into_nonblocking(descriptor: OwnedFd) -> io::Result<OwnedFd> {
+fn into_nonblocking(descriptor: Descriptor) -> io::Result<Descriptor> {
     let flags = OFlag::from_bits_retain(fcntl(&descriptor, FcntlArg::F_GETFL)?);
     fcntl(&descriptor, FcntlArg::F_SETFL(flags | OFlag::O_NONBLOCK))?;
     Ok(descriptor)
