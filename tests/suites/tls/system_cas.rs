@@ -109,6 +109,14 @@ fn checks_verify_the_name_that_the_configuration_gives() {
 }
 
 #[test]
+fn a_check_does_not_blame_a_client_for_an_untrusted_server() {
+    let mut site = site();
+    start(&mut site, "backend b\n server s <1> ssl ca-file system/two.crt check inter 20s", "site.test.pem");
+    wait::until("the check", || site.stat("b", "s", "check_status").ends_with("L6RSP"));
+    assert_eq!(site.stat("b", "s", "last_chk"), "SSL handshake failure");
+}
+
+#[test]
 fn added_and_discovered_servers_verify_the_host() {
     let mut site = site();
     site.write("servers", format!("s {}\n", site.at[1]));

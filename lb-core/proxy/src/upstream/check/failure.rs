@@ -41,6 +41,10 @@ impl Script {
     pub fn handshake_failed(&self, step: &Step, failure: &Failure) -> Report {
         let (status, mut text) = match failure {
             Failure::Timeout => (Status::L6Timeout, Vec::new()),
+            // The texts of these two describe a client's certificate.
+            Failure::Authority | Failure::Certificate => {
+                (Status::L6Response, Failure::Broken.to_string().into_bytes())
+            }
             failure => (Status::L6Response, failure.to_string().into_bytes()),
         };
         text.extend(self.describe_step(step));
