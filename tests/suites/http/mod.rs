@@ -13,4 +13,5 @@ mod oversized;
 mod request_line;
 mod reverse;
 mod trailers;
+mod truncation;
 mod tuning;

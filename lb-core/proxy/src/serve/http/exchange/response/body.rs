@@ -168,10 +168,8 @@ impl Run<'_> {
                 | Abort::UploadFailed(PumpError::Aborted)
                 | Abort::Killed)
         );
-        let response = &self.exchange.response;
-        // The origin marks the end of its body, but the client sees only a close, and could not detect a truncation.
-        let is_end_unmarked = client_framing == Framing::UntilClose
-            && (response.framing != client_framing || response.version == Version::Http2);
+        // The client sees only a close at the end of the body, and could not detect a truncation.
+        let is_end_unmarked = client_framing == Framing::UntilClose;
         let relayed = Relayed {
             framing: client_framing,
             is_complete: outcome.is_ok() && download.is_done(),

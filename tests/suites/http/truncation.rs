@@ -1,0 +1,26 @@
+//! A response that breaks off must not look complete.
+
+use crate::support::compare::{connect, exchange, read_until};
+use crate::support::site::Site;
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpListener;
+
+#[test]
+fn a_timeout_resets_a_close_delimited_response() {
+    let mut site = Site::new();
+    let listener = TcpListener::bind(site.at[1]).unwrap();
+    site.start("listen l\n bind <0>\n timeout server 2s\n server s <1>");
+    let server = std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        read_until(&mut stream, "\r\n\r\n");
+        stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\nthe first half").unwrap();
+        stream
+    });
+
+    let mut client = connect(site.at[0]);
+    let head = exchange(&mut client, "GET / HTTP/1.1\r\nhost: a\r\n\r\n");
+    assert!(head.starts_with("HTTP/1.1 200"), "{head}");
+    let end = client.read_to_end(&mut Vec::new());
+    assert_eq!(end.map_err(|error| error.kind()), Err(ErrorKind::ConnectionReset));
+    drop(server.join().unwrap());
+}
