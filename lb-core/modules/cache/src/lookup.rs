@@ -283,6 +283,8 @@ impl Lookup {
         } else {
             route.rewritten_to(new_host).rewritten_to(request.path_and_query())
         };
+        // A server may respond differently over TLS, and the key has only the scheme that the request claims.
+        let route = if exchange.session.tls.is_some() { route.over_tls() } else { route };
         self.route = route;
         let is_foreign = |object: &Arc<Object>| object.route != route;
         if self.hit.as_ref().is_some_and(is_foreign) {

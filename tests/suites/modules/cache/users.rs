@@ -116,6 +116,20 @@ fn a_client_certificate_counts_if_the_configuration_reads_it() {
 }
 
 #[test]
+fn clients_with_and_without_tls_have_their_own_responses() {
+    let mut site = Site::new();
+    let origin = origin();
+    Ca::new(site.directory(), "ca.pem").issue("site", 2);
+    site.start(&config("ssl crt site.pem", "bind <1>", LOOKUP, &origin));
+    let mut secure = Connection::open(site.at[0], false, Some(&Tls::new(None))).unwrap();
+    let mut plain = Connection::open(site.at[1], false, None).unwrap();
+    for _ in 0..2 {
+        assert_eq!(secure.get("/?max-age=600", &[]).unwrap().text(), "0");
+        assert_eq!(plain.get("/?max-age=600", &[]).unwrap().text(), "1");
+    }
+}
+
+#[test]
 fn a_credential_that_all_clients_share_is_not_personal() {
     let origin = origin();
     for value in ["%[str(a:b),base64]", "%[var(proc.token)]"] {

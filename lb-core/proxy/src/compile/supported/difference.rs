@@ -168,7 +168,7 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     Difference {
         subject: "Cache",
         text: "a hit also passes the redirects, switching rules and backend rules that a miss would pass, and each \
-               backend has its own responses; HAProxy responds at once",
+               backend has its own responses for HTTP and for HTTPS; HAProxy responds at once",
         places: |config| uses(config, |word| word.name.ends_with("cache-use")),
     },
     Difference {

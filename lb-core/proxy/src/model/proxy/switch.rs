@@ -141,6 +141,12 @@ impl RouteId {
         Self(xxh3_64_with_seed(url, self.0))
     }
 
+    /// Returns the route of the requests that have arrived over TLS.
+    #[must_use]
+    pub fn over_tls(self) -> Self {
+        Self(!self.0)
+    }
+
     pub fn to_bytes(self) -> [u8; 8] {
         self.0.to_ne_bytes()
     }
