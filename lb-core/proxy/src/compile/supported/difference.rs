@@ -125,6 +125,12 @@ pub(super) const DIFFERENCES: &[Difference] = &[
         },
     },
     Difference {
+        subject: "TLS",
+        text: "every CRL of a CA applies, and so does the strictest 'verify' of a name's crt-list lines; HAProxy \
+               consults one CRL, and the line that the client's key types select",
+        places: |config| uses(config, |word| matches!(word.name, "crl-file" | "crt-list")),
+    },
+    Difference {
         subject: "DNS",
         text: "after a truncated response, lb repeats the query over TCP, and so may find more servers",
         places: |config| {
