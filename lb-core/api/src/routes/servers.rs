@@ -70,7 +70,7 @@ pub(super) const ROUTES: &[Route] = &[
     change(
         "PUT runtime/backends/{parent_name}/servers/{name}",
         &[200],
-        "Set the state, weight or address",
+        "Set the state or weight, or as an admin the address",
         |call| Box::pin(update(call)),
     )
     .role(Operator)
