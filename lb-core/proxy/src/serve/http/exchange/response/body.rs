@@ -166,10 +166,13 @@ impl Run<'_> {
             outcome,
             Err(Abort::DownloadFailed(PumpError::Aborted)
                 | Abort::UploadFailed(PumpError::Aborted)
+                | Abort::TimedOut(_)
                 | Abort::Killed)
         );
-        // The client sees only a close at the end of the body, and could not detect a truncation.
-        let is_end_unmarked = client_framing == Framing::UntilClose;
+        let response = &self.exchange.response;
+        // The origin marks the end of its body, but the client sees only a close, and could not detect a truncation.
+        let is_end_unmarked = client_framing == Framing::UntilClose
+            && (response.framing != client_framing || response.version == Version::Http2);
         let relayed = Relayed {
             framing: client_framing,
             is_complete: outcome.is_ok() && download.is_done(),
