@@ -259,7 +259,9 @@ FEATURES = {
     "compress-deflate": traffic("KB", 10, lambda n: compressed("deflate", n)),
     "cache-hit": traffic("KB", 10, cached),
     "cache-objects": traffic("objects", 100, lambda n: replace(cached(10), path="/files/10k?", paths=n)),
-    "cache-vary": traffic("KB", 10, lambda n: replace(cached(n, "process-vary on"), headers=BROWSER)),
+    # The origin's files have no lifetime, so lb would not store them for a request with a cookie.
+    "cache-vary": traffic("KB", 10, lambda n: replace(
+        cached(n, "process-vary on"), headers=tuple(line for line in BROWSER if not line.startswith("Cookie:")))),
     "log-http": traffic("bytes of path", 100, lambda n: logged("udp", "option httplog", '"GET /ppp', n)),
     "log-stdout": traffic("bytes of path", 100, lambda n: logged("stdout", "option httplog", '"GET /ppp', n)),
     "log-fields": traffic("times 8 fields", 2, lambda n: logged("udp", log_format(FIELDS, n), "200 GET /p", 10)),
