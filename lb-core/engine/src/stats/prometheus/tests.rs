@@ -113,7 +113,7 @@ fn sources_exist() {
 
 #[test]
 fn no_metric_in_seconds_is_described_in_milliseconds() {
-    for family in family::all().into_iter().filter(|family| family.name().contains("_seconds")) {
+    for family in family::all().filter(|family| family.name().contains("_seconds")) {
         assert!(!family.help().contains("millisecond"), "{}", family.name());
     }
 }
