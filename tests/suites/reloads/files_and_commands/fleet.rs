@@ -37,7 +37,7 @@ listen site
 frontend origin
  bind "$OWN:8082"
  http-request set-var(txn.cookie) hdr(cookie)
- http-request return content-type text/plain string personal hdr etag 1
+ http-request return content-type text/plain string personal hdr cache-control max-age=60
  http-after-response set-status 403 unless { var(txn.cookie) -m found }
 "#;
 
