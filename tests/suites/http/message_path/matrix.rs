@@ -2,7 +2,7 @@
 
 use crate::modules::quic::{Bridge, certify};
 use crate::modules::{fastcgi, spoe};
-use crate::support::client::{Connection, Tls, get};
+use crate::support::client::{Connection, Tls};
 use crate::support::message::{Message, response};
 use crate::support::{LATE, origin::Origin, site::Site};
 use lb_harness::{debian, loopback, wait};
@@ -126,7 +126,7 @@ fn configuration(site: &Site, server: SocketAddr, frontends: &[(&str, SocketAddr
              set-param SCRIPT_FILENAME {www}/echo.php
              no option keep-conn
          frontend priming
-             bind <0>
+             bind <0> ssl crt site.test.pem
              default_backend cache\n"
     );
 
@@ -200,7 +200,8 @@ fn play(program: PathBuf, version: u8, bridge: &Bridge) -> Option<BTreeMap<Strin
 
     for (word, _) in BODIES {
         wait::until("a cache hit", || {
-            get(site.at[0], &format!("/cache?word={word}"), &[]).header("age").is_some()
+            let mut client = Connection::open(site.at[0], false, Some(&Tls::new(None))).unwrap();
+            client.get(&format!("/cache?word={word}"), &[]).unwrap().header("age").is_some()
         });
     }
 
