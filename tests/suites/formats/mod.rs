@@ -20,10 +20,13 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::Command;
 use std::thread;
+use std::time::Duration;
 
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/formats");
 /// Number of formats that a test opens at once. Each Raft log reserves 16 MiB of the temporary directory.
 const MAX_CONCURRENT_FORMATS: usize = 4;
+/// How long another test may run a scenario on all formats, which exceeds the usual limit of a wait on a busy machine.
+const MAX_SCENARIO_TIME: Duration = Duration::from_secs(600);
 
 #[test]
 fn data_directories_of_listed_nodes_open() {
@@ -60,7 +63,12 @@ fn rollbacks_and_pushes_keep_the_stored_bans_of_a_single_node() {
 fn run_on_all_formats(action: &str, scenario: &str) {
     // A scenario has fixed addresses, so no other test may run it at the same time, even from another checkout.
     let name = SocketAddr::from_abstract_name(format!("lb-test-formats-{scenario}")).unwrap();
-    let _lock = wait::for_some("the scenario's addresses", || UnixDatagram::bind_addr(&name).ok());
+    let mut lock = None;
+    let has_lock = wait::eventually(MAX_SCENARIO_TIME, || {
+        lock = UnixDatagram::bind_addr(&name).ok();
+        lock.is_some()
+    });
+    assert!(has_lock, "another test keeps the scenario's addresses");
 
     let directories = fs::read_dir(format!("{DIRECTORY}/recorded")).unwrap();
     let formats: Vec<_> =
