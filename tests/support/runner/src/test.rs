@@ -28,6 +28,7 @@ const START_FIRST: &[&str] = &[
 /// Name prefixes of the tests that compute for many seconds.
 const CPU_BOUND: &[&str] = &[
     "management::api::clients::",
+    "management::generated_outages::",
     "conformance::conversations::sites::random",
     "conformance::generated::",
     "haproxy_cfg_parser::suites::messages::haproxy",
