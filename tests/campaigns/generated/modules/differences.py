@@ -114,8 +114,10 @@ def exchange_labels(exchange: Exchange) -> list[str]:
         labels.append("after-GZIP")
     if any(name == "Set-Cookie" for name, _ in exchange.response.headers):
         labels.append("after-cookie")
-    has_lifetime = any(name == "Expires" or re.search("max-?age", value, re.I) for name, value in exchange.response.headers)
-    if not has_lifetime and any(name in ("Cookie", "X-Key") for name, _ in request.headers):
+    may_be_shared = any(
+        name == "Expires" or re.search("max-?age|public", value, re.IGNORECASE) for name, value in exchange.response.headers
+    )
+    if not may_be_shared and any(name in ("Cookie", "X-Key") for name, _ in request.headers):
         labels.append("after-login")
     labels += [f"after-age-{value}" for name, value in exchange.response.headers if name == "Age"]
     if any(name == "Vary" for name, _ in exchange.response.headers):
