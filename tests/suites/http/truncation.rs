@@ -9,7 +9,8 @@ use std::net::TcpListener;
 fn a_timeout_resets_a_close_delimited_response() {
     let mut site = Site::new();
     let listener = TcpListener::bind(site.at[1]).unwrap();
-    site.start("listen l\n bind <0>\n timeout server 2s\n server s <1>");
+    // The short timeout begins only after the head, so a slow server cannot cause a 504 instead.
+    site.start("listen l\n bind <0>\n http-response set-timeout server 100ms\n server s <1>");
     let server = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
         read_until(&mut stream, "\r\n\r\n");
