@@ -8,6 +8,7 @@
 mod conflict;
 mod driver;
 mod expiry;
+mod group_vips;
 mod members;
 mod pacing;
 mod permit;
@@ -17,12 +18,13 @@ mod tests;
 
 use crate::control::{DriverCommand, DriverFlags, View};
 use crate::management::Management;
-use crate::raft::{Prepared, PreparedGroup, Settings};
+use crate::raft::{Prepared, Settings};
 use crate::replication::commands::CommandReplicator;
 use crate::status::{About, Group, Observer};
 use crate::{runtime, urgency};
 pub use driver::DriverConfig;
 use driver::{Driver, Parent};
+use group_vips::GroupVips;
 use lb_consensus::raft::{Error, Node};
 use lb_proxy::base::lease::ListenLeases;
 use lb_proxy::change::Authority;
@@ -47,6 +49,7 @@ pub struct Cluster {
     replicator: Arc<CommandReplicator>,
     /// Status flags published by each VIP group's event loop.
     flags: Vec<Arc<DriverFlags>>,
+    group_vips: Vec<GroupVips>,
     thread: Option<JoinHandle<()>>,
     routes: Option<RouteAnnouncer>,
     management: Arc<Management>,
@@ -108,13 +111,15 @@ impl Cluster {
 
         // Configure the driver of the main cluster.
         let may_serve_after_handover = may_serve_after_handover(&about.addresses);
-        let is_bind_only = is_bind_only(&about.addresses);
+        let first_vips = GroupVips::select(&about.addresses, |ip| {
+            extra_groups.iter().all(|extra| !extra.group.addresses.contains(ip))
+        });
         let mut driver_config = DriverConfig::new(settings, first_backend, notify, view_tx)
-            .with_bind_only(is_bind_only)
+            .with_vips(&first_vips)
             .with_requests(requests)
             .with_serving_after_handover(may_serve_after_handover);
         if !extra_groups.is_empty() {
-            driver_config = driver_config.with_group_name(first_group_name(&about.addresses, &extra_groups));
+            driver_config = driver_config.with_group_name(first_vips.name());
         }
         let mut flags = vec![driver_config.flags()];
         let main_node = MainNode::default();
@@ -129,16 +134,19 @@ impl Cluster {
         // Configure one driver for each additional VIP group.
         let mut groups = Vec::new();
         let mut node_tasks = Vec::new();
+        let mut group_vips = vec![first_vips];
         for (extra, (vip_backend, notify)) in extra_groups.into_iter().zip(backends) {
             let (command_tx, commands_rx) = mpsc::channel(8);
             let (view_tx, view) = watch::channel(None);
+            let vips = GroupVips::select(&about.addresses, |ip| extra.group.addresses.contains(ip));
             let driver_config = DriverConfig::new(extra.settings(), vip_backend, notify, view_tx);
             let driver_config = driver_config
                 .with_group_name(extra.group.name())
-                .with_bind_only(is_bind_only)
+                .with_vips(&vips)
                 .with_serving_after_handover(may_serve_after_handover)
                 .with_parent(events.clone(), parent.clone());
             flags.push(driver_config.flags());
+            group_vips.push(vips);
             groups.push(Group {
                 addresses: extra.group.addresses.clone(),
                 view,
@@ -180,6 +188,7 @@ impl Cluster {
             observer,
             replicator: Arc::new(replicator),
             flags,
+            group_vips,
             thread: Some(thread),
             routes: None,
             management,
@@ -274,7 +283,8 @@ impl Cluster {
     /// Returns whether this node holds all VIPs, could drain their connections, and has no peer to take them over.
     pub fn is_only_holder(&self) -> bool {
         let holds_all = self.observer.report().addresses.iter().all(|address| address.holds);
-        holds_all && self.can_drain() && self.routes.is_none() && !self.observer.has_successor()
+        let is_guarded = self.group_vips.iter().all(GroupVips::is_guarded);
+        holds_all && is_guarded && self.can_drain() && self.routes.is_none() && !self.observer.has_successor()
     }
 
     /// Returns whether this node has handed a VIP over to a node that serves fewer backends.
@@ -299,18 +309,24 @@ impl Cluster {
         self.flags.iter().any(|flags| flags.keeps_connections.load(Ordering::Relaxed))
     }
 
-    /// Returns whether this node holds `bind-only` VIPs that no program reroutes. The packets of their established
-    /// connections keep arriving after [`Self::retire`].
-    pub fn holds_bind_only_vips(&self) -> bool {
-        is_bind_only(&self.observer.about.addresses)
-            && !self.serves_after_handover()
-            && self.observer.report().addresses.iter().any(|address| address.holds)
+    /// Returns the VIPs of the `bind-only` groups that this node holds, unless a program reroutes them. The packets of
+    /// their established connections keep arriving after [`Self::retire`].
+    pub fn held_bind_only_vips(&self) -> Vec<IpAddr> {
+        let groups: Vec<_> = self.group_vips.iter().filter(|group| group.is_bind_only()).collect();
+        if groups.is_empty() || self.serves_after_handover() {
+            return Vec::new();
+        }
+        let held = self.observer.report().addresses.into_iter().filter(|address| address.holds);
+        held.map(|address| address.ip).filter(|ip| groups.iter().any(|group| group.contains(*ip))).collect()
     }
 
     /// Returns whether the kernel is still sending data on VIP connections that would stay open after
     /// [`Self::retire`]. This includes sockets that the proxy has already closed.
     pub fn is_sending(&self) -> bool {
-        let vips: Vec<IpAddr> = self.observer.current_about().addresses.iter().map(|(ip, _)| *ip).collect();
+        let routed: Vec<IpAddr> = self.group_vips.iter().flat_map(GroupVips::routed).collect();
+        let mut vips: Vec<IpAddr> =
+            self.observer.current_about().addresses.iter().map(|(ip, _)| *ip).collect();
+        vips.retain(|ip| !routed.contains(ip));
         self.can_drain() && kernel::has_unacknowledged_data(&vips).unwrap_or(false)
     }
 
@@ -389,10 +405,6 @@ fn describe_node(settings: &Settings, addresses: Vec<(IpAddr, &'static str)>) ->
     }
 }
 
-fn is_bind_only(addresses: &[(IpAddr, &'static str)]) -> bool {
-    addresses.iter().all(|(_, guard)| *guard == "bind-only")
-}
-
 /// Returns whether a node may keep serving clients for a while after it has handed over `addresses`.
 ///
 /// Some kinds of VIP rule that out. With a loopback VIP, traffic reaches every node on the machine. With
@@ -401,14 +413,6 @@ fn is_bind_only(addresses: &[(IpAddr, &'static str)]) -> bool {
 fn may_serve_after_handover(addresses: &[(IpAddr, &'static str)]) -> bool {
     let excluded_guards = [kernel::GuardKind::Weak.name(), "routed"];
     addresses.iter().all(|(ip, guard)| !excluded_guards.contains(guard) && !ip.is_loopback())
-}
-
-/// Returns the display name of the first VIP group, which the main cluster's leader holds. It consists of
-/// the `addresses` that are in none of the other groups (`extra_groups`).
-fn first_group_name(addresses: &[(IpAddr, &'static str)], extra_groups: &[PreparedGroup]) -> String {
-    let is_others = |ip: &IpAddr| extra_groups.iter().any(|extra| extra.group.addresses.contains(ip));
-    let own = addresses.iter().map(|(ip, _)| *ip).filter(|ip| !is_others(ip)).collect();
-    crate::raft::Group { addresses: own, preferred: Vec::new() }.name()
 }
 
 /// Starts a Raft node and runs its VIP failover event loop until the node stops.

@@ -356,16 +356,14 @@ impl Worker<'_> {
         let Some(cluster) = self.cluster.as_ref() else { return false };
         let plan = self.engine.plan();
         let has_kept_connections = plan.permits.all().any(ListenLease::has_kept_connections);
-        let can_drain = cluster.can_drain() || cluster.holds_bind_only_vips();
+        let can_drain = cluster.can_drain() || !cluster.held_bind_only_vips().is_empty();
         has_kept_connections || can_drain && (plan.permits.running() > 0 || cluster.is_sending())
     }
 
     /// Hands the VIPs over for a stop, and lets their established connections finish.
     fn retire_node(&self) {
         let Some(cluster) = self.cluster.as_ref() else { return };
-        if cluster.holds_bind_only_vips() {
-            self.engine.plan().permits.all().for_each(ListenLease::keep_connections);
-        }
+        vacate::keep_bind_only_connections(cluster, &self.engine.plan().permits);
         cluster.retire();
     }
 

@@ -215,8 +215,9 @@ impl Resources {
         // scripts.
         let watch = helpers.watch.map(|watch| Arc::new(Mutex::new(watch)));
         let mut backends = Vec::new();
-        for (lease, group) in self.plan.permits.all().zip(helpers.groups) {
+        for (index, (lease, group)) in self.plan.permits.all().zip(helpers.groups).enumerate() {
             let backend = DefaultVipBackend::new(lease.clone(), group.agent)
+                .with_unguarded_vips(cluster::has_unguarded_vips(&self.config, index))
                 .watching(watch.clone())
                 .with_sessions(group.sessions, self.plan.threads)
                 .with_prober(group.prober)

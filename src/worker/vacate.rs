@@ -12,7 +12,7 @@ use crate::channel::VIP_DRAIN_TIMEOUT;
 use crate::sys::signals::{Signals, wait};
 use lb_cluster::Cluster;
 use lb_engine::engine::Engine;
-use lb_proxy::base::lease::ListenLease;
+use lb_proxy::base::lease::{ListenLease, ListenLeases};
 use lb_wire::thread::GRACE_PERIOD;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
@@ -27,6 +27,16 @@ const REPORT_TIME: Duration = Duration::from_millis(200);
 /// Waits until no other node is restarting, or for a stop signal.
 pub(super) fn await_turn(cluster: &Cluster, hard: bool, signals: &mut Signals) -> Result<(), String> {
     cluster.observer().await_restart_turn(hard, || !signals.has_stop_signal())
+}
+
+/// Lets the connections to `bind-only` VIPs outlive the handover, because their packets keep arriving. Returns whether
+/// this node holds such VIPs.
+pub(super) fn keep_bind_only_connections(cluster: &Cluster, leases: &ListenLeases) -> bool {
+    let vips = cluster.held_bind_only_vips();
+    for vip in &vips {
+        leases.of(*vip).keep_connections();
+    }
+    !vips.is_empty()
 }
 
 /// Moves the VIPs to another node, if there is one. Unless `hard` is set, also waits for the connections to them to
@@ -44,11 +54,9 @@ pub(super) fn vacate(
     }
 
     let plan = engine.plan();
-    // The packets of such connections still arrive after the handover, so this worker finishes them beside the next.
-    let keeps_connections = !hard && cluster.holds_bind_only_vips();
-    if keeps_connections {
-        plan.permits.all().for_each(ListenLease::keep_connections);
-    }
+    // This worker finishes such connections beside the next, so only a relay is a reason to wait.
+    let keeps_connections =
+        !hard && keep_bind_only_connections(cluster, &plan.permits) && !cluster.can_drain();
     cluster.retire();
     let began = Instant::now();
     let limit = plan.hard_stop_after.unwrap_or(VIP_DRAIN_TIMEOUT).min(VIP_DRAIN_TIMEOUT);

@@ -30,6 +30,8 @@ use std::time::{Duration, Instant};
 pub struct DefaultVipBackend {
     listen_lease: ListenLease,
     agent: Option<Remote>,
+    /// Whether the group has `bind-only` or `routed` VIPs, which only the listen lease fences.
+    has_unguarded_vips: bool,
     /// Status of the `track-script` commands, which must pass for this node to hold the VIPs.
     scripts: Option<Arc<Mutex<Watch>>>,
     /// Whether the lease on the VIPs had already expired when it was applied, for example after a process
@@ -51,6 +53,7 @@ impl DefaultVipBackend {
         Self {
             listen_lease,
             agent,
+            has_unguarded_vips: false,
             scripts: None,
             is_lease_late: false,
             late_renewals: 0,
@@ -60,6 +63,12 @@ impl DefaultVipBackend {
             defects: Defects::default(),
             sessions: None,
         }
+    }
+
+    /// Sets whether the group has VIPs that the agent does not manage.
+    pub fn with_unguarded_vips(mut self, has_unguarded_vips: bool) -> Self {
+        self.has_unguarded_vips = has_unguarded_vips;
+        self
     }
 
     /// Makes the node healthy only while the `track-script` commands monitored by `watch` pass. The
@@ -78,7 +87,7 @@ impl DefaultVipBackend {
     /// Grants the listen lease. If the packet filter blocks the VIPs at `until`, the sockets can safely stay open for
     /// longer, so that their connections survive if this node regains the lease.
     fn grant(&self, until: Instant) {
-        self.listen_lease.grant(if self.can_drain() { until + MAX_PAUSE } else { until });
+        self.listen_lease.grant(if self.guards_all_vips() { until + MAX_PAUSE } else { until });
     }
 
     /// Adds the group's own scripts and preemption delay.
@@ -121,7 +130,7 @@ impl VipBackend for DefaultVipBackend {
         }
         // If the process was paused, the lease just granted may already have expired.
         if now() >= until {
-            if !self.can_drain() {
+            if !self.guards_all_vips() {
                 self.listen_lease.withdraw();
             }
             self.is_lease_late = true;
@@ -219,7 +228,10 @@ impl VipBackend for DefaultVipBackend {
     }
 
     fn set_farewell(&mut self, farewell: &[u8]) {
-        if let Some(agent) = &mut self.agent {
+        // The message lets the peers take over at once, which is safe only if the guard blocks all VIPs.
+        if self.guards_all_vips()
+            && let Some(agent) = &mut self.agent
+        {
             agent.set_farewell(farewell);
         }
     }
@@ -235,6 +247,10 @@ impl VipBackend for DefaultVipBackend {
         self.agent.as_ref().is_some_and(VipBackend::can_drain)
     }
 
+    fn guards_all_vips(&self) -> bool {
+        self.can_drain() && !self.has_unguarded_vips
+    }
+
     /// Returns the MAC addresses at which this node receives relayed packets for its VIPs and QUIC sockets.
     fn places(&mut self) -> Vec<VipLocation> {
         let mut places = self.agent.as_mut().map(VipBackend::places).unwrap_or_default();
@@ -246,7 +262,7 @@ impl VipBackend for DefaultVipBackend {
         if let Some(agent) = &mut self.agent {
             agent.drain(until);
         }
-        self.listen_lease.start_draining();
+        self.listen_lease.hand_over();
         self.grant(until);
     }
 

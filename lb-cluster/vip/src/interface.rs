@@ -19,7 +19,7 @@ pub trait VipBackend: Send {
     /// Closes the guard (the VIP packet filter), blocking VIP traffic, and resets the connections.
     fn close_guard(&mut self);
     /// Like [`Self::close_guard`], but keeps the connections until the next `close_guard`, in case the guard opens again.
-    /// Requires [`Self::can_drain`].
+    /// Requires [`Self::guards_all_vips`], unless the listen lease refuses new connections.
     fn pause(&mut self) {
         self.close_guard();
     }
@@ -61,6 +61,10 @@ pub trait VipBackend: Send {
     /// taken over the VIPs.
     fn can_drain(&self) -> bool {
         false
+    }
+    /// Returns whether the guard blocks every VIP of the group, so that sockets may stay open without the lease.
+    fn guards_all_vips(&self) -> bool {
+        self.can_drain()
     }
     /// Returns each VIP with the MAC address of its interface, or an empty list if unknown.
     fn places(&mut self) -> Vec<VipLocation> {

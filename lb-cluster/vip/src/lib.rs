@@ -29,7 +29,8 @@
 //!
 //! # Invariants
 //!
-//! - Behind the guard, the listen lease outlasts the VIP lease by up to `MAX_PAUSE`, so connections survive a gap.
+//! - If the guard blocks all VIPs of a group, its listen lease outlasts the VIP lease by up to `MAX_PAUSE`, so that
+//!   connections survive a gap.
 //! - Work that grows with the number of VIPs runs in `kernel::placement`, so that it cannot delay a renewal.
 //! - Renewing a lease needs no nftables transaction (`kernel::guard::renewal`). Frequent transactions would starve
 //!   other firewall tools.

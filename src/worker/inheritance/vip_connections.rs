@@ -74,7 +74,7 @@ impl VipConnections {
         let mut predecessors = Vec::new();
         for (Description { group, quic_sockets }, socket) in descriptions.into_iter().zip(fds) {
             let Some(lease) = leases.get(group) else { continue };
-            lease.start_draining();
+            lease.hand_over();
             lease.refuse();
             lease.grant(Instant::now() + RESTART_TIMEOUT);
 

@@ -28,6 +28,7 @@ mod links;
 mod load;
 mod local_servers;
 mod migration;
+mod mixed_groups;
 mod moves;
 mod outages;
 mod pair;

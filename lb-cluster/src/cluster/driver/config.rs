@@ -1,5 +1,6 @@
 //! Settings of a `Driver`.
 
+use super::super::group_vips::GroupVips;
 use super::super::members::MainNode;
 use crate::control::{DriverFlags, View};
 use crate::counts::Counts;
@@ -13,6 +14,8 @@ use crate::transport::Identity;
 use lb_consensus::raft::Replica;
 use lb_vip::notify::Sender;
 use lb_vip::{Preference, VipBackend};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -48,8 +51,10 @@ pub struct DriverConfig {
     /// Whether this node keeps serving clients after a VIP handover, even without packet relaying. Clients
     /// still reach this node until the new holder's `notify` command has rerouted the VIPs.
     pub(super) serves_after_handover: bool,
-    /// Whether all VIPs are `bind-only`. The packets of established connections then reach this node without a relay.
+    /// Whether all VIPs of the group are `bind-only`. The packets of established connections then reach this node
+    /// without a relay.
     pub(super) is_bind_only: bool,
+    pub(super) routed_vips: BTreeSet<IpAddr>,
     pub(super) preference: Preference,
     pub(super) view_tx: watch::Sender<Option<View>>,
     pub(super) events: Events,
@@ -96,6 +101,7 @@ impl DriverConfig {
             notify,
             serves_after_handover: false,
             is_bind_only: false,
+            routed_vips: BTreeSet::new(),
             preference,
             view_tx,
             events: settings.events.clone(),
@@ -134,8 +140,8 @@ impl DriverConfig {
         Self { serves_after_handover: has_script && is_allowed, ..self }
     }
 
-    pub(in crate::cluster) fn with_bind_only(self, is_bind_only: bool) -> Self {
-        Self { is_bind_only, ..self }
+    pub(in crate::cluster) fn with_vips(self, vips: &GroupVips) -> Self {
+        Self { is_bind_only: vips.is_bind_only(), routed_vips: vips.routed(), ..self }
     }
 
     /// Returns the progress of the runtime API changes, which all VIP groups share.

@@ -103,7 +103,7 @@ impl Driver {
     /// That applies only to VIPs on an interface. With other VIPs, a signal is unreliable: a node that was replaced
     /// cannot detect the real holder, and may keep signalling.
     fn awaits_survivor(&self, now: Moment) -> bool {
-        let has_interface_vips = self.config.backend.can_drain();
+        let has_interface_vips = self.config.backend.guards_all_vips();
         now < SURVIVOR_WAIT && self.pair.is_some() && !self.holds_vips() && has_interface_vips
     }
 

@@ -86,7 +86,8 @@ impl Driver {
     /// Starts the grace if the previous holder has neither released the VIPs nor died for certain. Must precede the
     /// opening of the guard, the VIP packet filter.
     pub(super) fn start_grace(&mut self, status: &Status) {
-        if self.grace.length.is_zero() || !self.config.backend.can_drain() || self.is_handover_recent() {
+        if self.grace.length.is_zero() || !self.config.backend.guards_all_vips() || self.is_handover_recent()
+        {
             return;
         }
         if let Some(period) = &mut self.grace.period {

@@ -16,12 +16,12 @@ use crate::state::NodeId;
 use lb_consensus::raft::{HandoverMessage, Line, Node, Status};
 use lb_proxy::base::operation;
 use lb_vip::handover::{Action, Cause, Handover, Inputs, Preparation, Takeover};
-use lb_vip::kernel::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
+use lb_vip::kernel::{self, Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
 use lb_wire::process::Severity;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 use tracing::Instrument;
 use verification::Verification;
@@ -136,12 +136,29 @@ impl Driver {
                 Action::Divert => self.config.backend.divert(),
                 Action::Refuse => {
                     self.config.backend.set_refusing(true);
+                    self.reset_routed_connections();
                     self.start_verification(Duration::ZERO);
                 }
                 Action::List => self.start_listing(),
                 Action::EndDrain(reason) => self.end_drain(reason),
             }
         }
+    }
+
+    /// Resets the connections to `routed` VIPs. Their packets now go to the new holder, which does not relay them.
+    fn reset_routed_connections(&mut self) {
+        let vips = self.config.routed_vips.clone();
+        if !vips.is_empty() {
+            self.tasks.spawn(runtime::run_blocking(move || kernel::reset_connections(&vips)));
+        }
+    }
+
+    /// Returns whether a retirement must wait, because connections to `routed` VIPs can finish only while this node holds
+    /// them. That wait precedes the request to relay, which would expire meanwhile.
+    pub(super) fn awaits_routed_connections(&mut self, retiring_since: Instant) -> bool {
+        !self.config.routed_vips.is_empty()
+            && self.config.backend.can_drain()
+            && !self.config.backend.advance_retirement(since(retiring_since))
     }
 
     /// Returns the result of the preparation, once it has finished.
@@ -201,7 +218,7 @@ impl Driver {
     /// it releases the VIPs.
     pub(super) fn drains_on_release(&self) -> bool {
         if self.config.flags.restarts_alone.load(Relaxed) {
-            return self.config.backend.can_drain();
+            return self.config.backend.guards_all_vips();
         }
         let serves_after_handover = self.config.serves_after_handover && self.stopping_since.is_none();
         self.handover

@@ -129,7 +129,7 @@ impl Driver {
                     self.config.backend.open_guard(self.origin + until);
                 }
                 Action::Close if drains => self.extend_drain(),
-                Action::Close if self.config.backend.can_drain() => {
+                Action::Close if self.config.backend.guards_all_vips() => {
                     self.holder.pause(inputs.now);
                     self.config.backend.pause();
                 }

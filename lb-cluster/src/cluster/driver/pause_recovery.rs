@@ -53,7 +53,7 @@ enum Response {
 impl Driver {
     /// Starts searching for a successor, after the lease of `term` has expired.
     pub(super) fn start_pause_recovery(&mut self, status: &Status, term: u64) {
-        if self.grace.length.is_zero() || !self.config.backend.can_drain() {
+        if self.grace.length.is_zero() || !self.config.backend.guards_all_vips() {
             return;
         }
         let (sender, responses) = mpsc::channel(MAX_QUEUED_RESPONSES);

@@ -456,7 +456,12 @@ impl Driver {
     pub(super) fn handover_request(&mut self, status: &Status, leader_term: Option<u64>) -> Option<Request> {
         let preferred = self.preferred_peer(status);
         let request = |cause, successor| Some(Request { cause, successor, term: status.term });
-        if self.retiring_since.is_some() && self.holds_vips() {
+        if let Some(retiring_since) = self.retiring_since
+            && self.holds_vips()
+        {
+            if self.awaits_routed_connections(retiring_since) {
+                return None;
+            }
             let successor = self.best_peer(status, |peer| peer.report.rank > Rank::Unable);
             return request(Cause::Retirement, successor.or_else(|| self.best_peer(status, |_| true)));
         }

@@ -247,9 +247,7 @@ impl VipBackend for Remote {
     }
 
     fn set_farewell(&mut self, farewell: &[u8]) {
-        // The message lets the peers take over at once, which is safe only if the guard blocks all VIPs. The same
-        // condition enables draining.
-        if self.can_drain() && self.farewell != farewell {
+        if self.farewell != farewell {
             self.farewell = farewell.to_vec();
             self.send_now(&Command::Farewell(farewell.to_vec()));
         }

@@ -298,7 +298,7 @@ impl Announcer {
         let state = |ip: IpAddr| {
             if settings.anycast.contains(&ip) {
                 obstacle.map_or(Ok(()), |obstacle| Err(obstacle.text()))
-            } else if self.leases.of(ip).is_granted() {
+            } else if self.leases.of(ip).is_held() {
                 Ok(())
             } else {
                 Err("this node is not the holder")

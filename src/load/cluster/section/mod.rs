@@ -42,10 +42,6 @@ pub(crate) struct Membership {
     interface_vips: Vec<Vec<InterfaceAddress>>,
     /// The mechanism that stops traffic to the interface VIPs when this node's lease expires.
     guard: GuardKind,
-    /// Whether established connections can survive a planned move of the VIPs to another node. This
-    /// requires lb to add every VIP to an interface and to control its traffic with nftables
-    /// (`guard kernel`).
-    preserves_connections: bool,
     notify: Option<Command>,
     /// The section as it was configured.
     section: Cluster,
@@ -78,6 +74,12 @@ pub(crate) fn vip_guards(cluster: &Cluster) -> Vec<(IpAddr, &'static str)> {
         Holding::Interface(_) => (address.ip, kind),
     };
     cluster.addresses.iter().map(guard).collect()
+}
+
+/// Returns whether the group with this index has `bind-only` or `routed` VIPs.
+pub(crate) fn has_unguarded_vips(config: &Config, group: usize) -> bool {
+    let groups = config.cluster.as_ref().map(Cluster::groups).unwrap_or_default();
+    groups.get(group).is_some_and(|group| group.addresses.iter().any(|vip| vip.holding == Holding::BindOnly))
 }
 
 /// Returns the VIPs of `group` that lb adds to a network interface, which are all except the `bind-only`
@@ -178,11 +180,9 @@ impl Membership {
         let address_groups = cluster.groups();
         let interface_vips: Vec<_> = address_groups.iter().map(interface_vips).collect();
         let guard = guard_kind(cluster);
-        let interface_vip_count = interface_vips.iter().flatten().count();
-        let takeover_delay = if interface_vip_count == 0 { Duration::ZERO } else { guard.lateness() };
+        let has_interface_vips = interface_vips.iter().any(|group| !group.is_empty());
+        let takeover_delay = if has_interface_vips { guard.lateness() } else { Duration::ZERO };
         let settings = node_settings(cluster, me, identity, takeover_delay);
-        let preserves_connections =
-            guard == GuardKind::Kernel && interface_vip_count == cluster.addresses.len();
 
         // A witness never holds VIPs, so it needs no interface addresses, `notify` command or track scripts.
         let interface_vips = if me.witness { vec![Vec::new(); address_groups.len()] } else { interface_vips };
@@ -219,7 +219,6 @@ impl Membership {
             groups,
             interface_vips,
             guard,
-            preserves_connections,
             notify,
             section: cluster.clone(),
             scripts,
@@ -292,10 +291,9 @@ impl Membership {
         self.interface_vips.clone()
     }
 
-    /// Returns the group's VIPs if established connections can survive a planned move to another node.
-    /// Otherwise returns an empty list.
+    /// Returns the group's VIPs whose connections can be relayed after a planned move to another node.
     pub(crate) fn drainable_vips(&self, group: usize) -> Vec<InterfaceAddress> {
-        if !self.preserves_connections {
+        if self.guard != GuardKind::Kernel {
             return Vec::new();
         }
         self.interface_vips.get(group).cloned().unwrap_or_default()

@@ -91,6 +91,8 @@ struct Inner {
     is_draining: AtomicBool,
     /// Whether the drain also closes idle HTTP/1 connections, which otherwise may send one more request.
     closes_idle: AtomicBool,
+    /// Whether this node has released the VIPs, and keeps the lease only to drain their connections.
+    is_handed_over: AtomicBool,
     /// Whether new connections are being refused.
     is_refusing: AtomicBool,
     /// Number of listeners on this lease's VIPs that currently fail their self-test (a local test
@@ -122,6 +124,7 @@ impl Default for ListenLease {
             late_connections: AtomicUsize::new(0),
             is_draining: AtomicBool::new(false),
             closes_idle: AtomicBool::new(false),
+            is_handed_over: AtomicBool::new(false),
             is_refusing: AtomicBool::new(false),
             probe_failures: AtomicUsize::new(0),
             unverified_listeners: AtomicUsize::new(0),
@@ -264,6 +267,17 @@ impl ListenLease {
         self.0.is_draining.store(true, Ordering::Release);
     }
 
+    /// Like [`Self::start_draining`], for a node that has released the VIPs.
+    pub fn hand_over(&self) {
+        self.0.is_handed_over.store(true, Ordering::Release);
+        self.start_draining();
+    }
+
+    /// Returns whether the lease is granted to the holder of the VIPs, and not to a former one that drains them.
+    pub fn is_held(&self) -> bool {
+        self.is_granted() && !self.0.is_handed_over.load(Ordering::Acquire)
+    }
+
     /// Makes the drain close idle HTTP/1 connections, once their tasks are woken.
     pub fn close_idle(&self) {
         self.0.closes_idle.store(true, Ordering::Release);
@@ -314,6 +328,7 @@ impl ListenLease {
         let sockets = self.0.sockets.lock();
         self.0.is_draining.store(false, Ordering::Release);
         self.0.closes_idle.store(false, Ordering::Release);
+        self.0.is_handed_over.store(false, Ordering::Release);
         if !self.0.is_refusing.swap(false, Ordering::AcqRel) {
             return;
         }
