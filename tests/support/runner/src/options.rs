@@ -1,6 +1,7 @@
 //! Command-line options of the test runner.
 
 use crate::test::Test;
+use lb_harness::listing::Tier;
 use lexopt::prelude::{Long, Short, Value, ValueExt};
 use std::num::NonZeroUsize;
 use std::thread;
@@ -10,6 +11,7 @@ pub const USAGE: &str = "\
 usage: tests/run [OPTION...] [FILTER...]
 Runs the tests whose names contain a FILTER. With no FILTER, suite or package, runs the main tests.
   --all                 also the slow tests, all cluster and VIP tests, and third-party suites
+  --extended            only the tests that --all adds
   --test SUITE          only this suite, for example cluster, vtc or lb_core
   -p, --package NAME    only this package
   --lib                 only unit tests of libraries; with -p, nothing else is built
@@ -21,7 +23,7 @@ Runs the tests whose names contain a FILTER. With no FILTER, suite or package, r
   --list                print the names only
   --no-run              build only
   --locked, --offline, --timings, --no-default-features, --config KEY=VALUE    passed to Cargo
-Uses the system's OpenSSL if possible, but AWS-LC with --all, --release and for campaigns.
+Uses the system's OpenSSL if possible, but AWS-LC with --all, --extended, --release and for campaigns.
 LB_TLS_LIBRARY=openssl or LB_TLS_LIBRARY=aws-lc overrides that.";
 
 /// Default number of concurrent tests per CPU core. Most tests spend their time waiting.
@@ -69,6 +71,7 @@ pub struct Options {
     filters: Vec<String>,
     skipped: Vec<String>,
     all: bool,
+    only_extended: bool,
     pub suites: Vec<String>,
     pub packages: Vec<String>,
     pub only_libraries: bool,
@@ -94,8 +97,9 @@ impl Options {
             let Some(argument) = arguments.next()? else { return Ok(Some(options)) };
             match argument {
                 Value(filter) => options.filters.push(filter.string()?),
-                Long("all") => {
+                Long(flag @ ("all" | "extended")) => {
                     options.all = true;
+                    options.only_extended = flag == "extended";
                     options.verbosity = options.verbosity.max(Verbosity::Suites);
                 }
                 Long("skip") => options.skipped.push(arguments.value()?.string()?),
@@ -125,15 +129,16 @@ impl Options {
         }
     }
 
-    /// Returns whether `test` passes the name and suite filters.
+    /// Returns whether `test` passes the filters by name, suite and tier.
     pub fn selects(&self, test: &Test) -> bool {
         let matches = |filter: &String| test.name.contains(filter);
         (self.suites.is_empty() || self.suites.iter().any(|suite| suite == test.suite()))
             && (self.filters.is_empty() || self.filters.iter().any(matches))
             && !self.skipped.iter().any(matches)
+            && !(self.only_extended && test.tier == Tier::Main)
     }
 
-    /// Returns whether the run includes the selected tests that are [extended](lb_harness::listing::Tier::Extended).
+    /// Returns whether the run includes the selected tests that are [extended](Tier::Extended).
     pub fn includes_extended(&self) -> bool {
         let has_selection = !(self.filters.is_empty() && self.suites.is_empty() && self.packages.is_empty());
         self.all || has_selection || self.ignored != Ignored::Exclude
@@ -178,6 +183,14 @@ mod tests {
         for line in ["", "--verbose", "--lib", "--skip vip::"] {
             assert!(!includes(line), "{line}");
         }
+    }
+
+    #[test]
+    fn extended_run_leaves_out_exactly_the_main_tests() {
+        let options = parse("--extended").unwrap().unwrap();
+        assert!(options.includes_extended());
+        assert!(!options.selects(&Test::shell("a::b", "")));
+        assert!(options.selects(&Test { tier: Tier::Extended, ..Test::shell("a::b", "") }));
     }
 
     #[test]

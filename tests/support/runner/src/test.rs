@@ -28,7 +28,6 @@ const START_FIRST: &[&str] = &[
 /// Name prefixes of the tests that compute for many seconds.
 const CPU_BOUND: &[&str] = &[
     "management::api::clients::",
-    "management::generated_outages::",
     "conformance::conversations::sites::random",
     "conformance::generated::",
     "haproxy_cfg_parser::suites::messages::haproxy",
@@ -85,8 +84,12 @@ const LEASE_BOUND: &[&str] = &[
     "vip::",
 ];
 
-/// Name prefixes of the tests that run alone, because they count preemptions, which other tests also cause.
-const EXCLUSIVE: &[&str] = &["lb::load::reload::tests::yielding_work_progresses"];
+/// Name prefixes of the tests that run alone:
+///
+/// - A count of preemptions, which other tests also cause.
+/// - The generated outages, because two dozen sites run at once, and a stall makes their verdicts inconclusive.
+const EXCLUSIVE: &[&str] =
+    &["lb::load::reload::tests::yielding_work_progresses", "management::generated_outages::"];
 
 /// Third-party tests whose expectations depend on timing, one per line. They run alone.
 const RACY: &str = include_str!("../../../suites/conformance/regression/racy.txt");
