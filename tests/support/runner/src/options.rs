@@ -17,7 +17,7 @@ Runs the tests whose names contain a FILTER. With no FILTER, suite or package, r
   --lib                 only unit tests of libraries; with -p, nothing else is built
   --skip FILTER         leave out the tests whose names contain FILTER
   --ignored             run the long campaigns instead; --include-ignored: as well
-  -j, --jobs NUMBER     tests at a time (default: 5 per CPU core); down to half on overloaded CPUs
+  -j, --jobs NUMBER     tests at a time (default: 5 per CPU core); down to a quarter on overloaded CPUs
   -v, --verbose         print the result, duration and CPU time of every test; --nocapture: also its output
   --release             test an optimised build
   --list                print the names only
