@@ -29,14 +29,11 @@ pub(super) fn await_turn(cluster: &Cluster, hard: bool, signals: &mut Signals) -
     cluster.observer().await_restart_turn(hard, || !signals.has_stop_signal())
 }
 
-/// Lets the connections to `bind-only` VIPs outlive the handover, because their packets keep arriving. Returns whether
-/// this node holds such VIPs.
-pub(super) fn keep_bind_only_connections(cluster: &Cluster, leases: &ListenLeases) -> bool {
-    let vips = cluster.held_bind_only_vips();
-    for vip in &vips {
-        leases.of(*vip).keep_connections();
+/// Lets the connections to `bind-only` VIPs outlive the handover, because their packets keep arriving.
+pub(super) fn keep_bind_only_connections(cluster: &Cluster, leases: &ListenLeases) {
+    for vip in cluster.held_bind_only_vips() {
+        leases.of(vip).keep_connections();
     }
-    !vips.is_empty()
 }
 
 /// Moves the VIPs to another node, if there is one. Unless `hard` is set, also waits for the connections to them to
@@ -54,9 +51,11 @@ pub(super) fn vacate(
     }
 
     let plan = engine.plan();
-    // This worker finishes such connections beside the next, so only a relay is a reason to wait.
-    let keeps_connections =
-        !hard && keep_bind_only_connections(cluster, &plan.permits) && !cluster.can_drain();
+    // This worker finishes the connections to `bind-only` VIPs beside the next, so only a relay is a reason to wait.
+    let keeps_connections = !cluster.held_bind_only_vips().is_empty() && !cluster.can_drain();
+    if !hard {
+        keep_bind_only_connections(cluster, &plan.permits);
+    }
     cluster.retire();
     let began = Instant::now();
     let limit = plan.hard_stop_after.unwrap_or(VIP_DRAIN_TIMEOUT).min(VIP_DRAIN_TIMEOUT);
