@@ -92,7 +92,7 @@ impl Session {
     /// # Errors
     /// Returns SQLite's error.
     pub fn open(file: &Path) -> rusqlite::Result<Self> {
-        let database = Connection::open(file)?;
+        let mut database = Connection::open(file)?;
         // Sync the WAL before acknowledging a commit, so that the commit survives a process or
         // machine crash.
         database.pragma_update(None, "journal_mode", "WAL")?;
@@ -112,7 +112,7 @@ impl Session {
         database.progress_handler(
             DEADLINE_CHECK_STEPS,
             Some(move || elapsed_millis(start) > limit.load(Ordering::Relaxed)),
-        );
+        )?;
         Ok(Self { database, transaction: Transaction::None, deadline, start })
     }
 
@@ -387,11 +387,11 @@ fn kind(sql: &str) -> PgWireResult<StatementKind> {
 
 fn columns(statement: &CachedStatement<'_>) -> Vec<Column> {
     let columns = statement.columns();
-    let column = |column: &rusqlite::Column<'_>| Column {
+    let column = |column: rusqlite::Column<'_>| Column {
         name: column.name().to_owned(),
         kind: value::declared(column.decl_type()),
     };
-    columns.iter().map(column).collect()
+    columns.map(column).collect()
 }
 
 fn elapsed_millis(start: Instant) -> u64 {
