@@ -8,8 +8,8 @@ use crate::support::site::Site;
 use lb_harness::wait;
 use std::io::Write;
 
-/// An expression that needs exponential time for `hard_text`.
-const RUNAWAY: &str = "^(a+)+$";
+/// An expression that needs exponential time for `hard_text`. The atomic group keeps it from being matched in linear time.
+const RUNAWAY: &str = "^(?>)(a+)+$";
 
 fn hard_text() -> String {
     format!("{}!", "a".repeat(60))
@@ -65,7 +65,7 @@ fn undecided_request_rule_fails_the_request_and_is_named() {
         "http-request set-header y '%[hdr(x),regsub(\"REGEX\",b,g)]'",
         "http-request replace-header x REGEX b",
         "http-request replace-value x REGEX b",
-        "http-request replace-path ^/(a+)+$ /b",
+        "http-request replace-path ^/(?>)(a+)+$ /b",
         "http-request lua.test",
         "redirect location /b if { hdr(x) -m reg REGEX }",
         "use_backend other if { hdr(x) -m reg REGEX }",

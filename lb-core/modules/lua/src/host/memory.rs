@@ -34,7 +34,7 @@ impl Drop for Charge {
     }
 }
 
-/// Estimates the size of a compiled regular expression, which the `pcre2` crate does not report.
+/// Estimates the size of a compiled regular expression.
 pub(super) fn regex_size(text: &str) -> usize {
     REGEX_SIZE + REGEX_SIZE_PER_BYTE * text.len()
 }

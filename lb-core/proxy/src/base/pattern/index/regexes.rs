@@ -4,8 +4,7 @@
 //! contain its substring.
 
 use super::substrings::{Anchor, SubstringIndex};
-use crate::base::pattern::literals::required_literals;
-use crate::base::pattern::regex::{MatchError, Pattern};
+use crate::base::pattern::regex::{MatchError, Pattern, required_literals};
 use haproxy_cfg_parser::raw;
 use imbl::OrdMap;
 use smallvec::SmallVec;
