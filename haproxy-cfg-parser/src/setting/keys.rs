@@ -184,6 +184,7 @@ keys! { Options in Options;
     OPTION_HTTP_DROP_RESPONSE_TRAILERS: Flag, Replaces = "option http-drop-response-trailers",
     OPTION_IDLE_CLOSE_ON_RESPONSE: Flag, Replaces = "option idle-close-on-response",
     OPTION_INDEPENDENT_STREAMS: Flag, Replaces = "option independent-streams",
+    OPTION_LITERAL_RULES: Flag, Replaces = "option literal-rules",
     OPTION_SESSION_FAILOVER: Flag, Replaces = "option session-failover",
     OPTION_SOCKET_STATS: Flag, Replaces = "option socket-stats",
     OPTION_TRANSPARENT: Flag, Replaces = "option transparent",

@@ -85,6 +85,7 @@ pub(crate) const OPTIONS: &[ProxyOption] = &[
     option(setting::OPTION_IDLE_CLOSE_ON_RESPONSE.name, Full, FE, Untyped, "During a graceful shutdown, keeps idle connections open for one more response.", "option idle-close-on-response"),
     option(setting::OPTION_INDEPENDENT_STREAMS.name, Full, BOTH, Untyped, "Tracks inactivity timeouts separately for each direction.", "option independent-streams"),
     option("option ldap-check", Full, BE, Words(check::protocol_option), "Uses LDAP for health checks.", "option ldap-check"),
+    option(setting::OPTION_LITERAL_RULES.name, Full, BOTH, Untyped, "Makes rules read paths, hosts, headers, bodies and Lua errors as HAProxy does.", "option literal-rules"),
     option("option log-health-checks", Full, BE, Negatable(set::log_health_checks), "Logs every change in a health check's result.", "option log-health-checks"),
     option("option log-separate-errors", Full, FE, Switch(|o, on| o.log_separate_errors = on), "Logs failed connections and requests at level `err`.", "option log-separate-errors"),
     option("option logasap", Full, FE, Switch(|o, on| o.logasap = on), "Logs as early as possible instead of at the end of the transfer.", "option logasap"),

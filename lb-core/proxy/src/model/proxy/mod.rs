@@ -331,6 +331,8 @@ pub struct Rules {
     pub(crate) unusual_names: UnusualNames,
     /// Whether the section states `unusual_names`, instead of leaving it at the default.
     pub(crate) has_name_policy: bool,
+    /// Whether the section has `option literal-rules`.
+    pub is_literal: bool,
     pub redirect: Ruleset,
     pub http_response: Ruleset,
     pub http_after_response: Ruleset,
