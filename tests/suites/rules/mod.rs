@@ -1,6 +1,7 @@
 //! The rule language and stick tables.
 
 mod client_identity;
+mod client_text;
 mod conditions;
 mod inheritance;
 mod language;

@@ -6,7 +6,7 @@ use super::{Args, Environment, Immediate, Outcome};
 use crate::run::Frame;
 use crate::value::Datum;
 use lb_proxy::base::http::message::Message;
-use lb_proxy::base::pattern::Pattern;
+use lb_proxy::base::pattern::{Pattern, Template};
 use lb_proxy::builtin::action::header::replace_values;
 use lb_proxy::model::exchange::Exchange;
 use lb_proxy::model::rule::{Kind, Verdict};
@@ -228,11 +228,15 @@ fn replace_header(_: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcom
     let (exchange, kind) = exchange_for_editing(frame, args.flag(0))?;
     let key = HeaderKey::new(&args.bytes(1)?);
     let pattern = Pattern::new(&args.word(2)?, false)?;
-    let template = args.bytes(3)?;
-    let template = field_value(&template);
+    let template = Template::parse(&field_value(&args.bytes(3)?));
     let per_element = args.flag(4);
 
-    let growth = match replace_values(headers_mut(exchange, kind), &key, &pattern, &template, per_element) {
+    let growth = replace_values(headers_mut(exchange, kind), &key, per_element, |text| {
+        // The script may have built the replacement from a client's text, in which `\x0a` is a line break.
+        let new = template.compose(&pattern, text)?;
+        Ok(new.map(|new| field_value(&new).into_owned()))
+    });
+    let growth = match growth {
         Ok(growth) => growth,
         Err(error) => return Err(super::patterns::fail_request(frame, error)),
     };

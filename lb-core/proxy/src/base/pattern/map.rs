@@ -2,6 +2,7 @@
 
 use super::index::{self, Index};
 use super::regex::MatchError;
+use super::template::Template;
 use super::versions::Entry;
 use crate::base::sample::{Sample, Type, parse_address};
 use haproxy_cfg_parser::raw;
@@ -22,16 +23,19 @@ pub(crate) struct Map {
 #[derive(Clone, Debug)]
 enum Value {
     Text(Arc<[u8]>),
+    /// A text of a `regm` map.
+    Template(Arc<Template>),
     Int(i64),
     Ip(IpAddr),
 }
 
 impl Value {
-    fn sample(&self) -> Sample<'_> {
+    fn sample(&self) -> Option<Sample<'_>> {
         match self {
-            Self::Text(text) => Sample::str(text),
-            Self::Int(number) => Sample::Int(*number),
-            Self::Ip(address) => Sample::Ip(*address),
+            Self::Text(text) => Some(Sample::str(text)),
+            Self::Template(_) => None,
+            Self::Int(number) => Some(Sample::Int(*number)),
+            Self::Ip(address) => Some(Sample::Ip(*address)),
         }
     }
 }
@@ -67,7 +71,8 @@ impl Map {
     /// Fails if the key is not a valid pattern for the match method.
     pub(crate) fn insert(&mut self, key: &[u8], value: Sample<'static>) -> Result<(), String> {
         self.last_id += 1;
-        self.index.put(&raw::text(key).into(), self.last_id, value.into())
+        let value = self.parse_template(value.into());
+        self.index.put(&raw::text(key).into(), self.last_id, value)
     }
 
     /// Inserts a pattern list entry, or updates its value.
@@ -77,7 +82,16 @@ impl Map {
             (Some(text), Type::Str) => Value::Text(index::bytes(text)),
             (text, _) => Self::read(&raw::bytes(text.as_deref().unwrap_or_default()), output)?.into(),
         };
+        let value = self.parse_template(value);
         self.index.put(&entry.key, entry.id, value)
+    }
+
+    /// Turns a text into a template, if the map expands groups.
+    fn parse_template(&self, value: Value) -> Value {
+        match value {
+            Value::Text(text) if self.expands_groups => Value::Template(Arc::new(Template::parse(&text))),
+            other => other,
+        }
     }
 
     /// Returns the error that inserting `entries` into an empty map would cause, without indexing them.
@@ -123,10 +137,10 @@ impl Map {
     #[inline]
     pub(super) fn find<'a>(&'a self, sample: &Sample<'a>) -> Result<Option<Sample<'a>>, MatchError> {
         if !self.expands_groups {
-            return Ok(self.index.find(sample)?.map(|(_, value)| value.sample()));
+            return Ok(self.index.find(sample)?.and_then(|(_, value)| value.sample()));
         }
         let composed = self.index.compose(sample, |pattern, text, value| match value {
-            Value::Text(template) => pattern.compose(text, template),
+            Value::Template(template) => template.compose(pattern, text),
             _ => Ok(None),
         })?;
         Ok(composed.map(Sample::owned))

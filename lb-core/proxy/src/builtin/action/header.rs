@@ -1,6 +1,7 @@
 //! The `set-header`, `add-header`, `del-header`, `replace-header`, `replace-value` and `set-status`
 //! actions.
 
+use super::replacement::Replacement;
 use super::{HTTP, RESPONSES, headers};
 use crate::base::pattern::{MatchError, Matcher, Pattern};
 use crate::base::sample::Sample;
@@ -117,25 +118,27 @@ fn del_header(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
 /// replaced entirely by FORMAT, which may refer to capture groups.
 fn replace(build: &mut ActionBuilder<'_, '_>, per_element: bool) -> BuildResult {
     let pattern = Pattern::from_bytes(build.bytes(1)?, false)?;
-    let data = (key(build)?, pattern, build.format(2)?, build.kind, per_element);
-    act(data, |(key, pattern, format, kind, per_element), exchange| {
+    let data = (key(build)?, pattern, Replacement::new(build.format(2)?), build.kind, per_element);
+    act(data, |(key, pattern, replacement, kind, per_element), exchange| {
         let kind: Kind = *kind;
         if !headers(kind, exchange).contains(key) {
             return Verdict::Continue;
         }
-        with_text(format, exchange, |template, exchange| {
-            let growth = replace_values(headers(kind, exchange), key, pattern, template, *per_element);
-            let growth = growth.unwrap_or_else(|error| {
-                exchange.record_failure(None, error);
-                0
-            });
-            on_header_changed(kind, key, exchange);
-            if exchange.reserve_rewrite_space(kind, growth) {
-                Verdict::Continue
-            } else {
-                exchange.rewrite_failed(kind)
-            }
-        })
+
+        let template = replacement.template(exchange);
+        let growth = replace_values(headers(kind, exchange), key, *per_element, |text| {
+            template.compose(pattern, text)
+        });
+        let growth = growth.unwrap_or_else(|error| {
+            exchange.record_failure(None, error);
+            0
+        });
+        on_header_changed(kind, key, exchange);
+        if exchange.reserve_rewrite_space(kind, growth) {
+            Verdict::Continue
+        } else {
+            exchange.rewrite_failed(kind)
+        }
     })
 }
 
@@ -147,23 +150,18 @@ fn on_header_changed(kind: Kind, key: &HeaderKey, exchange: &mut Exchange) {
     }
 }
 
-/// Replaces the matching values of the header `key`, or their matching elements, with `template`. Returns by how many
+/// Replaces the values of the header `key`, or their elements, for which `replace` returns a text. Returns by how many
 /// bytes they have grown.
 pub fn replace_values(
     headers: &mut Headers,
     key: &HeaderKey,
-    pattern: &Pattern,
-    template: &[u8],
     per_element: bool,
+    replace: impl Fn(&[u8]) -> Result<Option<Vec<u8>>, MatchError>,
 ) -> Result<usize, MatchError> {
     let mut growth = Ok(0);
     headers.edit_values(key, |line| {
         let total = growth.ok()?;
-        let new = if per_element {
-            replace_elements(pattern, line, template)
-        } else {
-            pattern.compose(line.trim_ascii(), template)
-        };
+        let new = if per_element { replace_elements(line, &replace) } else { replace(line.trim_ascii()) };
         match new {
             Ok(new) => new.inspect(|new| growth = Ok(total + new.len().saturating_sub(line.len()))),
             Err(error) => {
@@ -177,13 +175,16 @@ pub fn replace_values(
 
 /// Replaces each matching element of a comma-separated list, along with its surrounding whitespace.
 /// Returns `None` if no element matches.
-fn replace_elements(pattern: &Pattern, line: &[u8], template: &[u8]) -> Result<Option<Vec<u8>>, MatchError> {
+fn replace_elements(
+    line: &[u8],
+    replace: impl Fn(&[u8]) -> Result<Option<Vec<u8>>, MatchError>,
+) -> Result<Option<Vec<u8>>, MatchError> {
     let mut out = Vec::with_capacity(line.len());
     let mut changed = false;
     let mut rest = line;
     loop {
         let (element, after) = rest.split_at(list_element_end(rest));
-        let new = pattern.compose(element.trim_ascii(), template)?;
+        let new = replace(element.trim_ascii())?;
         changed |= new.is_some();
         out.extend_from_slice(new.as_deref().unwrap_or(element));
 

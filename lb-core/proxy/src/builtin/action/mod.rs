@@ -16,6 +16,7 @@ mod log;
 mod normalize;
 mod packet;
 mod redirect;
+mod replacement;
 mod resolve;
 mod return_;
 mod service;

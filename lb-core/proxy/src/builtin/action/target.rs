@@ -2,6 +2,7 @@
 //! `set-query`, `replace-path`, `replace-pathq` and `replace-uri`.
 
 use super::REQUEST;
+use super::replacement::Replacement;
 use crate::base::pattern::Pattern;
 use crate::model::exchange::Exchange;
 use crate::model::rule::action::{ActionBuilder, ActionSpec, BuildResult, act, action, with_text};
@@ -57,14 +58,14 @@ fn replace(
     apply: fn(&mut Request, &[u8]),
 ) -> BuildResult {
     let pattern = Pattern::from_bytes(build.bytes(0)?, false)?;
-    act((pattern, build.format(1)?, part, apply), |(pattern, format, part, apply), exchange| {
-        with_text(format, exchange, |template, exchange: &mut Exchange| {
-            match pattern.compose(part(&exchange.request), template) {
-                Ok(Some(new)) => apply(&mut exchange.request, &new),
-                Ok(None) => {}
-                Err(error) => exchange.record_failure(None, error),
-            }
-        });
+    let replacement = Replacement::new(build.format(1)?);
+    act((pattern, replacement, part, apply), |(pattern, replacement, part, apply), exchange| {
+        let template = replacement.template(exchange);
+        match template.compose(pattern, part(&exchange.request)) {
+            Ok(Some(new)) => apply(&mut exchange.request, &new),
+            Ok(None) => {}
+            Err(error) => exchange.record_failure(None, error),
+        }
         check_rewrite_space(exchange)
     })
 }

@@ -4,7 +4,7 @@
 //! loads. That function returns the conversion: `plain(apply)` if there are no arguments, or `with(data, apply)`, which
 //! passes the parsed arguments to each call. A conversion returns `None` if the sample has no value.
 
-use crate::base::pattern::Pattern;
+use crate::base::pattern::{Pattern, Template};
 use crate::base::sample::{Sample, Type};
 use crate::model::exchange::Exchange;
 use crate::model::plan::Context;
@@ -180,11 +180,11 @@ fn regsub(args: &Args<'_>, context: &mut Context<'_>) -> Built {
         return Err(format!("invalid regex flag '{flag}', only 'i' and 'g' are supported"));
     }
     let pattern = Pattern::from_bytes(args.required_bytes(0)?, flags.contains('i'))?;
-    let template = args.owned_bytes(1);
+    let template = Template::parse(&args.owned_bytes(1));
     let data = (pattern, template, flags.contains('g'), context.here.clone());
     with(data, |(pattern, template, all, place), input, exchange| {
         let text = input.into_bytes();
-        match pattern.replace(&text, template, *all) {
+        match template.replace(pattern, &text, *all) {
             Ok(Some(changed)) => Some(Sample::owned(changed)),
             Ok(None) => Some(Sample::Str(text)),
             Err(error) => {

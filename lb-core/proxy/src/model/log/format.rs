@@ -57,6 +57,14 @@ impl Style {
     }
 }
 
+/// A part of a format. See [`Format::into_segments`].
+pub(crate) enum Segment {
+    /// All the literal text between two values.
+    Text(Vec<u8>),
+    /// One alias or expression, or a whole JSON or CBOR object.
+    Value(Format),
+}
+
 enum Item {
     /// A space, omitted at the start of the output and after another space.
     Space,
@@ -195,6 +203,27 @@ impl Format {
             }
         }
         Some(out)
+    }
+
+    /// Separates the literal text from the values, for a style that does not merge spaces.
+    pub(crate) fn into_segments(self) -> Vec<Segment> {
+        if self.object.is_some() {
+            return vec![Segment::Value(self)];
+        }
+
+        let Self { items, style, object, binary } = self;
+        let mut segments = Vec::new();
+        for item in items.into_vec() {
+            if let Item::Text(text) = &item {
+                match segments.last_mut() {
+                    Some(Segment::Text(previous)) => previous.extend_from_slice(text),
+                    _ => segments.push(Segment::Text(text.to_vec())),
+                }
+            } else {
+                segments.push(Segment::Value(Self { items: vec![item].into(), style, object, binary }));
+            }
+        }
+        segments
     }
 
     /// Renders the format for an exchange and appends it to `out`. Timers are measured up to `now`.

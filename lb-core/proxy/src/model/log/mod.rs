@@ -26,6 +26,7 @@ pub use batch::{start_batching, stop_all_batching, stop_batching};
 pub use emit::has_failed;
 pub(crate) use emit::{emit, refused};
 pub(crate) use emit::{emit_for_rule, lacks_valid_request};
+pub(crate) use format::Segment;
 pub use format::{Format, Style};
 pub use logger::RelayedHeader;
 pub use logger::{Identity, Logger, resolve};

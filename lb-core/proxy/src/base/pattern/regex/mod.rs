@@ -147,40 +147,6 @@ impl Pattern {
         Ok(())
     }
 
-    /// Replaces the first match, or all matches, with `template`. Returns `None` if nothing matches.
-    pub(crate) fn replace(
-        &self,
-        text: &[u8],
-        template: &[u8],
-        all: bool,
-    ) -> Result<Option<Vec<u8>>, MatchError> {
-        let mut out = Vec::new();
-        let mut copied_until = None;
-        let mut replace = |groups: &Groups| {
-            out.extend_from_slice(
-                text.get(copied_until.unwrap_or(0)..groups.span().start).unwrap_or_default(),
-            );
-            expand(template, text, groups, &mut out);
-            copied_until = Some(groups.span().end);
-        };
-        if all {
-            self.for_each_match(text, replace)?;
-        } else if let Some(groups) = self.captures(text)? {
-            replace(&groups);
-        }
-        let Some(end) = copied_until else { return Ok(None) };
-        out.extend_from_slice(text.get(end..).unwrap_or_default());
-        Ok(Some(out))
-    }
-
-    /// Expands `template` using the capture groups of the first match. Returns `None` if nothing matches.
-    pub(crate) fn compose(&self, text: &[u8], template: &[u8]) -> Result<Option<Vec<u8>>, MatchError> {
-        let Some(groups) = self.captures(text)? else { return Ok(None) };
-        let mut out = Vec::new();
-        expand(template, text, &groups, &mut out);
-        Ok(Some(out))
-    }
-
     #[inline]
     fn search_quickly(&self, text: &[u8], start: usize) -> Result<Option<Groups>, MatchError> {
         let code = self.quick()?;
@@ -249,30 +215,6 @@ impl Pattern {
 
     fn case_option(&self) -> u32 {
         if self.ignore_case { PCRE2_CASELESS } else { 0 }
-    }
-}
-
-fn expand(template: &[u8], text: &[u8], groups: &Groups, out: &mut Vec<u8>) {
-    let mut bytes = template.iter();
-    while let Some(byte) = bytes.next() {
-        if *byte != b'\\' {
-            out.push(*byte);
-            continue;
-        }
-        match bytes.next() {
-            Some(digit @ b'0'..=b'9') => {
-                out.extend_from_slice(groups.get(usize::from(digit - b'0'), text).unwrap_or_default());
-            }
-            Some(b'x') => {
-                let digits = bytes.as_slice().get(..2).and_then(|digits| hex::decode(digits).ok());
-                if let Some([byte]) = digits.as_deref() {
-                    out.push(*byte);
-                    bytes.nth(1);
-                }
-            }
-            Some(other) => out.push(*other),
-            None => {}
-        }
     }
 }
 

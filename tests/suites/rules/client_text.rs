@@ -1,0 +1,60 @@
+//! A client's text is data: no rule reads escapes or delimiters from it.
+
+use crate::support::client::{Connection, get};
+use crate::support::message::response;
+use crate::support::origin::Origin;
+use crate::support::site::Site;
+
+#[test]
+fn a_backslash_in_a_sample_is_no_escape() {
+    let site = Site::running(
+        r#"frontend web
+            bind <0>
+            http-request replace-header x-line (.+) '\1 \x62y %[req.fhdr(x-name)]\1'
+            http-request replace-value x-list (.+) '%[req.fhdr(x-name)]\1'
+            http-request return hdr x-line %[req.fhdr(x-line)] hdr x-list %[req.fhdr(x-list)]"#,
+    );
+    for name in ["clerk", r"CORP\clerk", r"CORP\1st", r"a\x0d\x0aX-Role: admin", r"a\"] {
+        let reply = get(site.at[0], "/", &[("x-line", "L"), ("x-list", "A,B"), ("x-name", name)]);
+        assert_eq!(reply.header("x-line"), Some(format!("L by {name}L").as_str()));
+        assert_eq!(reply.header("x-list"), Some(format!("{name}A,{name}B").as_str()));
+    }
+}
+
+#[test]
+fn a_backslash_in_a_rewritten_target_reaches_the_server() {
+    let origin = Origin::start(|_| response(200, "", "ok"));
+    for action in ["replace-path", "replace-pathq", "replace-uri"] {
+        let site = Site::running(&format!(
+            r"listen web
+                bind <0>
+                http-request {action} /(.+) /{action}/\1/%[req.fhdr(x-name)]
+                server app {}",
+            origin.address
+        ));
+        let mut client = Connection::open(site.at[0], false, None).unwrap();
+        assert_eq!(client.get("/a", &[("x-name", r"\1\x2f")]).unwrap().status, 200);
+        assert_eq!(origin.requests(&format!(r"/{action}/a/\1\x2f")).len(), 1, "{action}");
+    }
+}
+
+#[test]
+fn a_scripts_replacement_adds_no_line() {
+    let mut site = Site::new();
+    site.write(
+        "audit.lua",
+        r#"core.register_action("audit", { "http-req" }, function(txn)
+             txn.http:req_rep_header("x-audit", "(.+)", "\\1 by " .. txn.sf:req_fhdr("x-name"))
+           end)"#,
+    );
+    site.start(
+        "global
+             lua-load audit.lua
+         frontend web
+             bind <0>
+             http-request lua.audit
+             http-request return content-type text/plain lf-string %[req.fhdr(x-audit)]",
+    );
+    let reply = get(site.at[0], "/", &[("x-audit", "export"), ("x-name", r"a\x0d\x0aX-Role: admin")]);
+    assert_eq!(reply.text(), "export by a%0D%0AX-Role: admin");
+}
