@@ -5,7 +5,7 @@
 
 use super::alias::{self, AliasSpec};
 use super::item::EncodedItem;
-use super::render::{HTTP_ESCAPES, Render, write_text, write_untrusted};
+use super::render::{Escapes, HTTP_ESCAPES, Render, write_text, write_untrusted};
 use crate::base::log::encode::Encoding;
 use crate::base::sample::{Place, Sample, Type};
 use crate::model::exchange::Exchange;
@@ -70,7 +70,8 @@ enum Item {
     Space,
     Text(Arc<[u8]>),
     Alias(&'static AliasSpec, FormatFlags),
-    Expr(Expr, FormatFlags),
+    /// An expression, with the bytes that a style for HTTP messages percent-encodes in its value.
+    Expr(Expr, FormatFlags, &'static Escapes),
     /// An item encoded as JSON or CBOR.
     Encoded(Box<EncodedItem>),
 }
@@ -90,10 +91,16 @@ impl Item {
     }
 
     /// Like [`Self::from_alias`], for a sample expression.
-    fn from_expr(expr: Expr, flags: FormatFlags, name: Option<&[u8]>, object: Option<Encoding>) -> Self {
+    fn from_expr(
+        expr: Expr,
+        flags: FormatFlags,
+        escapes: &'static Escapes,
+        name: Option<&[u8]>,
+        object: Option<Encoding>,
+    ) -> Self {
         match object.or_else(|| Encoding::of(flags)) {
             Some(encoding) => Self::Encoded(Box::new(EncodedItem::from_expr(expr, flags, name, encoding))),
-            None => Self::Expr(expr, flags),
+            None => Self::Expr(expr, flags, escapes),
         }
     }
 }
@@ -104,7 +111,7 @@ impl fmt::Debug for Item {
             Self::Space => f.write_str("Space"),
             Self::Text(text) => write!(f, "{:?}", String::from_utf8_lossy(text)),
             Self::Alias(spec, _) => write!(f, "%{}", spec.name),
-            Self::Expr(expr, _) => expr.fmt(f),
+            Self::Expr(expr, ..) => expr.fmt(f),
             Self::Encoded(item) => item.fmt(f),
         }
     }
@@ -130,6 +137,17 @@ impl Format {
         context: &mut Context<'_>,
         place: Place,
         style: Style,
+    ) -> Option<Self> {
+        Self::with_escapes(format, context, place, style, |_, _| &HTTP_ESCAPES)
+    }
+
+    /// Like [`Self::styled`], but `choose_escapes` selects the bytes to percent-encode in each expression's value.
+    pub(crate) fn with_escapes(
+        format: &model::LogFormat,
+        context: &mut Context<'_>,
+        place: Place,
+        style: Style,
+        choose_escapes: impl Fn(&model::Expr, &Context<'_>) -> &'static Escapes,
     ) -> Option<Self> {
         let mut items = Vec::with_capacity(format.parts.len());
         let mut valid = true;
@@ -169,9 +187,10 @@ impl Format {
                     }
                 },
                 FormatPart::Expr { expr, flags } => match Expr::compile(expr, context, place) {
-                    Some(expr) => {
-                        let name = expr_name.take();
-                        items.push(Item::from_expr(expr, style.add_default_flags(*flags), name, object));
+                    Some(compiled) => {
+                        let flags = style.add_default_flags(*flags);
+                        let escapes = choose_escapes(expr, context);
+                        items.push(Item::from_expr(compiled, flags, escapes, expr_name.take(), object));
                     }
                     None => valid = false,
                 },
@@ -259,7 +278,9 @@ impl Format {
                         continue;
                     }
                 }
-                Item::Expr(expr, flags) => self.write_expr(expr.eval(exchange), *flags, out),
+                Item::Expr(expr, flags, escapes) => {
+                    self.write_expr(expr.eval(exchange), *flags, escapes, out)
+                }
                 Item::Encoded(item) => item.write(&render, out),
             }
             omits_space = false;
@@ -291,7 +312,13 @@ impl Format {
     }
 
     #[inline]
-    fn write_expr(&self, sample: Option<Sample<'_>>, flags: FormatFlags, out: &mut Vec<u8>) {
+    fn write_expr(
+        &self,
+        sample: Option<Sample<'_>>,
+        flags: FormatFlags,
+        escapes: &Escapes,
+        out: &mut Vec<u8>,
+    ) {
         if self.binary {
             if let Some(sample) = &sample {
                 sample.write_text(out);
@@ -314,14 +341,14 @@ impl Format {
         // As in HAProxy, the `+Q` (quote) and `+M` (mandatory) flags have no effect on expressions that
         // are written into HTTP messages.
         if !flags.escape {
-            HTTP_ESCAPES.push(&text, out);
+            escapes.push(&text, out);
             return;
         }
         for byte in text.iter() {
             if matches!(byte, b'"' | b'\\' | b']') {
                 out.push(b'\\');
             }
-            HTTP_ESCAPES.push(&[*byte], out);
+            escapes.push(&[*byte], out);
         }
     }
 }

@@ -220,4 +220,8 @@ pub(crate) static REQUEST_LINE_ESCAPES: Escapes = Escapes::new(b'#', true, b"\"#
 /// Bytes to escape in captured headers.
 pub(crate) static CAPTURE_ESCAPES: Escapes = Escapes::new(b'#', true, b"\"#{|}");
 /// Bytes to escape in expression values inserted into HTTP headers and bodies.
-pub(super) static HTTP_ESCAPES: Escapes = Escapes::new(b'%', false, b"").allowing_tab();
+pub(crate) static HTTP_ESCAPES: Escapes = Escapes::new(b'%', false, b"").allowing_tab();
+/// Like [`HTTP_ESCAPES`], for a value that must not end a request target.
+pub(crate) static TARGET_ESCAPES: Escapes = Escapes::new(b'%', false, b"#").allowing_tab();
+/// Like [`TARGET_ESCAPES`], for a value that must not end the path either.
+pub(crate) static PATH_ESCAPES: Escapes = Escapes::new(b'%', false, b"#?").allowing_tab();

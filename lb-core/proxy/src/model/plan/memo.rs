@@ -2,6 +2,7 @@
 
 use crate::base::http::message::Message;
 use crate::model::auth::Users;
+use crate::model::sample::origin::{self, VariableOrigins};
 use haproxy_cfg_parser::model::Config;
 use openssl::pkey::{PKey, Public};
 use parking_lot::Mutex;
@@ -12,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 pub(crate) struct Memo {
     /// The positions in `Config::proxies` by name. A frontend and a backend may share a name.
     positions: OnceLock<HashMap<String, Vec<usize>>>,
+    variable_origins: OnceLock<VariableOrigins>,
     error_pages: Mutex<foldhash::HashMap<PageSource, Arc<Message>>>,
     /// The literal parts of formats, which an `lf-file` can make large.
     texts: Mutex<foldhash::HashSet<Arc<[u8]>>>,
@@ -39,6 +41,11 @@ impl Memo {
             all
         });
         all.get(name).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// Returns the origins of the variables that rules set. Every call must pass the same `config`.
+    pub(crate) fn variable_origins(&self, config: &Config) -> &VariableOrigins {
+        self.variable_origins.get_or_init(|| origin::of_variables(config))
     }
 
     /// Returns the response in an error file, and parses each distinct one once.

@@ -10,6 +10,7 @@ mod conditions;
 pub mod converter;
 mod expr;
 pub mod fetch;
+pub(crate) mod origin;
 pub mod scan;
 mod vars;
 
