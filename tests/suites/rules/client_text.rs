@@ -58,3 +58,72 @@ fn a_scripts_replacement_adds_no_line() {
     let reply = get(site.at[0], "/", &[("x-audit", "export"), ("x-name", r"a\x0d\x0aX-Role: admin")]);
     assert_eq!(reply.text(), "export by a%0D%0AX-Role: admin");
 }
+
+/// Starts a site on which a request selects one of `rules` by the index in its `X-Rule` header.
+fn redirecting_site(rules: &[&str]) -> Site {
+    let mut config = "frontend web
+        bind <0>
+        http-request set-var(txn.path) path
+        http-request set-var-fmt(txn.mirror) //cdn.test%[path]"
+        .to_owned();
+    for (index, rule) in rules.iter().enumerate() {
+        config += &format!("\n http-request {rule} if {{ req.hdr(x-rule) -m str {index} }}");
+    }
+
+    let mut site = Site::new();
+    site.write("moved.map", "/ //cdn.test/x\n");
+    site.start(&config);
+    site
+}
+
+fn location(site: &Site, rule: usize, target: &str) -> String {
+    let reply = get(site.at[0], target, &[("x-rule", rule.to_string().as_str())]);
+    reply.header("location").unwrap().to_owned()
+}
+
+#[test]
+fn no_path_redirects_to_another_site() {
+    let cases = [
+        ("redirect prefix / append-slash", "//other.test", "/.//other.test/"),
+        ("redirect prefix /", r"/\other.test", r"/./\other.test"),
+        ("redirect prefix /", "/docs//a", "/docs//a"),
+        ("redirect prefix %[var(txn.unset)]", "//other.test", "/.//other.test"),
+        ("redirect location %[path]/", "//other.test", "/.//other.test/"),
+        ("redirect location %HP/", "//other.test", "/.//other.test/"),
+        ("redirect location %[var(txn.unset)]%[path]/", "//other.test", "/.//other.test/"),
+        ("redirect location %[var(txn.path),regsub(^/old,)]", "/old//other.test", "/.//other.test"),
+        ("redirect location /%[urlp(page)]", "/?page=/other.test", "/.//other.test"),
+        ("redirect location %[path,url_dec]", "/%09/other.test", "/./\t/other.test"),
+        ("return status 301 hdr location %[path]/", "//other.test", "/.//other.test/"),
+    ];
+    let site = redirecting_site(&cases.map(|(rule, ..)| rule));
+    for (index, (rule, target, expected)) in cases.into_iter().enumerate() {
+        assert_eq!(location(&site, index, target), expected, "{rule}");
+    }
+}
+
+#[test]
+fn the_configuration_may_redirect_to_another_site() {
+    let rules = [
+        "redirect location //cdn.test/x",
+        "redirect prefix //cdn.test",
+        "redirect location //cdn.test%[path]",
+        "redirect location %[path,map_beg(moved.map)]",
+        "redirect location %[path,regsub(^/,//cdn.test/)]",
+        "redirect location %[var(txn.mirror)]",
+    ];
+    let site = redirecting_site(&rules);
+    for (index, rule) in rules.into_iter().enumerate() {
+        assert_eq!(location(&site, index, "/x"), "//cdn.test/x", "{rule}");
+    }
+}
+
+#[test]
+fn a_servers_redirect_stays_on_the_site() {
+    let site = Site::running(
+        "listen web
+            bind <0>
+            server app <1> redir /",
+    );
+    assert_eq!(get(site.at[0], "//other.test", &[]).header("location"), Some("/.//other.test"));
+}

@@ -7,5 +7,6 @@ pub(crate) mod connection_auth;
 pub mod error_reason;
 pub mod forwarded;
 pub mod h2_io;
+pub(crate) mod location;
 pub mod message;
 pub(crate) mod pages;

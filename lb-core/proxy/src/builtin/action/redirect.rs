@@ -4,7 +4,9 @@ use super::REQUEST_RESPONSE;
 use crate::base::http::message::Message;
 use crate::model::exchange::Exchange;
 use crate::model::log::Format;
-use crate::model::rule::action::{ActionBuilder, ActionSpec, BuildResult, Error, act, action, with_text};
+use crate::model::rule::action::{
+    ActionBuilder, ActionSpec, BuildResult, Error, LocationStart, act, action, with_text,
+};
 use crate::model::rule::{Kind, Reply, Verdict};
 use haproxy_cfg_parser::model::ActionArg;
 use std::sync::Arc;
@@ -21,6 +23,7 @@ enum Target {
 struct Redirect {
     target: Target,
     format: Format,
+    start: LocationStart,
     code: u16,
     drop_query: bool,
     append_slash: bool,
@@ -40,6 +43,7 @@ fn redirect(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let Some((target, ActionArg::Format(format))) = found else {
         return Err("redirection type expected ('prefix', 'location', or 'scheme')".into());
     };
+    let start = LocationStart::of(format, build.context);
     let format = build.compile_format(format)?;
     let code = u16::try_from(build.number("code").unwrap_or(302))
         .map_err(|_| Error::from("unsupported HTTP code"))?;
@@ -57,6 +61,7 @@ fn redirect(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let redirect = Redirect {
         target,
         format,
+        start,
         code,
         drop_query: build.has("drop-query"),
         append_slash: build.has("append-slash"),
@@ -84,7 +89,8 @@ fn cookie(arg: &ActionArg) -> Option<(&'static str, &ActionArg)> {
 impl Redirect {
     /// Builds the redirect response, or returns `None` if `ignore-empty` skips the rule.
     fn message(&self, exchange: &mut Exchange) -> Option<Message> {
-        let location = with_text(&self.format, exchange, |text, exchange| self.location(text, exchange))?;
+        let mut location = with_text(&self.format, exchange, |text, exchange| self.location(text, exchange))?;
+        self.start.confine(&mut location, &exchange.request);
         let mut message = Message::new(self.code).header("content-length", "0").header("location", location);
         if matches!(self.code, 302 | 303 | 307) {
             message = message.header("cache-control", "no-cache");

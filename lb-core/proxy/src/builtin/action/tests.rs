@@ -55,8 +55,8 @@ fn responses_match_haproxy() {
             "LR 301 Moved Permanently|content-length: 0|location: http://z/p/q/",
         ),
         (
-            "redirect location /%[path]/%ci clear-cookie S=",
-            "LR 302 Found|content-length: 0|location: //p/q/127.0.0.1|cache-control: no-cache|set-cookie: S=; path=/; Max-Age=0;",
+            "redirect location %[path]/%ci clear-cookie S=",
+            "LR 302 Found|content-length: 0|location: /p/q/127.0.0.1|cache-control: no-cache|set-cookie: S=; path=/; Max-Age=0;",
         ),
         ("redirect location %[var(txn.x)] ignore-empty", "Continue"),
         ("return", "LR 200 OK|content-length: 0"),

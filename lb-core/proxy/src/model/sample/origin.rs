@@ -32,6 +32,10 @@ impl Origin {
         expr_origin(expr, context.memo().variable_origins(context.config))
     }
 
+    pub(crate) fn of_format(format: &LogFormat, context: &Context<'_>) -> Self {
+        format_origin(format, context.memo().variable_origins(context.config))
+    }
+
     fn union(self, other: Self) -> Self {
         Self {
             may_name_host: self.may_name_host || other.may_name_host,

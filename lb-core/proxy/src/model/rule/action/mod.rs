@@ -1,5 +1,6 @@
 //! The interface of rule actions, and their lookup by name.
 
+mod location;
 mod payload;
 
 use super::{Kind, Verdict};
@@ -10,6 +11,7 @@ use crate::model::plan::Context;
 use crate::model::sample::{Expr, VarKey};
 use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model::{self, ActionArg};
+pub(crate) use location::LocationStart;
 pub(crate) use payload::Payload;
 use std::cell::Cell;
 

@@ -1,12 +1,12 @@
 //! Responses of the `return`, `deny` and `tarpit` actions.
 
-use super::{ActionBuilder, Error};
+use super::{ActionBuilder, Error, LocationStart};
 use crate::base::http::message::Message;
 use crate::model::exchange::{Cause, Exchange, Phase};
 use crate::model::log::Format;
 use crate::model::rule::replies::{Replies, error_reply, section};
 use haproxy_cfg_parser::model::ActionArg;
-use lb_wire::http::HeaderKey;
+use lb_wire::http::{HeaderId, HeaderKey};
 use std::sync::Arc;
 
 /// The response that a `return`, `deny` or `tarpit` rule sends. Constant responses are built at load time.
@@ -25,9 +25,17 @@ pub(crate) enum Payload {
 #[derive(Debug)]
 pub(crate) struct Computed {
     status: u16,
-    headers: Vec<(HeaderKey, Format)>,
+    headers: Vec<Header>,
     content_type: Option<Vec<u8>>,
     body: Body,
+}
+
+#[derive(Debug)]
+struct Header {
+    name: HeaderKey,
+    value: Format,
+    /// Set only for `Location`.
+    location_start: Option<LocationStart>,
 }
 
 #[derive(Debug)]
@@ -119,7 +127,10 @@ impl Computed {
         let mut headers = Vec::new();
         for arg in build.args {
             if let ActionArg::Header(name, format) = arg {
-                headers.push((HeaderKey::new(name), build.compile_format(format)?));
+                let name = HeaderKey::new(name);
+                let is_location = name.id() == HeaderId::Location;
+                let location_start = is_location.then(|| LocationStart::of(format, build.context));
+                headers.push(Header { name, value: build.compile_format(format)?, location_start });
             }
         }
         let content_type = match build.keyed("content-type") {
@@ -144,11 +155,14 @@ impl Computed {
     fn render(&self, exchange: Option<&Exchange>) -> Message {
         let text = |format: &Format| exchange.map(|exchange| format.text(exchange)).unwrap_or_default();
         let mut message = Message::new(self.status);
-        for (name, value) in &self.headers {
+        for header in &self.headers {
+            let mut value = text(&header.value);
+            if let (Some(start), Some(exchange)) = (header.location_start, exchange) {
+                start.confine(&mut value, &exchange.request);
+            }
             // Omit a header whose value is empty, as HAProxy 2.6.12 does for `http-request return ... hdr`.
-            let value = text(value);
             if !value.is_empty() {
-                message.headers.push((name.clone(), value));
+                message.headers.push((header.name.clone(), value));
             }
         }
 

@@ -1,5 +1,6 @@
 //! Local replies: error pages, the responses of rules, `monitor-uri` and `redir`.
 
+use crate::base::http::location::keep_on_site;
 use crate::base::http::message::Message;
 use crate::base::table::Event;
 use crate::model::exchange::{Cause, Phase};
@@ -60,10 +61,12 @@ impl Run<'_> {
     pub(super) fn redirect_to_server(&mut self) -> Stop {
         let prefix = self.exchange.server.as_ref().and_then(|server| server.config.redir.as_deref());
         let prefix = prefix.filter(|prefix| *prefix != b"/").unwrap_or_default();
-        let message = Message::new(302)
-            .header("cache-control", "no-cache")
-            .body("")
-            .header("location", [prefix, self.exchange.request.path_and_query()].concat());
+        let mut location = [prefix, self.exchange.request.path_and_query()].concat();
+        if prefix.is_empty() {
+            keep_on_site(&mut location);
+        }
+        let message =
+            Message::new(302).header("cache-control", "no-cache").body("").header("location", location);
         let (cause, phase) = NoConnection::Redirected.termination();
         self.terminate(cause, phase);
         Stop::Reply(Arc::new(message))
