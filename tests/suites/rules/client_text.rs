@@ -4,6 +4,8 @@ use crate::support::client::{Connection, get};
 use crate::support::message::response;
 use crate::support::origin::Origin;
 use crate::support::site::Site;
+use std::net::UdpSocket;
+use std::time::Duration;
 
 #[test]
 fn a_backslash_in_a_sample_is_no_escape() {
@@ -126,4 +128,21 @@ fn a_servers_redirect_stays_on_the_site() {
             server app <1> redir /",
     );
     assert_eq!(get(site.at[0], "//other.test", &[]).header("location"), Some("/.//other.test"));
+}
+
+#[test]
+fn a_relayed_message_is_one_line() {
+    let mut site = Site::new();
+    let collector = UdpSocket::bind(site.at[1]).unwrap();
+    collector.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    site.start(
+        "log-forward relay
+             dgram-bind <0>
+             log <1> format raw local0",
+    );
+
+    collector.send_to(b"<14>Jan  9 10:00:00 web1 app: first\r\n<10>second\n\n", site.at[0]).unwrap();
+    let mut buffer = [0; 100];
+    let length = collector.recv(&mut buffer).unwrap();
+    assert_eq!(String::from_utf8_lossy(&buffer[..length]), "first  <10>second\n");
 }

@@ -69,6 +69,17 @@ impl<'a> Message<'a> {
     }
 }
 
+/// Returns `received` without its trailing newlines, and with spaces for its other line breaks. In a file or stream, a
+/// line break would start another message, whose host and program the sender could choose.
+pub(super) fn as_one_line(received: &[u8]) -> Cow<'_, [u8]> {
+    let text = Message::unparsed(received).text;
+    let is_break = |byte: &u8| matches!(byte, b'\n' | b'\r');
+    if !text.iter().any(is_break) {
+        return Cow::Borrowed(text);
+    }
+    Cow::Owned(text.iter().map(|byte| if is_break(byte) { b' ' } else { *byte }).collect())
+}
+
 /// Parses `<PRI>` and returns its value and the rest.
 fn priority(text: &[u8]) -> Option<(u8, &[u8])> {
     let (digits, rest) = split_at_byte(text.strip_prefix(b"<")?, b'>')?;

@@ -46,8 +46,8 @@ fn forward(frontend: &Frontend, received: &[u8], sender: Option<IpAddr>) {
     let Some(section) = section(frontend) else { return };
     let Some(logger) = &frontend.log.logger else { return };
 
-    let mut message =
-        if section.dont_parse_log { Message::unparsed(received) } else { Message::parse(received) };
+    let line = message::as_one_line(received);
+    let mut message = if section.dont_parse_log { Message::unparsed(&line) } else { Message::parse(&line) };
     if !section.dont_parse_log
         && let Some(sender) = sender
     {
