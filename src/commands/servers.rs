@@ -146,6 +146,15 @@ impl Row<'_> {
         Some(printable(value.as_bytes()))
     }
 
+    /// Returns `last_chk` without the apostrophe that the CSV puts before what a spreadsheet would evaluate.
+    fn check_output(&self) -> Option<String> {
+        let text = self.text("last_chk")?;
+        match text.strip_prefix('\'') {
+            Some(rest) if rest.starts_with(['=', '+', '-', '@']) => Some(rest.to_owned()),
+            _ => Some(text),
+        }
+    }
+
     fn number(&self, column: &str) -> Option<u64> {
         self.text(column)?.parse().ok()
     }
@@ -155,7 +164,7 @@ impl Row<'_> {
             // The star only means that the next check is in progress.
             status: status.trim_start_matches("* ").to_owned(),
             code: self.number("check_code"),
-            message: self.text("last_chk").or_else(|| self.text("check_desc")).unwrap_or_default(),
+            message: self.check_output().or_else(|| self.text("check_desc")).unwrap_or_default(),
         });
         Server {
             backend: self.text("pxname").unwrap_or_default(),
@@ -293,6 +302,12 @@ mod tests {
             "api/api1  no check     3h ago        1         3  -",
         ];
         assert_eq!(text.lines().collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn a_check_is_shown_as_the_server_sent_it() {
+        let text = table_of(&["db,db1,2,DOWN,0,45,1,0,L7RSP,,Layer7 invalid response,'-NOAUTH,,"]);
+        assert!(text.contains("L7RSP: -NOAUTH"), "{text}");
     }
 
     #[test]

@@ -4,6 +4,7 @@ use crate::support::client::{Connection, get};
 use crate::support::message::response;
 use crate::support::origin::Origin;
 use crate::support::site::Site;
+use lb_harness::wait;
 use std::net::UdpSocket;
 use std::time::Duration;
 
@@ -145,4 +146,18 @@ fn a_relayed_message_is_one_line() {
     let mut buffer = [0; 100];
     let length = collector.recv(&mut buffer).unwrap();
     assert_eq!(String::from_utf8_lossy(&buffer[..length]), "first  <10>second\n");
+}
+
+#[test]
+fn a_reason_phrase_is_no_formula_in_the_statistics() {
+    let origin = Origin::start(|_| b"HTTP/1.1 500 =1+1\r\ncontent-length: 0\r\n\r\n".to_vec());
+    let site = Site::running(&format!(
+        "listen web
+            bind <0>
+            option httpchk
+            server app {} check inter 100ms",
+        origin.address
+    ));
+    wait::until("the check has run", || site.stat("web", "app", "last_chk").contains("1+1"));
+    assert_eq!(site.stat("web", "app", "last_chk"), "'=1+1");
 }

@@ -93,11 +93,14 @@ fn stat_row(row: &Row<'_>, totals: &Totals, first: bool, style: Style, out: &mut
     } else if style.typed {
         typed_row(row, totals, style, out);
     } else {
-        for (_, _, value) in values(row, totals, style) {
+        for (_, column, value) in values(row, totals, style) {
             match value {
                 Value::None => {}
                 Value::U32(number) => out.push_str(itoa::Buffer::new().format(number)),
                 Value::U64(number) => out.push_str(itoa::Buffer::new().format(number)),
+                other if matches!(column.name, "last_chk" | "last_agt") => {
+                    csv_untrusted(&other.text(style.float), out)
+                }
                 other => csv(&other.text(style.float), out),
             }
             out.push(',');
@@ -234,6 +237,15 @@ pub(super) fn csv(text: &str, out: &mut String) {
         out.push('"');
     } else {
         out.push_str(text);
+    }
+}
+
+/// Like [`csv`], for a server's text. An apostrophe prevents a spreadsheet from evaluating it as a formula.
+fn csv_untrusted(text: &str, out: &mut String) {
+    if text.trim_start().starts_with(['=', '+', '-', '@']) {
+        csv(&format!("'{text}"), out);
+    } else {
+        csv(text, out);
     }
 }
 
