@@ -17,11 +17,12 @@ const REQUEST: &[u8] = b"GET /a/b.html?u=1&v=two%20x&u=2&w&=z&e= HTTP/1.1\r\n\
     User-Agent: curl/8\r\nAuthorization: Basic YWxpY2U6c2VjcmV0\r\nX-Json: a\"b\\c/d\te<\xe9>\r\nX-B64: aGVsbG8=\r\n\
     X-Csv: one,two;three||four\r\nX-Date: 1700000000\r\nContent-Length: 0\r\n\r\n";
 
-/// Returns the text that `%[expr]` renders in a response body.
+/// Returns the text that `%[expr]` renders in a response body. `option literal-rules` selects HAProxy's reading of JSON.
 fn evaluate(expr: &str) -> Vec<u8> {
     let escaped = expr.replace('\\', "\\\\").replace('"', "\\\"").replace('$', "\\$");
     let frontend = http_frontend(&format!(
-        " http-request return status 200 content-type text/plain lf-string \"<%[{escaped}]>\""
+        " option literal-rules
+          http-request return status 200 content-type text/plain lf-string \"<%[{escaped}]>\""
     ));
     let mut exchange = exchange(frontend.clone(), REQUEST);
     match frontend.rules.http_request.run(&mut exchange) {

@@ -4,18 +4,25 @@
 //! The document is scanned instead of fully parsed, so values are still found in a truncated body.
 
 use crate::base::sample::{Sample, Type, parse_int, printf};
+use crate::model::plan::Context;
 use crate::model::sample::converter::{ConverterSpec, convert, with};
 use crate::model::sample::fetch::Args;
+use haproxy_cfg_parser::setting;
 
-pub(super) const ROWS: &[ConverterSpec] = &[convert("json_query", Type::Str, Type::Any, |args, _| {
-    let query = Query::new(args, 0)?.ok_or("the path is missing")?;
+pub(super) const ROWS: &[ConverterSpec] = &[convert("json_query", Type::Str, Type::Any, |args, context| {
+    let query = Query::new(args, 0, context)?.ok_or("the path is missing")?;
     with(query, |query, input, _| query.run(&input.into_bytes()))
 })];
+
+/// The smallest number that `%g` writes with a positive exponent.
+const MIN_SCIENTIFIC: f64 = 999_999.5;
 
 /// A compiled JSONPath and the output type for numbers.
 pub(super) struct Query {
     path: Vec<Step>,
     integer: bool,
+    /// Whether repeated keys and large numbers are read as in HAProxy (`option literal-rules`).
+    is_literal: bool,
 }
 
 enum Step {
@@ -26,7 +33,7 @@ enum Step {
 impl Query {
     /// Parses the arguments `path[,int]` starting at index `first`. Returns `None` if the path is
     /// absent.
-    pub(super) fn new(args: &Args<'_>, first: usize) -> Result<Option<Self>, String> {
+    pub(super) fn new(args: &Args<'_>, first: usize, context: &Context<'_>) -> Result<Option<Self>, String> {
         let Some(path) = args.text(first)?.filter(|path| !path.is_empty()) else { return Ok(None) };
         let integer = match args.text(first + 1)? {
             None | Some("") => false,
@@ -35,15 +42,21 @@ impl Query {
         };
         let path =
             path.strip_prefix('$').and_then(steps).ok_or("invalid JSON path; it must begin with '$'")?;
-        Ok(Some(Self { path, integer }))
+        let is_literal = context.proxy.is_some_and(|proxy| proxy.options.has(setting::OPTION_LITERAL_RULES));
+        Ok(Some(Self { path, integer, is_literal }))
     }
 
     /// Returns the value at the path, or `None` if it is missing, an object or `null`.
     pub(super) fn run(&self, document: &[u8]) -> Option<Sample<'static>> {
-        let mut cursor = Cursor(document);
+        // Many libraries ignore a byte order mark (RFC 8259 8.1).
+        let mut cursor = Cursor(document.strip_prefix(b"\xef\xbb\xbf").unwrap_or(document));
         for step in &self.path {
             match step {
-                Step::Key(key) => cursor.enter_object(key)?,
+                Step::Key(key) if self.is_literal => cursor.enter_object(key)?,
+                Step::Key(key) => {
+                    cursor.enter_object(key)?;
+                    cursor.advance_to_last(key);
+                }
                 Step::Index(index) => cursor.enter_array(*index)?,
             }
         }
@@ -58,17 +71,30 @@ impl Query {
             }
             b't' => cursor.word(b"true").map(|()| Sample::Bool(true)),
             b'f' => cursor.word(b"false").map(|()| Sample::Bool(false)),
-            b'-' | b'0'..=b'9' => {
-                let text = cursor.0;
-                let number = cursor.number()?;
-                if self.integer {
-                    Some(Sample::Int(parse_int(text)))
-                } else {
-                    Some(Sample::owned(printf::format_g(number)))
-                }
-            }
+            b'-' | b'0'..=b'9' | b'I' => self.number(cursor.number_text()?),
             _ => None,
         }
+    }
+
+    fn number(&self, text: &[u8]) -> Option<Sample<'static>> {
+        let number: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
+        // An `f64` does not hold all the digits of a large integer.
+        let is_integer = text.iter().all(|byte| matches!(byte, b'-' | b'0'..=b'9'));
+        if self.integer {
+            // The cast drops the fraction, and saturates.
+            return Some(Sample::Int(if is_integer { parse_int(text) } else { number as i64 }));
+        }
+        if self.is_literal || number.abs() < MIN_SCIENTIFIC {
+            return Some(Sample::owned(printf::format_g(number)));
+        }
+
+        // A comparison of integers would read `1e+06` as 1.
+        let digits = if is_integer {
+            text.to_vec()
+        } else {
+            number.clamp(f64::MIN, f64::MAX).to_string().into_bytes()
+        };
+        Some(Sample::owned(digits))
     }
 }
 
@@ -128,27 +154,48 @@ impl<'a> Cursor<'a> {
         Some(())
     }
 
-    /// Advances to the value of `key` in an object.
+    /// Advances to the first value of `key` in an object.
     fn enter_object(&mut self, key: &[u8]) -> Option<()> {
         self.eat(b'{')?;
+        self.find_member(key)
+    }
+
+    /// Advances from a value of `key` to its last value in the same object. Most libraries read that one, and RFC 7519
+    /// section 4 requires it for a token's claims.
+    fn advance_to_last(&mut self, key: &[u8]) {
+        let mut ahead = Cursor(self.0);
+        while ahead.skip_member().is_some() && ahead.find_member(key).is_some() {
+            self.0 = ahead.0;
+        }
+    }
+
+    /// Advances from the start of an object's member to the next value of `key`.
+    fn find_member(&mut self, key: &[u8]) -> Option<()> {
         loop {
             self.skip_whitespace();
             let found = self.string()?;
             self.eat(b':')?;
-            if unescape(found).is_some_and(|found| found == key) {
+            let has_escapes = found.contains(&b'\\');
+            let is_match =
+                if has_escapes { unescape(found).is_some_and(|found| found == key) } else { found == key };
+            if is_match {
                 return Some(());
             }
-            self.skip()?;
-            self.eat(b',')?;
+            self.skip_member()?;
         }
+    }
+
+    /// Skips a value and the comma after it.
+    fn skip_member(&mut self) -> Option<()> {
+        self.skip()?;
+        self.eat(b',')
     }
 
     /// Advances to the element at `index` in an array.
     fn enter_array(&mut self, index: usize) -> Option<()> {
         self.eat(b'[')?;
         for _ in 0..index {
-            self.skip()?;
-            self.eat(b',')?;
+            self.skip_member()?;
         }
         Some(())
     }
@@ -175,7 +222,7 @@ impl<'a> Cursor<'a> {
                 b't' => self.word(b"true")?,
                 b'f' => self.word(b"false")?,
                 b'n' => self.word(b"null")?,
-                b'-' | b'0'..=b'9' => {
+                b'-' | b'0'..=b'9' | b'I' | b'N' => {
                     self.number_text()?;
                 }
                 _ => return None,
@@ -186,12 +233,9 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    fn number(&mut self) -> Option<f64> {
-        std::str::from_utf8(self.number_text()?).ok()?.parse().ok()
-    }
-
+    /// Reads a number. That includes `Infinity` and `NaN`, which Python's library accepts.
     fn number_text(&mut self) -> Option<&'a [u8]> {
-        let is_past_number = |byte: &u8| !matches!(byte, b'-' | b'+' | b'.' | b'e' | b'E' | b'0'..=b'9');
+        let is_past_number = |byte: &u8| !byte.is_ascii_alphanumeric() && !matches!(byte, b'-' | b'+' | b'.');
         let end = self.0.iter().position(is_past_number).unwrap_or(self.0.len());
         let (number, rest) = self.0.split_at_checked(end)?;
         self.0 = rest;
@@ -268,8 +312,57 @@ mod tests {
     use super::*;
 
     fn query(path: &str, document: &str) -> Option<Sample<'static>> {
-        Query { path: steps(path.strip_prefix('$').unwrap()).unwrap(), integer: false }
-            .run(document.as_bytes())
+        compile(path).run(document.as_bytes())
+    }
+
+    fn compile(path: &str) -> Query {
+        Query { path: steps(path.strip_prefix('$').unwrap()).unwrap(), integer: false, is_literal: false }
+    }
+
+    #[test]
+    fn an_integer_includes_its_exponent() {
+        let integer = Query { integer: true, ..compile("$") };
+        for (text, expected) in [
+            ("9e4", 90000),
+            ("9.0E+4", 90000),
+            ("0.9e5", 90000),
+            ("90000e-4", 9),
+            ("-1.9", -1),
+            ("9007199254740993", 9_007_199_254_740_993),
+            ("1e999", i64::MAX),
+            ("-Infinity", i64::MIN),
+        ] {
+            assert_eq!(integer.run(text.as_bytes()), Some(Sample::Int(expected)), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_large_number_is_written_without_an_exponent() {
+        for (text, expected) in [("999999", "999999"), ("1000000", "1000000"), ("-1.5e7", "-15000000")] {
+            assert_eq!(query("$", text), Some(Sample::str(expected.as_bytes())), "{text}");
+        }
+        assert_eq!(parse_int(&query("$", "1e999").unwrap().into_bytes()), i64::MAX);
+    }
+
+    #[test]
+    fn the_last_of_a_repeated_key_counts() {
+        for document in [
+            r#"{"a":{"b":1,"b":2}}"#,
+            r#"{"a":{"b":1},"c":0,"a":{"b":2}}"#,
+            r#"{"a":{"b":1,"\u0062":2},"b":3}"#,
+            r#"{"a":{"b":1,"c":[NaN,-Infinity],"b":2}}"#,
+            r#"{"a":{"b":2,"c":"truncated"#,
+            "\u{feff}{\"a\":{\"b\":2}}",
+        ] {
+            assert_eq!(query("$.a.b", document), Some(Sample::str(b"2")), "{document}");
+        }
+        assert_eq!(query("$.a.b", r#"{"a":{"b":1},"a":{}}"#), None);
+    }
+
+    #[test]
+    fn literal_rules_read_as_haproxy_does() {
+        let literal = Query { is_literal: true, ..compile("$.a") };
+        assert_eq!(literal.run(br#"{"a":1000000,"a":2}"#), Some(Sample::str(b"1e+06")));
     }
 
     #[test]

@@ -23,8 +23,8 @@ use key::{Algorithm, Key};
 use std::sync::Arc;
 
 pub(super) const ROWS: &[ConverterSpec] = &[
-    convert("jwt_header_query", Type::Bin, Type::Any, |args, _| part(args, 0)),
-    convert("jwt_payload_query", Type::Bin, Type::Any, |args, _| part(args, 1)),
+    convert("jwt_header_query", Type::Bin, Type::Any, |args, context| part(args, 0, context)),
+    convert("jwt_payload_query", Type::Bin, Type::Any, |args, context| part(args, 1, context)),
     convert("jwt_verify", Type::Bin, Type::Int, verify),
     convert("jwt_verify_cert", Type::Bin, Type::Int, verify_by_certificate),
     convert("jwt_decrypt_secret", Type::Bin, Type::Bin, |args, context| {
@@ -106,8 +106,8 @@ const UNAVAILABLE_CERTIFICATE: i64 = -7;
 /// Compiles `jwt_header_query` or `jwt_payload_query`. `index` selects the dot-separated part of the token: 0
 /// for the header, 1 for the payload. The number of parts is not checked, because signed tokens have three
 /// and encrypted tokens have five.
-fn part(args: &Args<'_>, index: usize) -> Built {
-    with_token(Query::new(args, 0)?, move |query, input, _| {
+fn part(args: &Args<'_>, index: usize, context: &Context<'_>) -> Built {
+    with_token(Query::new(args, 0, context)?, move |query, input, _| {
         let token = input.into_bytes();
         let decoded = BASE64_URL.decode(token.split(|byte| *byte == b'.').nth(index)?).ok()?;
         match query {
