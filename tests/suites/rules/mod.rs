@@ -11,6 +11,7 @@ mod persistence;
 mod redirects;
 mod regexes;
 mod rejections;
+mod request_values;
 mod stick_tables;
 mod unusual_input;
 mod warnings;

@@ -8,7 +8,7 @@ mod name;
 mod packed;
 mod padding;
 
-pub use list::{list_element_end, list_elements};
+pub use list::{ListSyntax, list_elements};
 pub use name::{HeaderId, HeaderKey};
 pub use packed::PackedHeaders;
 

@@ -13,7 +13,7 @@ use crate::model::rule::{Kind, Verdict};
 use crate::model::sample::{claim::is_claim, scan};
 use haproxy_cfg_parser::model::ActionArg;
 use haproxy_cfg_parser::raw;
-use lb_wire::http::header::{is_same_for_cgi, list_element_end};
+use lb_wire::http::header::{ListSyntax, is_same_for_cgi};
 use lb_wire::http::{HeaderId, HeaderKey, Headers};
 
 pub(super) const ROWS: &[ActionSpec] = &[
@@ -181,9 +181,10 @@ fn replace_elements(
 ) -> Result<Option<Vec<u8>>, MatchError> {
     let mut out = Vec::with_capacity(line.len());
     let mut changed = false;
+    let syntax = ListSyntax::of(line);
     let mut rest = line;
     loop {
-        let (element, after) = rest.split_at(list_element_end(rest));
+        let (element, after) = rest.split_at(syntax.element_end(rest));
         let new = replace(element.trim_ascii())?;
         changed |= new.is_some();
         out.extend_from_slice(new.as_deref().unwrap_or(element));

@@ -4,6 +4,7 @@ use crate::base::sample::Needs::{Message, Request, Response};
 use crate::base::sample::{Place, Sample, Type, parse_int};
 use crate::model::sample::fetch::header_values::{Convert, Side, Split, Values, address};
 use crate::model::sample::fetch::{Args, Built, FetchSpec, fetch, never, with};
+use lb_wire::http::{HeaderId, HeaderKey};
 
 pub(super) const ROWS: &[FetchSpec] = &[
     fetch("hdr", Type::Str, Message, |args, _| values(args, side(args), Split::Elements, text)),
@@ -16,9 +17,11 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("res.hdr_val", Type::Int, Response, |args, _| {
         values(args, Side::Response, Split::Elements, integer)
     }),
-    fetch("hdr_ip", Type::Ip, Request, |args, _| values(args, Side::Request, Split::Elements, address)),
-    fetch("req.hdr_ip", Type::Ip, Request, |args, _| values(args, Side::Request, Split::Elements, address)),
-    fetch("res.hdr_ip", Type::Ip, Response, |args, _| values(args, Side::Response, Split::Elements, address)),
+    fetch("hdr_ip", Type::Ip, Request, |args, _| values(args, Side::Request, Split::Addresses, address)),
+    fetch("req.hdr_ip", Type::Ip, Request, |args, _| values(args, Side::Request, Split::Addresses, address)),
+    fetch("res.hdr_ip", Type::Ip, Response, |args, _| {
+        values(args, Side::Response, Split::Addresses, address)
+    }),
     fetch("hdr_cnt", Type::Int, Request, |args, _| count(args, Side::Request, Split::Elements)),
     fetch("req.hdr_cnt", Type::Int, Request, |args, _| count(args, Side::Request, Split::Elements)),
     fetch("res.hdr_cnt", Type::Int, Response, |args, _| count(args, Side::Response, Split::Elements)),
@@ -29,7 +32,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
     // Legacy names of the response header fetches.
     fetch("shdr", Type::Str, Response, |args, _| values(args, Side::Response, Split::Elements, text)),
     fetch("shdr_val", Type::Int, Response, |args, _| values(args, Side::Response, Split::Elements, integer)),
-    fetch("shdr_ip", Type::Ip, Response, |args, _| values(args, Side::Response, Split::Elements, address)),
+    fetch("shdr_ip", Type::Ip, Response, |args, _| values(args, Side::Response, Split::Addresses, address)),
     fetch("shdr_cnt", Type::Int, Response, |args, _| count(args, Side::Response, Split::Elements)),
     fetch("req.hdrs", Type::Str, Request, |_, _| block(Side::Request)),
     fetch("res.hdrs", Type::Str, Response, |_, _| block(Side::Response)),
@@ -53,6 +56,14 @@ fn integer(value: &[u8]) -> Option<Sample<'_>> {
     Some(Sample::Int(parse_int(value)))
 }
 
+/// Makes every fetch split `X-Forwarded-For` as servers do.
+fn split_for(key: Option<&HeaderKey>, split: Split) -> Split {
+    match (key.map(HeaderKey::id), split) {
+        (Some(HeaderId::XForwardedFor), Split::Elements) => Split::Addresses,
+        _ => split,
+    }
+}
+
 fn values(args: &Args<'_>, side: Side, split: Split, convert: Convert) -> Built {
     let occurrence = args.int(1)?.unwrap_or(0);
     let key = args.header(0);
@@ -63,11 +74,14 @@ fn values(args: &Args<'_>, side: Side, split: Split, convert: Convert) -> Built 
     if occurrence < -10 {
         return Err("the occurrence must not be less than -10".into());
     }
+    let split = split_for(key.as_ref(), split);
     Ok(Box::new(Values { key, side, split, occurrence, convert }))
 }
 
 fn count(args: &Args<'_>, side: Side, split: Split) -> Built {
-    let values = Values { key: args.header(0), side, split, occurrence: 0, convert: text };
+    let key = args.header(0);
+    let split = split_for(key.as_ref(), split);
+    let values = Values { key, side, split, occurrence: 0, convert: text };
     with(values, |values, exchange| Some(Sample::int(values.pieces(exchange).count())))
 }
 

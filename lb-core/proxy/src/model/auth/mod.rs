@@ -14,7 +14,7 @@ use crate::model::plan::Context;
 use base64::Engine as _;
 use haproxy_cfg_parser::model::Userlist;
 use lb_wire::http::HeaderId;
-use lb_wire::http::header::list_element_end;
+use lb_wire::http::header::ListSyntax;
 use password::Password;
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
@@ -44,7 +44,7 @@ impl Exchange {
 
 /// Splits the first element of an authorization header into scheme and credentials.
 pub(crate) fn split(value: &[u8]) -> Option<(&[u8], &[u8])> {
-    let value = value.get(..list_element_end(value))?;
+    let value = value.get(..ListSyntax::of(value).element_end(value))?;
     let space = memchr::memchr(b' ', value)?;
     Some((value.get(..space)?, value.get(space..)?.trim_ascii()))
 }

@@ -5,7 +5,7 @@ use crate::base::sample::Sample;
 use crate::base::sample::number::ipv4_at_start;
 use crate::model::exchange::Exchange;
 use haproxy_cfg_parser::raw;
-use lb_wire::http::header::list_element_end;
+use lb_wire::http::header::ListSyntax;
 use lb_wire::http::{HeaderKey, Headers};
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -30,6 +30,8 @@ impl Side {
 pub(crate) enum Split {
     /// Each comma-separated element of a header line is one value.
     Elements,
+    /// Like `Elements`, but quotes are ordinary characters, because a list of addresses has no quoted strings.
+    Addresses,
     /// Each header line is one value, even if it contains commas.
     Lines,
 }
@@ -78,7 +80,7 @@ impl Values {
             Some(key) => HeaderLines::Named(headers.values(key)),
             None => HeaderLines::All(headers.iter().map(|(_, value)| value)),
         };
-        ValueIter { lines, rest: None, split: self.split }
+        ValueIter { lines, rest: None, syntax: ListSyntax::Plain, split: self.split }
     }
 }
 
@@ -105,6 +107,8 @@ impl<N: Iterator, A: Iterator<Item = N::Item>> Iterator for HeaderLines<N, A> {
 pub(crate) struct ValueIter<'a, I> {
     lines: I,
     rest: Option<&'a [u8]>,
+    /// The syntax of the line of which `rest` is a part.
+    syntax: ListSyntax,
     split: Split,
 }
 
@@ -115,13 +119,19 @@ impl<'a, I: Iterator<Item = &'a [u8]>> Iterator for ValueIter<'a, I> {
     fn next(&mut self) -> Option<&'a [u8]> {
         let text = match self.rest.take() {
             Some(text) => text,
-            None => self.lines.next()?,
+            None => {
+                let line = self.lines.next()?;
+                if matches!(self.split, Split::Elements) {
+                    self.syntax = ListSyntax::of(line);
+                }
+                line
+            }
         };
         if matches!(self.split, Split::Lines) {
             // A value set by a rule may have surrounding whitespace.
             return Some(text.trim_ascii());
         }
-        let end = list_element_end(text);
+        let end = self.syntax.element_end(text);
         self.rest = text.get(end + 1..);
         Some(text.get(..end).unwrap_or_default().trim_ascii())
     }
@@ -156,7 +166,7 @@ impl HeaderAddress {
     /// Selects an occurrence of a header: 1 is the first, -1 the last, and 0 selects none.
     pub(crate) fn new(name: &str, occurrence: i64) -> Self {
         let key = Some(HeaderKey::new(&raw::bytes(name)));
-        Self(Values { key, side: Side::Request, split: Split::Elements, occurrence, convert: address })
+        Self(Values { key, side: Side::Request, split: Split::Addresses, occurrence, convert: address })
     }
 
     /// Returns the IP address in the selected request header.
