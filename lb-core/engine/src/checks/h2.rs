@@ -51,7 +51,7 @@ impl H2Check {
         let text = &as_http11(text);
         let max_headers = text.len();
         // Parse leniently, because a check's URI may contain bytes that lb would reject in a client's request.
-        let lenience = &mut Lenience::new(true);
+        let lenience = &mut Lenience::for_configured_request();
         let Parsed::Complete(head_len) =
             parse_request_with(text, max_headers, &mut request, &mut Connection::default(), lenience)
         else {

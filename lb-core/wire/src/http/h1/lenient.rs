@@ -12,6 +12,8 @@ use crate::http::message::{Request, Response, Version};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Lenience {
     allowed: bool,
+    /// Whether a `Host` that differs from an absolute target stays.
+    pub(super) keeps_host: bool,
     first_violation: Option<usize>,
     /// Offset in the message head of the text being parsed. Violations are reported relative to that text, so
     /// this is added to their offsets.
@@ -24,6 +26,11 @@ impl Lenience {
     #[inline]
     pub fn new(allowed: bool) -> Self {
         Self { allowed, ..Self::default() }
+    }
+
+    /// Creates the tracker for a request that the configuration has written. It accepts violations, and keeps `Host`.
+    pub fn for_configured_request() -> Self {
+        Self { allowed: true, keeps_host: true, ..Self::default() }
     }
 
     /// Returns the offset of the first accepted violation.
@@ -225,6 +232,17 @@ mod tests {
         (parsed, response)
     }
 
+    /// Recorded requests for which lb derives `Host` from the target, with the heads that it sends. HAProxy 3.2 leaves
+    /// the header alone, so that its rules see another host than the server.
+    const DERIVED_HOSTS: [(&str, &str); 6] = [
+        (r"GET http://b/ HTTP/1.1\r\nHost: a\r\n\r\n", r"GET http://b/ HTTP/1.1\r\nhost: b\r\n\r\n"),
+        (r"GET http://a:80/ HTTP/1.1\r\n\r\n", r"GET http://a/ HTTP/1.1\r\nhost: a\r\n\r\n"),
+        (r"GET http://a\r\n", r"GET http://a/ HTTP/1.0\r\nhost: a\r\n\r\n"),
+        (r"OPTIONS http://a HTTP/1.1\r\nHost: b\r\n\r\n", r"OPTIONS http://a HTTP/1.1\r\nhost: a\r\n\r\n"),
+        (r"CONNECT a:443 HTTP/1.1\r\nHost: b\r\n\r\n", r"CONNECT a:443 HTTP/1.1\r\nhost: a\r\n\r\n"),
+        (r"CONNECT a:443 HTTP/1.1\r\nHost: a:444\r\n\r\n", r"CONNECT a:443 HTTP/1.1\r\nhost: a\r\n\r\n"),
+    ];
+
     #[test]
     fn violations_pass_as_in_haproxy() {
         let mut mismatches = Vec::new();
@@ -233,6 +251,8 @@ mod tests {
             let [kind, raw, status, expected] = line.split('\t').collect::<Vec<_>>()[..] else {
                 panic!("{line}")
             };
+            let derived = DERIVED_HOSTS.iter().find(|(recorded, _)| *recorded == raw);
+            let expected = derived.map_or(expected, |(_, sent)| *sent);
             let bytes = unescape(raw);
             let mut out = Vec::new();
             let (parsed, refused) = if kind == "Q" {

@@ -8,22 +8,16 @@ use std::sync::LazyLock;
 
 static HOST: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"host"));
 
-/// Validates the request target, and normalises it and `Host` by removing default ports.
+/// Validates the request target and removes its default port. If it has an authority, derives `Host` from that.
 pub(in crate::http) fn normalise_target(
     request: &mut Request,
     lenience: &mut Lenience,
 ) -> Result<(), Defect> {
-    let target = request.target();
     if request.method() == Method::Connect {
-        let is_other_form =
-            matches!(target.first(), Some(b'/' | b'*')) || memchr::memmem::find(target, b"://").is_some();
-        let result = normalise_authority_form(request);
-        if result.is_err() && !is_other_form && lenience.tolerate(0) {
-            return Ok(());
-        }
-        return result;
+        return normalise_authority_form(request, lenience);
     }
 
+    let target = request.target();
     match target.first() {
         Some(b'/') => Ok(()),
         Some(b'*') if target == b"*" && request.method() == Method::Options => Ok(()),
@@ -32,24 +26,27 @@ pub(in crate::http) fn normalise_target(
 }
 
 /// Validates `CONNECT host:port`. The port is required, and a default port is removed from `Host`.
-fn normalise_authority_form(request: &mut Request) -> Result<(), Defect> {
-    let (host, port) = split_port(request.target());
+fn normalise_authority_form(request: &mut Request, lenience: &mut Lenience) -> Result<(), Defect> {
+    let target = request.target();
+    let (host, port) = split_port(target);
     if host.is_empty() || port.is_empty() || !port.iter().all(u8::is_ascii_digit) || !is_authority(host) {
-        return Err(Defect::InvalidTargetForm);
+        let is_other_form =
+            matches!(target.first(), Some(b'/' | b'*')) || memchr::memmem::find(target, b"://").is_some();
+        return Defect::InvalidTargetForm.unless(!is_other_form && lenience.tolerate(0));
     }
 
-    let is_default = |port: &[u8]| matches!(port, b"80" | b"443");
-    let Some(header) = request.headers.first_of(HeaderId::Host) else { return Ok(()) };
-    let (header_host, header_port) = split_port(header);
-    let same_port = header_port == port || (header_port.is_empty() && is_default(port));
-    if !header_host.eq_ignore_ascii_case(host) || !same_port {
+    let is_default = matches!(port, b"80" | b"443");
+    let is_conflicting = request.headers.first_of(HeaderId::Host).is_some_and(|header| {
+        let (header_host, header_port) = split_port(header);
+        let same_port = header_port == port || (header_port.is_empty() && is_default);
+        !header_host.eq_ignore_ascii_case(host) || !same_port
+    });
+    if is_conflicting && !lenience.tolerate(0) {
         return Err(Defect::ConflictingHost);
     }
 
-    if !header_port.is_empty() && is_default(header_port) {
-        let bare_host = header_host.to_vec();
-        request.headers.edit_values(&HOST, |_| Some(bare_host.clone()));
-    }
+    let authority = if is_default { host.to_vec() } else { target.to_vec() };
+    set_host(request, &authority);
     Ok(())
 }
 
@@ -67,8 +64,11 @@ fn normalise_absolute_form(request: &mut Request, lenience: &mut Lenience) -> Re
     if !is_valid_scheme {
         return Err(Defect::InvalidTargetForm);
     }
-    if !is_authority(strip_userinfo(authority)) {
-        return if lenience.tolerate(0) { Ok(()) } else { Err(Defect::InvalidHost) };
+    // URL parsers take the first segment of the path for a missing host, and end the userinfo at a backslash.
+    let host_and_port = strip_userinfo(authority);
+    let lacks_host = split_port(host_and_port).0.is_empty();
+    if lacks_host || authority.contains(&b'\\') || !is_authority(host_and_port) {
+        return Defect::InvalidHost.unless(lenience.tolerate(0));
     }
 
     let default_port: &[u8] = match scheme {
@@ -81,23 +81,12 @@ fn normalise_absolute_form(request: &mut Request, lenience: &mut Lenience) -> Re
     // An empty path becomes `/`, except in a server-wide OPTIONS request (RFC 9112 3.2.4).
     let lacks_path = end == rest.len() && request.method() != Method::Options;
 
-    let mut new_host = None;
-    if let Some(host) = request.headers.first_of(HeaderId::Host) {
-        let bare_host = without_port(host, default_port);
-        if strip_userinfo(&normalised).eq_ignore_ascii_case(bare_host) {
-            if has_redundant_port && bare_host.len() != host.len() {
-                new_host = Some(bare_host.to_vec());
-            }
-        } else if lenience.tolerate(0) {
-            // `Host` differs from the authority in the request target, which
-            // `option accept-unsafe-violations-in-http-request` allows. As in HAProxy, leave `Host` alone
-            // unless the target is rewritten below. In that case, set `Host` to the authority.
-            if has_redundant_port || lacks_path {
-                new_host = Some(strip_userinfo(&normalised).to_vec());
-            }
-        } else {
-            return Err(Defect::ConflictingHost);
-        }
+    let host = strip_userinfo(&normalised);
+    let header = request.headers.first_of(HeaderId::Host);
+    let is_conflicting =
+        header.is_some_and(|header| !host.eq_ignore_ascii_case(without_port(header, default_port)));
+    if is_conflicting && !lenience.tolerate(0) {
+        return Err(Defect::ConflictingHost);
     }
 
     if has_redundant_port || lacks_path {
@@ -106,10 +95,25 @@ fn normalise_absolute_form(request: &mut Request, lenience: &mut Lenience) -> Re
         new_target.extend_from_slice(if lacks_path { b"/" } else { rest.get(end..).unwrap_or_default() });
         request.set_normalised_target(&new_target);
     }
-    if let Some(host) = new_host {
-        request.headers.edit_values(&HOST, |_| Some(host.clone()));
+    if !(is_conflicting && lenience.keeps_host) {
+        set_host(request, host);
     }
     Ok(())
+}
+
+/// Makes `Host` name the target's `authority`, which servers use in its place (RFC 9112 3.2.2). A header that matches
+/// keeps its case.
+fn set_host(request: &mut Request, authority: &[u8]) {
+    let Some(header) = request.headers.first_of(HeaderId::Host) else {
+        request.headers.append_key(&HOST, authority);
+        return;
+    };
+    if header.eq_ignore_ascii_case(authority) {
+        return;
+    }
+    let same_text = header.get(..authority.len()).filter(|start| start.eq_ignore_ascii_case(authority));
+    let value = same_text.unwrap_or(authority).to_vec();
+    request.headers.edit_values(&HOST, |_| Some(value.clone()));
 }
 
 /// Bytes that HAProxy forbids in a host or port: spaces, control and non-ASCII bytes, and delimiters such as

@@ -61,7 +61,10 @@ fn heads_are_normalised() {
         ("GET http://a:80/x HTTP/1.1\r\nHost: a\r\n\r\n", "GET http://a/x HTTP/1.1\r\nhost: a\r\n\r\n"),
         ("GET http://a:80/x HTTP/1.1\r\nHost: a:80\r\n\r\n", "GET http://a/x HTTP/1.1\r\nhost: a\r\n\r\n"),
         ("GET http://u@a:/x HTTP/1.1\r\nHost: a:80\r\n\r\n", "GET http://u@a/x HTTP/1.1\r\nhost: a\r\n\r\n"),
-        ("GET http://a/x HTTP/1.1\r\nHost: a:80\r\n\r\n", "GET http://a/x HTTP/1.1\r\nhost: a:80\r\n\r\n"),
+        ("GET http://a/x HTTP/1.1\r\nHost: a:80\r\n\r\n", "GET http://a/x HTTP/1.1\r\nhost: a\r\n\r\n"),
+        ("GET http://u@a:81/x HTTP/1.0\r\n\r\n", "GET http://u@a:81/x HTTP/1.0\r\nhost: a:81\r\n\r\n"),
+        ("CONNECT a:81 HTTP/1.1\r\n\r\n", "CONNECT a:81 HTTP/1.1\r\nhost: a:81\r\n\r\n"),
+        ("CONNECT a:443 HTTP/1.1\r\n\r\n", "CONNECT a:443 HTTP/1.1\r\nhost: a\r\n\r\n"),
     ] {
         let (parsed, request, _) = parse(raw.as_bytes());
         assert_eq!(parsed, Parsed::Complete(raw.len()), "{raw:?}");
@@ -84,6 +87,10 @@ fn ambiguous_requests_are_rejected() {
         "GET /\x01 HTTP/1.1\r\n\r\n",
         "GET /# HTTP/1.1\r\n\r\n",
         "GET http://b/ HTTP/1.1\r\nHost: a\r\n\r\n",
+        "GET https:///a/b HTTP/1.0\r\n\r\n",
+        "GET ws://u@:80/a/b HTTP/1.0\r\n\r\n",
+        "GET http://b\\admin@a/ HTTP/1.1\r\nHost: a\r\n\r\n",
+        "GET http:/admin HTTP/1.1\r\nHost: a\r\n\r\n",
         "GET / HTTP/1.1\r\n X: y\r\n\r\n",
         "GET /\r\n\r\n",
     ] {

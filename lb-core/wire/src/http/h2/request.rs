@@ -213,7 +213,7 @@ impl RequestBuilder {
         if !is_valid {
             return RequestOutcome::bad(request, Defect::InvalidPseudoHeader);
         }
-        if !self.is_normalised(&request.headers)
+        if !(request.is_abridged && self.is_normalised(&request.headers))
             && let Err(defect) = normalise_target(request, &mut Lenience::default())
         {
             return RequestOutcome::bad(request, defect);
@@ -548,6 +548,7 @@ mod tests {
             assert_eq!(read(&fields, true), Err(RequestOutcome::Malformed), "{fields:?}");
         }
         for fields in [
+            vec![(":method", "GET"), (":scheme", "ws"), (":authority", ""), (":path", "/a/b")],
             vec![(":method", "GET?"), (":scheme", "http"), (":path", "/")],
             vec![(":method", "GET"), (":scheme", "http://a/?"), (":path", "/")],
             vec![(":method", "GET"), (":scheme", "http"), (":authority", "a/b"), (":path", "/")],
