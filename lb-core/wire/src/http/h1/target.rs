@@ -116,14 +116,14 @@ fn set_host(request: &mut Request, authority: &[u8]) {
     request.headers.edit_values(&HOST, |_| Some(value.clone()));
 }
 
-/// Bytes that HAProxy forbids in a host or port: spaces, control and non-ASCII bytes, and delimiters such as
-/// `/` or `@`. Other bytes are allowed, even if no valid host name contains them.
+/// Bytes that HAProxy forbids in a host or port: spaces, control and non-ASCII bytes, delimiters such as `/` or `@`,
+/// and `%`, which URL parsers decode. Other bytes are allowed, even if no valid host name contains them.
 const INVALID_IN_AUTHORITY: [bool; 256] = {
     let mut table = [false; 256];
     let mut byte = 0;
     while byte < 256 {
         table[byte] = !(byte > 0x20 && byte < 0x7f)
-            || matches!(byte as u8, b'#' | b',' | b'/' | b'?' | b'@' | b'[' | b'\\' | b']');
+            || matches!(byte as u8, b'#' | b'%' | b',' | b'/' | b'?' | b'@' | b'[' | b'\\' | b']');
         byte += 1;
     }
     table
@@ -136,7 +136,8 @@ pub(in crate::http) fn is_authority(text: &[u8]) -> bool {
         return true;
     }
     let Some(address) = text.strip_prefix(b"[") else { return false };
-    match address.iter().position(is_forbidden) {
+    // In brackets, `%` starts the zone of an IPv6 address.
+    match address.iter().position(|byte| is_forbidden(byte) && *byte != b'%') {
         Some(end) if address[end] == b']' => {
             let port = &address[end + 1..];
             port.is_empty() || (port.starts_with(b":") && !port.iter().any(is_forbidden))

@@ -63,6 +63,7 @@ fn heads_are_normalised() {
         ("GET http://u@a:/x HTTP/1.1\r\nHost: a:80\r\n\r\n", "GET http://u@a/x HTTP/1.1\r\nhost: a\r\n\r\n"),
         ("GET http://a/x HTTP/1.1\r\nHost: a:80\r\n\r\n", "GET http://a/x HTTP/1.1\r\nhost: a\r\n\r\n"),
         ("GET http://u@a:81/x HTTP/1.0\r\n\r\n", "GET http://u@a:81/x HTTP/1.0\r\nhost: a:81\r\n\r\n"),
+        ("GET / HTTP/1.1\r\nHost: [fe80::1%25a]\r\n\r\n", "GET / HTTP/1.1\r\nhost: [fe80::1%25a]\r\n\r\n"),
         ("CONNECT a:81 HTTP/1.1\r\n\r\n", "CONNECT a:81 HTTP/1.1\r\nhost: a:81\r\n\r\n"),
         ("CONNECT a:443 HTTP/1.1\r\n\r\n", "CONNECT a:443 HTTP/1.1\r\nhost: a\r\n\r\n"),
     ] {
@@ -90,6 +91,9 @@ fn ambiguous_requests_are_rejected() {
         "GET https:///a/b HTTP/1.0\r\n\r\n",
         "GET ws://u@:80/a/b HTTP/1.0\r\n\r\n",
         "GET http://b\\admin@a/ HTTP/1.1\r\nHost: a\r\n\r\n",
+        "GET / HTTP/1.1\r\nHost: adm%69n\r\n\r\n",
+        "GET http://adm%69n/ HTTP/1.0\r\n\r\n",
+        "CONNECT adm%69n:443 HTTP/1.0\r\n\r\n",
         "GET http:/admin HTTP/1.1\r\nHost: a\r\n\r\n",
         "GET / HTTP/1.1\r\n X: y\r\n\r\n",
         "GET /\r\n\r\n",

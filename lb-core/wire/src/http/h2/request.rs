@@ -549,6 +549,7 @@ mod tests {
         }
         for fields in [
             vec![(":method", "GET"), (":scheme", "ws"), (":authority", ""), (":path", "/a/b")],
+            vec![(":method", "GET"), (":scheme", "http"), (":authority", "adm%69n"), (":path", "/")],
             vec![(":method", "GET?"), (":scheme", "http"), (":path", "/")],
             vec![(":method", "GET"), (":scheme", "http://a/?"), (":path", "/")],
             vec![(":method", "GET"), (":scheme", "http"), (":authority", "a/b"), (":path", "/")],
