@@ -11,6 +11,8 @@ pub enum Defect {
     /// The request line does not consist of a method, a target and a version.
     InvalidRequestLine,
     InvalidMethod,
+    /// The method is a standard one, but has a lower-case letter.
+    MiscasedMethod,
     /// The target has a forbidden character.
     InvalidTarget,
     /// The target has none of the forms that RFC 9112 3.2 allows for the method.

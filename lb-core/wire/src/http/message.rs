@@ -193,6 +193,13 @@ impl Request {
         self.method
     }
 
+    /// Returns whether the method is a standard one with a lower-case letter, such as `delete`. Rules compare methods
+    /// exactly, but many applications convert them to upper case.
+    #[inline]
+    pub fn has_miscased_method(&self) -> bool {
+        self.method == Method::Other && is_miscased(self.method_text())
+    }
+
     /// Replaces the method.
     #[inline]
     pub fn set_method(&mut self, token: &[u8]) {
@@ -377,6 +384,35 @@ impl Request {
             None => self.headers.first_of(HeaderId::Host),
         }
     }
+}
+
+/// The methods of HTTP and WebDAV.
+const STANDARD_METHODS: [&str; 19] = [
+    "CONNECT",
+    "COPY",
+    "DELETE",
+    "GET",
+    "HEAD",
+    "LOCK",
+    "MKCOL",
+    "MOVE",
+    "OPTIONS",
+    "PATCH",
+    "POST",
+    "PROPFIND",
+    "PROPPATCH",
+    "PUT",
+    "QUERY",
+    "REPORT",
+    "SEARCH",
+    "TRACE",
+    "UNLOCK",
+];
+
+#[cold]
+fn is_miscased(method: &[u8]) -> bool {
+    method.iter().any(u8::is_ascii_lowercase)
+        && STANDARD_METHODS.iter().any(|standard| method.eq_ignore_ascii_case(standard.as_bytes()))
 }
 
 fn is_forbidden_in_target(byte: u8) -> bool {

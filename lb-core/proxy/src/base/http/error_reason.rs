@@ -97,6 +97,9 @@ fn describe(defect: Defect) -> &'static str {
             "the request line is not 'METHOD TARGET HTTP/1.x'; a space in the target must be sent as %20"
         }
         Defect::InvalidMethod => "the method has an invalid character",
+        Defect::MiscasedMethod => {
+            "the method must be in upper case, unless the frontend has 'option literal-rules'"
+        }
         Defect::InvalidTarget => "the target has a character that must be percent-encoded",
         Defect::InvalidTargetForm => "the target is not a valid path, URL or authority for its method",
         Defect::InvalidVersion => "the request line does not end with a supported version of HTTP",

@@ -66,6 +66,10 @@ impl Run<'_> {
             self.receive_failed(failure).await;
             return false;
         };
+        if request.has_miscased_method() && !self.frontend.rules.is_literal {
+            self.receive_failed(Failure::invalid(400, Defect::MiscasedMethod)).await;
+            return false;
+        }
         if connection.upgrade {
             // HTTP/1 servers require `Sec-WebSocket-Key`, which HTTP/2 clients do not send.
             add_key(request);
@@ -165,6 +169,11 @@ impl Run<'_> {
                 request.clear();
                 self.capture_invalid_request(n);
                 Err(Failure::invalid(431, Defect::HeadTooLarge))
+            }
+            Parsed::Complete(_) if request.has_miscased_method() && !self.frontend.rules.is_literal => {
+                request.clear();
+                self.capture_invalid_request(0);
+                Err(Failure::invalid(400, Defect::MiscasedMethod))
             }
             Parsed::Complete(n) => {
                 // The parser has tolerated a protocol violation at this offset.
