@@ -1,13 +1,13 @@
 //! Trailers of a chunked body (RFC 9112 7.1.2).
 
 use super::body::BodyError;
-use super::head::is_sendable_upgrade;
 use super::target::is_authority;
+use crate::http::header::HeaderId;
 
 /// Writes normalised trailer lines to `out`, without the final blank line. Names are lower-cased, values are
 /// trimmed, and folded lines are joined with spaces. Returns the total length of the names and values.
 ///
-/// Fields such as `Content-Length` are allowed, because they have no effect in trailers (RFC 9110 6.5.1).
+/// Drops the fields that belong only in a head, because some servers merge trailers with the headers.
 ///
 /// # Errors
 /// Fails if a line is not a valid header field.
@@ -48,7 +48,7 @@ fn write_line(line: &[u8], out: &mut Vec<u8>) -> Result<u64, BodyError> {
     if !is_valid {
         return Err(BodyError);
     }
-    if name == b"upgrade" && !is_sendable_upgrade(value) {
+    if HeaderId::of(&name).is_head_only() {
         return Ok(0);
     }
     for (at, byte) in value.iter().enumerate() {
@@ -76,11 +76,11 @@ mod tests {
         assert_eq!(write_trailers(b"X-T: y\r\n  z\r\nB:c\n", &mut out), Ok(3 + 6 + 1 + 1));
         assert_eq!(out, b"x-t: y    z\r\nb: c\r\n");
         assert_eq!(write_trailers(b"Upgrade:\r\nUpgrade: ,\r\n", &mut Vec::new()), Ok(0));
-        for name in ["host", "content-length"] {
+        for name in ["Host", "content-length", "connection"] {
             let line = format!("{name}: 1\r\n").into_bytes();
             let mut out = Vec::new();
-            assert_eq!(write_trailers(&line, &mut out), Ok(name.len() as u64 + 1));
-            assert_eq!(out, line);
+            assert_eq!(write_trailers(&line, &mut out), Ok(0));
+            assert_eq!(out, b"");
         }
         for bad in [
             &b"x y: z\r\n"[..],

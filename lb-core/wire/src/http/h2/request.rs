@@ -377,18 +377,7 @@ pub(super) fn parse_content_length(value: &[u8]) -> Option<u64> {
 pub(crate) fn append_trailer(headers: &Headers, name: Span, value: Span, lines: &mut Vec<u8>) -> bool {
     let name = headers.bytes(name);
     let value = headers.bytes(value);
-    let is_forbidden = matches!(
-        HeaderId::of(name),
-        HeaderId::Host
-            | HeaderId::ContentLength
-            | HeaderId::Connection
-            | HeaderId::ProxyConnection
-            | HeaderId::KeepAlive
-            | HeaderId::Upgrade
-            | HeaderId::Te
-            | HeaderId::TransferEncoding
-    );
-    if !is_name(name) || !is_value(value) || is_forbidden {
+    if !is_name(name) || !is_value(value) || HeaderId::of(name).is_head_only() {
         return false;
     }
 

@@ -52,6 +52,22 @@ impl HeaderId {
         1 << self as u32
     }
 
+    /// Returns whether the header controls routing, framing or the connection, and so must not be a trailer (RFC 9110
+    /// 6.5.1).
+    pub fn is_head_only(self) -> bool {
+        matches!(
+            self,
+            Self::Host
+                | Self::ContentLength
+                | Self::Connection
+                | Self::ProxyConnection
+                | Self::KeepAlive
+                | Self::Upgrade
+                | Self::Te
+                | Self::TransferEncoding
+        )
+    }
+
     /// Returns the ID of a lower-case header name.
     #[inline]
     pub fn of(name: &[u8]) -> Self {
