@@ -1,7 +1,12 @@
 //! Values of a request that a rule and a server could read differently.
 
 use crate::support::client::{Connection, get};
+use crate::support::compare::{connect, read_until};
+use crate::support::message::response;
+use crate::support::origin::Origin;
 use crate::support::site::Site;
+use std::io::Write;
+use std::net::TcpListener;
 
 #[test]
 fn quotes_hide_no_forwarded_address() {
@@ -40,4 +45,70 @@ fn a_standard_method_must_be_in_upper_case() {
         assert_eq!(statuses, [200, 400, 400, 200]);
         assert_eq!(status(site.at[1], "delete"), 200);
     }
+}
+
+#[test]
+fn other_spellings_of_a_used_header_are_dropped() {
+    const NAMES: [&str; 3] = ["x_key", "x.key", "api_key"];
+    const TEST: &str = "http-request deny if { req.hdr(x-key) -m found }";
+    const MENTION: &str = "http-request deny if { req.hdr(X_Key) -m str banned }";
+    let origin = Origin::start(|request| {
+        response(200, "", &NAMES.map(|name| request.header(name).unwrap_or("-")).join(" "))
+    });
+    let mut site = Site::new();
+
+    for (frontend, backend, expected) in [
+        (vec![], "", "own own own"),
+        (vec![TEST], "", "- - own"),
+        (vec![], TEST, "- - own"),
+        (vec!["option forwardfor header X-Key"], "", "- - own"),
+        (vec!["http-request add-header X-Key lb"], "", "- - own"),
+        (vec!["http-request set-header X-Key lb if FALSE"], "", "- - own"),
+        (vec![TEST, MENTION], "", "own - own"),
+        (vec![TEST], MENTION, "own - own"),
+        (vec![MENTION], TEST, "own - own"),
+        (vec![MENTION, "http-request set-header X-Key lb"], "", "- - own"),
+        (vec![TEST], "option http-restrict-req-hdr-names preserve", "own own own"),
+        (vec!["option literal-rules", TEST, "http-request set-header X-Key lb"], "", "own own own"),
+        (vec!["option literal-rules"], TEST, "- - own"),
+    ] {
+        let frontend = frontend.join("\n");
+        site.start(&format!(
+            "frontend web
+                 bind <0>
+                 {frontend}
+                 default_backend app
+             backend app
+                 {backend}
+                 server s {}",
+            origin.address
+        ));
+        for is_http2 in [false, true] {
+            let mut client = Connection::open(site.at[0], is_http2, None).unwrap();
+            let received = client.get("/", &NAMES.map(|name| (name, "own"))).unwrap();
+            assert_eq!(received.text(), expected, "{frontend} / {backend}");
+        }
+    }
+}
+
+#[test]
+fn trailers_and_connection_options_do_not_override_a_rule() {
+    let site = Site::running(
+        "listen web
+             bind <0>
+             http-request set-header x-user ann
+             http-send-name-header x-node
+             server s <1>",
+    );
+    let listener = TcpListener::bind(site.at[1]).unwrap();
+    let mut client = connect(site.at[0]);
+    let head =
+        "POST / HTTP/1.1\r\nhost: a\r\nconnection: X-User, x-own\r\ntransfer-encoding: chunked\r\n\r\n";
+    let trailers = "host: b\r\nx-user: root\r\nx_user: root\r\nx-node: t\r\nchecksum: 1\r\n\r\n";
+    write!(client, "{head}1\r\na\r\n0\r\n{trailers}").unwrap();
+
+    let mut server = listener.accept().unwrap().0;
+    let head = read_until(&mut server, "\r\n\r\n");
+    assert!(head.contains("\r\nconnection: x-own\r\n"), "{head}");
+    assert_eq!(read_until(&mut server, "\r\n\r\n"), "1\r\na\r\n0\r\nchecksum: 1\r\n\r\n");
 }

@@ -163,7 +163,12 @@ fn backend_rules(proxy: &model::Proxy, context: &mut Context<'_>) -> Rules {
         ..if proxy.kind.is_frontend() {
             // The frontend side has compiled the rules of a `listen` section. Compiling an empty ruleset collects
             // the implicit rules that hash passwords for the conditions of `use-server` and `stick` lines.
-            Rules { redirect: Ruleset::compile(&[], Kind::HttpRequest, context), ..Rules::default() }
+            Rules {
+                has_name_policy: super::frontend::has_name_policy(proxy, context.config),
+                is_literal: proxy.options.has(setting::OPTION_LITERAL_RULES),
+                redirect: Ruleset::compile(&[], Kind::HttpRequest, context),
+                ..Rules::default()
+            }
         } else {
             rules(proxy, context)
         }

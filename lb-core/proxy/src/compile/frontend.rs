@@ -185,6 +185,7 @@ pub(super) fn rules(proxy: &model::Proxy, context: &mut Context<'_>) -> Rules {
         http_request: Ruleset::compile(if_serves_http(&proxy.http_request), Kind::HttpRequest, context),
         unusual_names: proxy.options.unusual_names,
         has_name_policy: has_name_policy(proxy, config),
+        header_names: super::header_names::header_names(proxy),
         is_literal: proxy.options.has(setting::OPTION_LITERAL_RULES),
         redirect: {
             context.hash_rules.pending = routing_hash_rules;

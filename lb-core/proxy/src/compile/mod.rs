@@ -18,6 +18,7 @@ mod filter_sequence;
 mod frontend;
 mod fullconn;
 mod grants;
+mod header_names;
 mod http_client;
 mod http_version;
 mod ids;

@@ -180,6 +180,39 @@ impl Headers {
         });
     }
 
+    /// Returns whether a header that is not well-known has a name that `matches`. Tests only the names whose length
+    /// modulo 64 has its bit set in `lengths`, which rules out most without reading the arena.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_other_name(&self, lengths: u64, matches: impl Fn(&[u8]) -> bool) -> bool {
+        self.candidates(HeaderId::Other).iter().any(|slot| {
+            lengths & (1 << (slot.name.len() % 64)) != 0
+                && slot.id == HeaderId::Other
+                && matches(self.bytes(slot.name))
+        })
+    }
+
+    /// Removes the options that `matches` from the peer's `Connection` headers, and keeps those that rules have added.
+    #[doc(hidden)]
+    #[cold]
+    pub fn remove_received_connection_options(&mut self, matches: impl Fn(&[u8]) -> bool) {
+        for index in 0..self.slots.len() {
+            let slot = self.slots[index];
+            if slot.id != HeaderId::Connection || slot.name.start >= self.received_arena_len {
+                continue;
+            }
+            let value = self.bytes(slot.value);
+            if !list_elements(value).any(&matches) {
+                continue;
+            }
+            let kept: Vec<&[u8]> = list_elements(value).filter(|option| !matches(option)).collect();
+            let kept = kept.join(&b", "[..]);
+            let value = self.store(&kept);
+            self.slots[index].set_value(value);
+        }
+        self.slots.retain(|slot| slot.id != HeaderId::Connection || !slot.value.is_empty());
+    }
+
     /// Frees the memory that is reserved for further headers.
     #[doc(hidden)]
     pub fn shrink_to_fit(&mut self) {

@@ -7,6 +7,7 @@ pub(crate) mod connection_auth;
 pub mod error_reason;
 pub mod forwarded;
 pub mod h2_io;
+pub(crate) mod header_names;
 pub(crate) mod location;
 pub mod message;
 pub(crate) mod pages;

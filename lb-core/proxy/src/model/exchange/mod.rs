@@ -11,6 +11,7 @@ mod meter;
 mod times;
 mod tracking;
 
+pub(crate) use headers::HeaderGuard;
 pub(crate) use inspection::Inspection;
 pub(crate) use meter::Meter;
 pub(crate) use times::StageTimes;

@@ -1,6 +1,6 @@
-//! Removes request trailers in which a client could repeat a header that a rule has removed.
+//! Removes request trailers in which a client could repeat a header that a rule has tested, set or removed.
 
-use crate::model::exchange::Exchange;
+use crate::model::exchange::{Exchange, HeaderGuard};
 use lb_wire::http::message::Framing;
 use std::fmt;
 use std::sync::Arc;
@@ -46,8 +46,17 @@ impl Exchange {
         self.trailer_filter().map_or_else(|| trailers.to_vec(), |filter| filter.apply(trailers))
     }
 
-    #[inline]
-    pub(crate) fn trailer_filter(&self) -> Option<&TrailerFilter> {
-        self.filters.as_ref()?.trailer_filter.as_ref()
+    /// Returns the filter for the request's trailers, or `None` if all are allowed.
+    pub(crate) fn trailer_filter(&self) -> Option<TrailerFilter> {
+        let mut filter = self.filters.as_ref().and_then(|chain| chain.trailer_filter.clone());
+        let frontend = self.frontend.rules.header_names.clone();
+        let backend = self.backend_header_names().cloned();
+        if frontend.is_some() || backend.is_some() {
+            let is_guarded = move |name: &[u8]| {
+                HeaderGuard { frontend: frontend.as_deref(), backend: backend.as_deref() }.covers(name)
+            };
+            filter.get_or_insert_default().0.push(Arc::new(is_guarded));
+        }
+        filter
     }
 }

@@ -31,6 +31,7 @@ pub use totals::Totals;
 use crate::base::discover::Discovery;
 use crate::base::http::case::Cases;
 use crate::base::http::compression::Compression;
+use crate::base::http::header_names::HeaderNames;
 use crate::base::lease::Gate;
 use crate::base::sys::thread_safe;
 use crate::model::acl::{Condition, Selector};
@@ -331,6 +332,8 @@ pub struct Rules {
     pub(crate) unusual_names: UnusualNames,
     /// Whether the section states `unusual_names`, instead of leaving it at the default.
     pub(crate) has_name_policy: bool,
+    /// The request headers that the section uses.
+    pub(crate) header_names: Option<Arc<HeaderNames>>,
     /// Whether the section has `option literal-rules`.
     pub is_literal: bool,
     pub redirect: Ruleset,

@@ -15,8 +15,8 @@ struct State {
 impl Trailers {
     /// Makes [`Self::store`] apply `filter`.
     #[cold]
-    pub(crate) fn set_filter(&mut self, filter: &TrailerFilter) {
-        self.0.get_or_insert_default().filter = Some(filter.clone());
+    pub(crate) fn set_filter(&mut self, filter: TrailerFilter) {
+        self.0.get_or_insert_default().filter = Some(filter);
     }
 
     pub(super) fn store(&mut self, lines: Vec<u8>) {

@@ -306,7 +306,9 @@ impl Run<'_> {
         }
 
         upload.drops_trailers = backend.extras.as_ref().is_some_and(|extras| extras.drops_trailers);
-        if let Some(filter) = self.exchange.trailer_filter() {
+        if matches!(framing, Framing::Chunked | Framing::UntilClose)
+            && let Some(filter) = self.exchange.trailer_filter()
+        {
             upload.trailers.set_filter(filter);
         }
         upload

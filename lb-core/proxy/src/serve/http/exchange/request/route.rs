@@ -81,6 +81,9 @@ impl Run<'_> {
             // a connection that was upgraded from TCP to HTTP.
             return Err(self.fail_non_http_backend().into());
         }
+        if frontend.rules.header_names.is_some() || backend.rules_for(frontend).header_names.is_some() {
+            self.exchange.guard_headers();
+        }
         // A backend does not count a request that it merely admits to the frontend's cache.
         let postpones_count = self.exchange.has_deferred_response();
         if !postpones_count {
