@@ -1,7 +1,7 @@
 //! Values of a request that a rule and a server could read differently.
 
 use crate::support::client::{Connection, get};
-use crate::support::compare::{connect, read_until};
+use crate::support::compare::{connect, exchange, read_until, read_until_closed};
 use crate::support::message::response;
 use crate::support::origin::Origin;
 use crate::support::site::Site;
@@ -111,4 +111,42 @@ fn trailers_and_connection_options_do_not_override_a_rule() {
     let head = read_until(&mut server, "\r\n\r\n");
     assert!(head.contains("\r\nconnection: x-own\r\n"), "{head}");
     assert_eq!(read_until(&mut server, "\r\n\r\n"), "1\r\na\r\n0\r\nchecksum: 1\r\n\r\n");
+}
+
+#[test]
+fn bytes_for_a_refused_tunnel_are_not_a_request() {
+    let site = Site::running(
+        "frontend web
+             bind <0>
+             http-request return status 403 if METH_CONNECT
+             http-request return",
+    );
+    let mut client = connect(site.at[0]);
+    let head =
+        exchange(&mut client, "CONNECT a:1 HTTP/1.1\r\nhost: a:1\r\n\r\nGET / HTTP/1.1\r\nhost: a\r\n\r\n");
+    assert!(head.starts_with("HTTP/1.1 403"), "{head}");
+    let rest = read_until_closed(&mut client);
+    assert!(!String::from_utf8_lossy(&rest).contains("HTTP/1.1"));
+}
+
+#[test]
+fn a_tunnel_can_authenticate_its_connection() {
+    let site = Site::running(
+        "listen web
+             bind <0>
+             engine native
+             server s <1>",
+    );
+    let listener = TcpListener::bind(site.at[1]).unwrap();
+    let request = "CONNECT a:1 HTTP/1.1\r\nhost: a:1\r\n\r\n";
+    let challenge = "HTTP/1.1 407 No\r\nproxy-authenticate: NTLM\r\ncontent-length: 0\r\n\r\n";
+    let mut client = connect(site.at[0]);
+    client.write_all(request.as_bytes()).unwrap();
+
+    let mut server = listener.accept().unwrap().0;
+    assert_eq!(read_until(&mut server, "\r\n\r\n"), request);
+    server.write_all(challenge.as_bytes()).unwrap();
+    assert_eq!(read_until(&mut client, "\r\n\r\n"), challenge);
+    client.write_all(request.as_bytes()).unwrap();
+    assert_eq!(read_until(&mut server, "\r\n\r\n"), request);
 }

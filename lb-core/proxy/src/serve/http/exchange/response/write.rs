@@ -39,12 +39,25 @@ impl Run<'_> {
         self.close |= (body == Framing::UntilClose && !self.client.link.is_multiplexed())
             || response.status < 200
             || is_draining;
-        // After a 2xx response to CONNECT, the client treats the connection as a tunnel.
-        self.close |= self.original_method == Method::Connect && (200..300).contains(&response.status);
+        self.close |= self.original_method == Method::Connect && self.connect_ends_connection();
 
         let header = self.client_connection_header();
         self.put_head(framing_header, header, body == Framing::None);
         body
+    }
+
+    /// Returns whether the response to a CONNECT request is the last one on the client's connection.
+    #[cold]
+    fn connect_ends_connection(&self) -> bool {
+        let status = self.exchange.response.status;
+        // After a 2xx response, the client treats the connection as a tunnel.
+        if (200..300).contains(&status) {
+            return true;
+        }
+        // Bytes that an HTTP/1 client has sent for a refused tunnel must not run as a request. NTLM and Negotiate need
+        // the same connection for their next step, so their clients wait for the response.
+        let is_authenticating = status == 407 && self.has_connection_auth && self.work.client.is_empty();
+        !self.client.link.is_multiplexed() && !is_authenticating
     }
 
     /// Selects the response's `Connection` header from the request and response versions.
