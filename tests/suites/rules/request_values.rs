@@ -150,3 +150,19 @@ fn a_tunnel_can_authenticate_its_connection() {
     client.write_all(request.as_bytes()).unwrap();
     assert_eq!(read_until(&mut server, "\r\n\r\n"), request);
 }
+
+#[test]
+fn a_capture_stays_out_of_another_frontends_slot() {
+    let site = Site::running(
+        "frontend web
+             bind <0>
+             http-request capture str(web) len 8
+             default_backend api
+         listen api
+             bind <1>
+             http-request capture str(api) len 8
+             http-request return content-type text/plain lf-string %[capture.req.hdr(0)]",
+    );
+    assert_eq!(get(site.at[0], "/", &[]).text(), "web");
+    assert_eq!(get(site.at[1], "/", &[]).text(), "api");
+}

@@ -36,7 +36,13 @@ fn capture(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
         (None, None) => return Err("expects 'len' or 'id'".into()),
     };
 
-    act((expr, slot, length, is_response), |(expr, slot, length, is_response), exchange| {
+    // With `len`, the slot belongs to the rule's own section. A `listen` section that acts as a backend has none.
+    let owner = build.number("slot").and(build.context.proxy).map(|proxy| proxy.name.clone());
+    act((expr, slot, length, is_response, owner), |(expr, slot, length, is_response, owner), exchange| {
+        if exchange.backend.is_some() && owner.as_ref().is_some_and(|owner| *owner != exchange.frontend.name)
+        {
+            return Verdict::Continue;
+        }
         let Some(value) = expr.eval(exchange) else { return Verdict::Continue };
         let value = value.into_bytes();
         let frontend = &exchange.frontend;
