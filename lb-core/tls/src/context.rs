@@ -153,9 +153,9 @@ impl Trust {
             let verify = settings.verify.unwrap_or_default();
             let mut digest = Sha256::new_with_prefix([verify as u8]);
             if verify != Verify::None {
-                // Raise this number when lb starts to refuse certificates that it has accepted. Their sessions could
-                // otherwise be resumed after an upgrade.
-                const VERIFICATION_REVISION: u8 = 3;
+                // Raise this number when lb starts to refuse certificates or sessions that it has accepted. Those
+                // sessions could otherwise be resumed after an upgrade.
+                const VERIFICATION_REVISION: u8 = 4;
                 digest.update([VERIFICATION_REVISION]);
 
                 let strength = (&settings.client_sigalgs, settings.security_level);

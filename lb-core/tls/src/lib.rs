@@ -21,8 +21,8 @@
 //!
 //! # Invariants
 //!
-//! - A session resumes only under the same trust settings (`context::Trust::digest`), because resumption skips
-//!   client verification.
+//! - A session resumes only under the same trust settings (`context::Trust::digest`), and never after a
+//!   verification error, because resumption skips client verification.
 //! - AWS-LC refuses every peer that OpenSSL refuses. `just compare generated tls` checks that.
 //! - A runtime change reads no file, and takes effect on all lines that use the changed file or on none.
 //! - Private keys from runtime API commands stay in memory. They never reach the Raft log or a disk.

@@ -138,6 +138,14 @@ pub(crate) fn set_session_id_context(session: &mut SslRef, context: &[u8; 32]) -
     if result == 1 { Ok(()) } else { Err(ErrorStack::get()) }
 }
 
+/// Prevents the resumption of the session that a client's full handshake is establishing, from the cache and from
+/// tickets alike. The session loses its ID context, which every `bind` line requires to equal its own.
+pub(crate) fn forbid_resumption(connection: &SslRef) {
+    let Some(session) = connection.session() else { return };
+    // SAFETY: the session is live, and only its connection uses it until the handshake ends. No byte is read.
+    unsafe { library::SSL_SESSION_set1_id_context(session.as_ptr(), c"".as_ptr().cast(), 0) };
+}
+
 /// Passes the handshake messages that a context's sessions receive to `capture::record_message`.
 pub(crate) fn capture_messages(context: &mut SslContextBuilder) {
     const HANDSHAKE_RECORD: c_int = 22;

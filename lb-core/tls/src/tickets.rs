@@ -247,9 +247,8 @@ impl Expiry {
             Some(_) if session.session_reused() => self.presented_deadline.load(Ordering::Relaxed),
             Some(certificate) => {
                 let now = unix_seconds();
-                // Resumption must end when the client certificate expires. Skip this limit for a certificate
-                // that has already expired, which `crt-ignore-err` can allow.
-                let not_after = unix_time(certificate.not_after()).filter(|end| *end >= now);
+                // Resumption must end when the client certificate expires.
+                let not_after = unix_time(certificate.not_after());
                 let deadline = now.saturating_add(self.lifetime).min(not_after.unwrap_or(i64::MAX));
                 u32::try_from(deadline).unwrap_or(u32::MAX)
             }

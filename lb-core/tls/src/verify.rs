@@ -124,10 +124,13 @@ pub(crate) fn record_host(session: &mut SslRef, host: ExpectedHost) -> Result<()
     Ok(())
 }
 
-/// Returns the recorder of the session whose peer is being verified.
+/// Returns the session whose peer is being verified.
+fn session_of(store: &X509StoreContextRef) -> Option<&SslRef> {
+    store.ex_data(X509StoreContext::ssl_idx().ok()?)
+}
+
 fn recorder_of(store: &X509StoreContextRef) -> Option<&VerifyErrorRecorder> {
-    let session = store.ex_data(X509StoreContext::ssl_idx().ok()?)?;
-    session.ex_data(ex_index().ok()?)
+    session_of(store)?.ex_data(ex_index().ok()?)
 }
 
 fn expected_host(store: &X509StoreContextRef) -> Option<&ExpectedHost> {
@@ -209,8 +212,7 @@ pub(crate) fn install(
 }
 
 fn policy_of(store: &X509StoreContextRef) -> Option<Arc<Policy>> {
-    let session = store.ex_data(X509StoreContext::ssl_idx().ok()?)?;
-    session.ssl_context().ex_data(*POLICY.as_ref().ok()?).cloned()
+    session_of(store)?.ssl_context().ex_data(*POLICY.as_ref().ok()?).cloned()
 }
 
 /// Verifies a peer's chain with the TLS library, and then with lb's own checks. Returns whether it is accepted.
@@ -290,6 +292,10 @@ fn record(store: &X509StoreContextRef, error: ChainError, ignored: IgnoredErrors
         // Clear the TLS library's per-thread error queue, because leftover entries would fail the next TLS
         // call of any connection on this thread.
         drop(ErrorStack::get());
+        // A resumed session is not verified, so `ssl_c_err` and `ssl_c_ca_err` would report no error.
+        if let Some(session) = session_of(store) {
+            sys::forbid_resumption(session);
+        }
         if let Some(recorder) = recorder_of(store) {
             recorder.last_ignored.store(error.code, Relaxed);
         }

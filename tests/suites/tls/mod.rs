@@ -14,6 +14,7 @@ mod interleaving;
 mod legacy;
 mod library;
 mod pem;
+mod resumption;
 mod revocation;
 mod rings;
 mod s_client;

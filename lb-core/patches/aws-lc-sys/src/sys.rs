@@ -360,6 +360,11 @@ unsafe extern "C" {
     pub fn SSL_SESSION_get_time(session: *const SSL_SESSION) -> u64;
     pub fn SSL_SESSION_get_timeout(session: *const SSL_SESSION) -> u32;
     pub fn SSL_SESSION_get_master_key(session: *const SSL_SESSION, out: *mut u8, max_out: usize) -> usize;
+    pub fn SSL_SESSION_set1_id_context(
+        session: *mut SSL_SESSION,
+        sid_ctx: *const u8,
+        sid_ctx_len: usize,
+    ) -> ::std::os::raw::c_int;
     pub fn SSL_CTX_set_session_cache_mode(
         ctx: *mut SSL_CTX,
         mode: ::std::os::raw::c_int,

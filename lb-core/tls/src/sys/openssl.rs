@@ -70,6 +70,11 @@ unsafe extern "C" {
         context: *const u8,
         length: libc::c_uint,
     ) -> c_int;
+    pub(super) fn SSL_SESSION_set1_id_context(
+        session: *mut openssl_sys::SSL_SESSION,
+        context: *const u8,
+        length: libc::c_uint,
+    ) -> c_int;
     pub(super) fn SSL_CTX_get_ciphers(
         context: *const openssl_sys::SSL_CTX,
     ) -> *mut openssl_sys::stack_st_SSL_CIPHER;

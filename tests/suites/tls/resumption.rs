@@ -1,0 +1,42 @@
+//! A session whose verification had an error is never resumed, because the rules would not see that error again.
+
+use super::CLOSE_REQUEST;
+use crate::support::client::Tls;
+use crate::support::pki::Ca;
+use crate::support::site::Site;
+use openssl::ssl::SslVersion;
+use std::io::{Read, Write};
+
+/// Returns the response's body on a new connection, which offers the client's last session.
+fn visit(site: &Site, client: &Tls, version: SslVersion) -> String {
+    let mut stream =
+        client.handshake(site.at[0], |ssl| ssl.set_max_proto_version(Some(version)).unwrap()).unwrap();
+    stream.write_all(CLOSE_REQUEST.as_bytes()).unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response.split_once("\r\n\r\n").unwrap().1.to_owned()
+}
+
+#[test]
+fn a_session_with_an_ignored_error_is_not_resumed() {
+    let mut site = Site::new();
+    let ca = Ca::new(site.directory(), "ca.crt");
+    ca.issue("site.test", 2);
+    let member = ca.issue("member", 3);
+    let revoked = ca.issue("revoked", 4);
+    site.write("crl.pem", ca.crl(4));
+
+    for (version, options) in
+        [(SslVersion::TLS1_3, ""), (SslVersion::TLS1_2, ""), (SslVersion::TLS1_2, "no-tls-tickets")]
+    {
+        site.start(&format!(
+            "frontend f
+                bind <0> ssl crt site.test.pem ca-file ca.crt crl-file crl.pem verify required crt-ignore-err all {options}
+                http-request return content-type text/plain lf-string %[ssl_fc_is_resumed]/%[ssl_c_err]"
+        ));
+        for (certificate, expected) in [(&member, ["0/0", "1/0"]), (&revoked, ["0/23", "0/23"])] {
+            let client = Tls::new(Some(certificate.as_path()));
+            assert_eq!([(); 2].map(|()| visit(&site, &client, version)), expected, "{version:?} {options}");
+        }
+    }
+}
