@@ -18,7 +18,6 @@ use openssl::error::ErrorStack;
 use openssl::pkey::Params;
 use openssl::ssl::{Ssl, SslContext, SslRef, SslSession, SslSessionCacheMode};
 use openssl::x509::X509;
-use openssl::x509::verify::X509CheckFlags;
 use parking_lot::Mutex;
 use std::any::Any;
 use std::fmt;
@@ -496,8 +495,6 @@ impl Connector {
     /// Makes verification fail unless the server's certificate matches `host`.
     fn require_host(&self, session: &mut SslRef, host: &str) -> Result<(), ErrorStack> {
         let parameters = session.param_mut();
-        // As in HAProxy, the common name may match even if the certificate has alternative names.
-        parameters.set_hostflags(X509CheckFlags::NO_PARTIAL_WILDCARDS | X509CheckFlags::ALWAYS_CHECK_SUBJECT);
         #[cfg(validates_host_names)]
         library::accept_any_host_syntax(parameters);
         match host.parse::<IpAddr>() {

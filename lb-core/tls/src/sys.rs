@@ -97,6 +97,17 @@ pub(crate) fn verification_parameters(store: &mut X509StoreContextRef) -> &mut X
     unsafe { X509VerifyParamRef::from_ptr_mut(library::X509_STORE_CTX_get0_param(store.as_ptr())) }
 }
 
+/// Returns the peer's own certificate, also before the verification has built a chain.
+pub(crate) fn certificate_to_verify(store: &X509StoreContextRef) -> Option<&X509Ref> {
+    // SAFETY: the context is borrowed, and the call only reads a pointer from it.
+    let certificate = unsafe { library::X509_STORE_CTX_get0_cert(store.as_ptr()) };
+    if certificate.is_null() {
+        return None;
+    }
+    // SAFETY: the certificate is non-null and outlives the borrowed context.
+    Some(unsafe { X509Ref::from_ptr(certificate) })
+}
+
 /// Sets the error of a running verification, in the library's numbering.
 pub(crate) fn set_verification_error(store: &mut X509StoreContextRef, code: i32) {
     // SAFETY: the context is borrowed exclusively, and the call only stores a number in it.

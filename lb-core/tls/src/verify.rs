@@ -147,13 +147,28 @@ fn has_accepted_host(store: &X509StoreContextRef) -> bool {
     host.is_lenient && leaf(store).is_some_and(|certificate| host_name::is_covered(&host.name, certificate))
 }
 
-/// Applies the CAs' DNS name constraints to the peer's common name, unless an alternative name identifies the peer.
+/// Both libraries have this flag, but the `openssl` crate names it only for OpenSSL.
+const NEVER_CHECK_SUBJECT: X509CheckFlags = X509CheckFlags::from_bits_retain(0x20);
+
+/// Lets a server's common name match the host only if its certificate has no alternative name of any type. A CA may have
+/// validated only the alternative names (RFC 9525, section 2).
+fn select_host_names(store: &mut X509StoreContextRef) {
+    let has_only_subject =
+        sys::certificate_to_verify(store).is_some_and(|leaf| leaf.subject_alt_names().is_none());
+    let subject = if has_only_subject {
+        X509CheckFlags::ALWAYS_CHECK_SUBJECT
+    } else {
+        NEVER_CHECK_SUBJECT
+    };
+    sys::verification_parameters(store).set_hostflags(X509CheckFlags::NO_PARTIAL_WILDCARDS | subject);
+}
+
+/// Applies the CAs' DNS name constraints to the peer's common name, unless it has a DNS alternative name.
 ///
 /// By default, OpenSSL 3 constrains the common name of a certificate without DNS alternative names, and OpenSSL 4
 /// never does. Each library checks the constraints after it has matched the host and reported the leaf as valid.
 fn constrain_common_name(store: &mut X509StoreContextRef) {
-    let host = expected_host(store).map(|host| host.name.as_str());
-    let is_exempt = leaf(store).is_some_and(|certificate| host_name::has_alternative_name(host, certificate));
+    let is_exempt = leaf(store).is_some_and(host_name::has_dns_name);
     let flags = if is_exempt { X509CheckFlags::empty() } else { X509CheckFlags::ALWAYS_CHECK_SUBJECT };
     sys::verification_parameters(store).set_hostflags(flags);
 }
@@ -218,6 +233,9 @@ fn policy_of(store: &X509StoreContextRef) -> Option<Arc<Policy>> {
 /// Verifies a peer's chain with the TLS library, and then with lb's own checks. Returns whether it is accepted.
 pub(crate) fn verify_chain(store: &mut X509StoreContextRef) -> bool {
     let Some(policy) = policy_of(store) else { return false };
+    if expected_host(store).is_some() {
+        select_host_names(store);
+    }
     if dialect::prepare(store, &policy.trust).is_err() || !store.verify_cert().unwrap_or(false) {
         return false;
     }

@@ -55,7 +55,7 @@ fn the_common_name_of_a_server_is_constrained_unless_an_alternative_name_matches
         (OUTSIDE, None, Some(OUTSIDE), false),
         (OUTSIDE, Some(INSIDE), None, true),
         (OUTSIDE, Some(INSIDE), Some(INSIDE), true),
-        // HAProxy admits this server, although only the forbidden name matches.
+        // HAProxy 3.2 admits this server, although only the forbidden name matches.
         (OUTSIDE, Some(INSIDE), Some(OUTSIDE), false),
     ] {
         ca.issue_with_names("peer.pem", common_name, dns_name);

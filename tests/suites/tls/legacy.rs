@@ -59,7 +59,7 @@ fn verifyhost_matches_common_names_and_names_that_are_not_host_names() {
         for (common_name, alternative_name, verifyhost, status) in [
             ("db.test", None, "db.test", 200),
             ("db.test", None, "other.test", 503),
-            ("db.test", Some("alias.test"), "db.test", 200),
+            ("db.test", Some("alias.test"), "alias.test", 200),
             ("db.test", Some("alias.test"), "other.test", 503),
             ("a", None, "a", 200),
             ("a", None, "b", 503),

@@ -5,6 +5,7 @@ mod admission;
 pub(crate) mod ca;
 mod certificates;
 pub(crate) mod client;
+mod common_name;
 mod constraints;
 mod der;
 mod early_data;

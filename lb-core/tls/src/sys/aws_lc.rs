@@ -22,8 +22,8 @@ pub(super) use openssl_sys::{
     ASN1_ENUMERATED_get, CRYPTO_set_mem_functions, GENERAL_NAME_print, OCSP_RESPONSE_print,
     SSL_CTX_get_ciphers, SSL_CTX_set_cert_verify_callback, SSL_CTX_set_msg_callback,
     SSL_SESSION_set1_id_context, SSL_get_ciphers, SSL_set_session_id_context, X509_CRL_get_signature_nid,
-    X509_CRL_get_version, X509_NAME_print_ex, X509_STORE_CTX_get0_param, X509_STORE_add_crl, d2i_X509_AUX,
-    i2d_GENERAL_NAME, i2d_OCSP_CERTID, i2d_X509_AUX,
+    X509_CRL_get_version, X509_NAME_print_ex, X509_STORE_CTX_get0_cert, X509_STORE_CTX_get0_param,
+    X509_STORE_add_crl, d2i_X509_AUX, i2d_GENERAL_NAME, i2d_OCSP_CERTID, i2d_X509_AUX,
 };
 
 /// The OpenSSL API version that this library emulates, if it is not OpenSSL itself.

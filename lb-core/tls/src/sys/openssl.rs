@@ -83,6 +83,9 @@ unsafe extern "C" {
         store: *mut openssl_sys::X509_STORE,
         list: *mut openssl_sys::X509_CRL,
     ) -> c_int;
+    pub(super) fn X509_STORE_CTX_get0_cert(
+        store: *const openssl_sys::X509_STORE_CTX,
+    ) -> *mut openssl_sys::X509;
     pub(super) fn X509_STORE_CTX_get0_param(
         store: *const openssl_sys::X509_STORE_CTX,
     ) -> *mut openssl_sys::X509_VERIFY_PARAM;
