@@ -1,7 +1,7 @@
 //! Rules for which requests may be served from a cache and which responses may be stored (RFC 9111 3).
 
 use crate::cache::Settings;
-use lb_proxy::model::auth::credentials::suggests_credential;
+use lb_proxy::model::auth::credentials::{has_client_api_key, suggests_credential};
 use lb_proxy::model::exchange::Exchange;
 use lb_wire::clock::unix_seconds;
 use lb_wire::http::{HeaderId, HeaderKey, Headers, Method, Request, Response, Version};
@@ -133,7 +133,8 @@ pub(crate) fn parse_http_date(text: &[u8]) -> Option<i64> {
 #[inline]
 pub(crate) fn permissions(request: &Request) -> Permissions {
     let headers = &request.headers;
-    let is_shared = headers.first_of(HeaderId::Authorization).is_none() && request.version > Version::Http10;
+    let has_credentials = headers.first_of(HeaderId::Authorization).is_some() || has_client_api_key(headers);
+    let is_shared = !has_credentials && request.version > Version::Http10;
     let is_read = matches!(request.method(), Method::Get | Method::Head);
 
     // As in HAProxy, a request with any freshness directive in `Cache-Control` bypasses the cache lookup.

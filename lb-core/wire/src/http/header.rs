@@ -172,6 +172,14 @@ impl Headers {
         self.received_ids & id.bit() != 0
     }
 
+    /// Returns whether one of the peer's headers whose lower-case name `matches` is still present.
+    #[inline]
+    pub fn has_received(&self, matches: impl Fn(&[u8]) -> bool) -> bool {
+        self.slots
+            .iter()
+            .any(|slot| slot.name.start < self.received_arena_len && matches(self.bytes(slot.name)))
+    }
+
     /// Removes the peer's headers whose lower-case name `matches`, and keeps those that rules have added.
     #[doc(hidden)]
     pub fn remove_received(&mut self, matches: impl Fn(&[u8]) -> bool) {

@@ -90,7 +90,7 @@ fn a_validator_alone_does_not_share_a_page_behind_an_unknown_login() {
     let site = Site::running(&config("", "", &rules, &origin));
     for (target, header, is_shared) in [
         ("/a?no-transform", "cookie", false),
-        ("/b?no-transform", "X-API-Key", false),
+        ("/b?no-transform", "X-Session", false),
         ("/c?no-transform", "accept-language", true),
         ("/d?max-age=600", "cookie", true),
         ("/e?public", "cookie", true),
@@ -238,5 +238,27 @@ fn authentication_in_a_chained_section_counts() {
             assert_eq!(["/?max-age=600", "/?public"].map(shares), [is_shared, inner != auth], "{config}");
             assert_eq!(site.check(&config).unwrap().contains("is chained"), !is_shared, "{config}");
         }
+    }
+}
+
+#[test]
+fn a_response_to_an_api_key_is_not_shared() {
+    let origin = origin();
+    for (rule, header, is_shared) in [
+        ("", "X-API-Key", false),
+        ("", "Api-Key", false),
+        ("", "X-Auth-Token", false),
+        ("", "X_API_Key", false),
+        ("", "cookie", true),
+        ("http-request del-header x-api-key", "X-API-Key", false),
+        ("http-request set-header x-api-key own", "X-API-Key", false),
+        ("http-request set-header x-api-key %[req.hdr(x-user)]", "x-user", false),
+        // A key that is the same for all clients is lb's own.
+        ("http-request set-header x-api-key own", "x-user", true),
+    ] {
+        let site = Site::running(&config("", rule, LOOKUP, &origin));
+        let first = get(site.at[0], "/?max-age=600", &[(header, "ann")]).text();
+        let stranger = get(site.at[0], "/?max-age=600", &[]).text();
+        assert_eq!(first == stranger, is_shared, "{rule}|{header}");
     }
 }
