@@ -243,9 +243,9 @@ fn check(token: &[u8], algorithm: Algorithm, key: &Key) -> i64 {
         return 0;
     }
     let Ok(signature) = BASE64_URL.decode(signature) else { return INVALID_TOKEN };
-    if matches!(algorithm, Algorithm::Ecdsa(_)) && signature.len() % 2 == 1 {
-        // An ECDSA signature consists of two halves of equal length, so an odd length is malformed.
-        return INVALID_TOKEN;
+    match key.verify(algorithm, signed, &signature) {
+        None => UNKNOWN_KEY,
+        Some(false) if !algorithm.allows_length(&signature) => INVALID_TOKEN,
+        Some(is_valid) => i64::from(is_valid),
     }
-    key.verify(algorithm, signed, &signature).map_or(UNKNOWN_KEY, i64::from)
 }

@@ -62,6 +62,17 @@ impl Algorithm {
         }
     }
 
+    /// Returns whether `signature` has a length that the algorithm allows. ECDSA's two numbers have a fixed size, so that
+    /// leading zeros cannot give a token another spelling (RFC 7518 3.4).
+    pub(super) fn allows_length(self, signature: &[u8]) -> bool {
+        match self {
+            Self::Ecdsa(Digest::Sha256) => signature.len() == 64,
+            Self::Ecdsa(Digest::Sha384) => signature.len() == 96,
+            Self::Ecdsa(Digest::Sha512) => signature.len() == 132,
+            _ => true,
+        }
+    }
+
     /// Returns whether the algorithm uses a public key from a file instead of a shared secret.
     pub(super) fn needs_file(self) -> bool {
         !matches!(self, Self::None | Self::Hmac(_))
@@ -141,6 +152,9 @@ impl Key {
             }),
             // JWS concatenates the raw `r` and `s`, but OpenSSL verifies ASN.1 DER.
             Algorithm::Ecdsa(digest) => self.public(Id::EC, |key| {
+                if !algorithm.allows_length(signature) {
+                    return Ok(false);
+                }
                 let (r, s) = signature.split_at(signature.len() / 2);
                 let signature =
                     EcdsaSig::from_private_components(BigNum::from_slice(r)?, BigNum::from_slice(s)?)?
@@ -209,5 +223,9 @@ mod tests {
         assert_eq!(key.verify(algorithm, b"a.b", &halves), Some(true));
         assert_eq!(key.verify(algorithm, b"a.c", &halves), Some(false));
         assert_eq!(key.verify(algorithm, b"a.b", b""), Some(false));
+
+        let padded =
+            [signature.r().to_vec_padded(33).unwrap(), signature.s().to_vec_padded(33).unwrap()].concat();
+        assert_eq!(key.verify(algorithm, b"a.b", &padded), Some(false));
     }
 }
