@@ -8,13 +8,16 @@ use nix::sys::stat::fstat;
 use std::fs::File;
 use std::io::{Seek, Write};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{LazyLock, Mutex};
+use std::sync::{LazyLock, Mutex, OnceLock};
+
+/// A function that returns a message without its secrets.
+pub(crate) type Mask = Box<dyn Fn(&str) -> String + Send + Sync>;
 
 /// Prints messages, counts warnings and optionally records the output.
 ///
 /// Until [`Messages::started`] is called, the first warning or alert is preceded by two notices
 /// with the version and the path of the executable.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Messages {
     /// Set by `-q`.
     quiet: bool,
@@ -27,6 +30,14 @@ pub(crate) struct Messages {
     record: Mutex<Option<Transcript>>,
     /// A file that also receives the messages during startup; see [`Messages::copy_until_started`].
     startup_log: Mutex<Option<File>>,
+    /// Set by `-c`, whose output often ends up in the log of a pipeline.
+    mask: OnceLock<Mask>,
+}
+
+impl std::fmt::Debug for Messages {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Messages").field("warnings", &self.warnings).finish_non_exhaustive()
+    }
 }
 
 impl Messages {
@@ -34,6 +45,19 @@ impl Messages {
     /// (`-dD`).
     pub(crate) fn new(quiet: bool, show_diag: bool) -> Self {
         Self { quiet, show_diag, ..Self::default() }
+    }
+
+    /// Applies `mask` to all further alerts, warnings and notices. Only the first call has an effect.
+    pub(crate) fn set_mask(&self, mask: Mask) {
+        self.mask.get_or_init(|| mask);
+    }
+
+    /// Returns `text` after the mask, if there is one.
+    pub(crate) fn masked(&self, text: &str) -> String {
+        match self.mask.get() {
+            Some(mask) => mask(text),
+            None => text.to_owned(),
+        }
     }
 
     /// Prints an `[ALERT]`, for an error that prevents the requested operation.
@@ -89,7 +113,7 @@ impl Messages {
             return;
         }
 
-        let message = Transcript::from_message(severity, text);
+        let message = Transcript::from_message(severity, &self.masked(text));
         self.capture(&message);
         self.log(severity, &message);
     }

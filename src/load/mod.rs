@@ -13,6 +13,7 @@ pub(crate) mod fixed;
 pub(crate) mod identity;
 pub(crate) mod limits;
 mod machine;
+mod masking;
 pub(crate) mod overlay;
 mod passphrase;
 pub(crate) mod program;
@@ -146,6 +147,8 @@ pub(crate) fn load(
     messages: &Messages,
     replaced: Option<Replaced<'_>>,
 ) -> Result<Loaded, LoadError> {
+    // The variables that `prepare` adds are not secret.
+    let inherited = SystemWorld::default().env();
     prepare(options)?;
     if options.action == Action::Run
         && let Some(file) = options.files.first()
@@ -161,6 +164,10 @@ pub(crate) fn load(
         [] => sources(options, world)?,
         _ => saved.iter().map(|(name, text)| parser::Source::new(name.as_str(), text.clone())).collect(),
     };
+
+    if options.action == Action::Check {
+        messages.set_mask(masking::of_variables(&sources, inherited));
+    }
 
     let parsed = match replaced {
         None if will_run => parse_at_start(options, sources, world, messages),

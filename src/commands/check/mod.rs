@@ -34,12 +34,13 @@ pub(super) fn report_failure(failure: &LoadError, options: &Options, messages: &
 }
 
 fn print_report(config: &Arc<Config>, code: u8, options: &Options, messages: &Messages) {
+    let build_report = || Report::new(config, &HostWorld::new(options), messages);
     if options.report == Some(ReportFormat::Json) {
-        crate::cli::message::show(&raw::shown(&Report::new(config, &HostWorld::new(options)).json(code)));
+        crate::cli::message::show(&raw::shown(&build_report().json(code)));
         return;
     }
     messages.write_raw(|| {
-        let report = Report::new(config, &HostWorld::new(options));
+        let report = build_report();
         if options.report.is_some() || report.has_unimplemented() { report.text() } else { String::new() }
     });
 }

@@ -1,6 +1,7 @@
 //! The compatibility report at the end of `lb -c`: where lb differs from HAProxy for a
 //! configuration, grouped by subject, as text or JSON.
 
+use crate::cli::message::Messages;
 use haproxy_cfg_parser::World;
 use haproxy_cfg_parser::model::{Config, Place};
 use lb_engine::stats::json_text;
@@ -49,9 +50,13 @@ pub(super) struct Report {
 
 impl Report {
     /// Finds the places where lb treats `config` differently from HAProxy. `world` provides access to the
-    /// files that the configuration refers to.
-    pub(super) fn new(config: &Arc<Config>, world: &dyn World) -> Self {
-        Self { gaps: gaps(config, world) }
+    /// files that the configuration refers to. A reason may quote a line, so it passes the mask of `messages`.
+    pub(super) fn new(config: &Arc<Config>, world: &dyn World, messages: &Messages) -> Self {
+        let mut gaps = gaps(config, world);
+        for gap in &mut gaps {
+            gap.reason = messages.masked(&gap.reason).into();
+        }
+        Self { gaps }
     }
 
     /// Returns whether the configuration uses a feature that lb does not implement.

@@ -8,6 +8,7 @@ use crate::support::site::Site;
 use haproxy_cfg_parser::Source;
 use lb_harness::loopback::Network;
 use lb_harness::wait;
+use std::process::Command;
 
 /// The form in which logs identify the text `SECRET`.
 const SECRET_HASH: &str = "sha256:0917b13a";
@@ -137,6 +138,26 @@ fn a_rejected_push_prints_no_variable() {
         let command = format!("cluster config push {options} <<END\n{config}{line}\nEND");
         let report = lb_harness::command(&site.path("push.sock"), &command, TIMEOUT).unwrap();
         assert!(report.contains("${PARTNER}") && !report.contains("SECRET"), "{report}");
+    }
+}
+
+#[test]
+fn a_check_prints_no_variable() {
+    let site = Site::new();
+    site.configure(
+        r#"frontend web
+            bind <0>
+            description "${ACCOUNT}"
+            http-request set-header x-key Bearer "${PARTNER}"
+            http-request set-header x-key "%[str(${PARTNER}),missing]""#,
+    );
+    for options in ["-c", "--report", "--report --json"] {
+        let mut command = Command::new(&site.program);
+        command.args(options.split(' ')).args(["-f", "haproxy.cfg"]).current_dir(site.directory());
+        let output = command.env("PARTNER", "SECRET").env("ACCOUNT", "haproxy").output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(text.contains("${PARTNER}") && !text.contains("SECRET"), "{text}");
+        assert!(text.contains("[haproxy.cfg:"), "{text}");
     }
 }
 
