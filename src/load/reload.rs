@@ -11,7 +11,7 @@ use super::LoadKind;
 use super::fixed::FixedSettings;
 use super::identity::Identity as Privileges;
 use super::overlay::Overlay;
-use super::restricted::{Policy, Protected, is_further_source};
+use super::restricted::{Policy, Protected, SecretFinder, is_further_source};
 use super::{HostWorld, Loaded, Machine, Parsed, PushError, ReloadError, Stage, cluster};
 use crate::cli::Options;
 use crate::cli::message::Messages;
@@ -246,7 +246,9 @@ impl Reloader {
             load::sources(&self.options, &HostWorld::new(&self.options)).map_err(ReloadError::Load)?;
         let with_cluster_section =
             |sources: &[haproxy_cfg_parser::Source]| cluster::kept::restored(&tree.path, sources, real);
-        let installed = self.fixed.is_restricted.then(|| statements(&with_cluster_section(&on_disk), real));
+        let installed_secrets = SecretFinder::new(real);
+        let installed =
+            self.fixed.is_restricted.then(|| statements(&with_cluster_section(&on_disk), &installed_secrets));
         let policy = installed.as_ref().map(|lines| Policy::new(tree, &self.protected, lines));
         // The overlay shows the pushed files in place of those on the disk, and records each read that the policy
         // refuses.
@@ -261,8 +263,10 @@ impl Reloader {
         let mut sources = load::sources(&self.options, &unrestricted).map_err(ReloadError::Load)?;
         sources[0] = haproxy_cfg_parser::Source::new(&*sources[0].name, bundle.config);
         if let Some(policy) = &policy {
+            let secrets = SecretFinder::new(&world);
             let mut violations =
-                policy.check_push(&statements(&with_cluster_section(&sources), &world), &data_files);
+                policy.check_push(&statements(&with_cluster_section(&sources), &secrets), &data_files);
+            violations.extend(secrets.violations(&installed_secrets));
             violations.extend(world.refused.take());
             if !violations.is_empty() {
                 return Err(PushError::Restricted { violations });

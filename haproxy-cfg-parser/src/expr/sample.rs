@@ -250,7 +250,12 @@ fn check_map_file(cx: &mut Cx<'_>, call: &Call) -> Result<(), String> {
     let Some(Arg::Str(file)) = call.args.first() else { return Ok(()) };
     let file = &*raw::text(file);
     let path = match file.split_once('@') {
-        Some(("virt" | "opt", _)) => return Ok(()),
+        Some(("virt", _)) => return Ok(()),
+        Some(("opt", path)) => {
+            // The file may be missing, and the compiler reports other errors. The `World` must still see every list.
+            let _ = cx.check_readable(path);
+            return Ok(());
+        }
         Some(("file", path)) => path,
         _ => file,
     };

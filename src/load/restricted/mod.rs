@@ -10,6 +10,9 @@
 //! is the key under which a push sends it, normally its path relative to the `Tree`.
 
 mod lines;
+mod secrets;
+
+pub(super) use secrets::SecretFinder;
 
 use super::Fact;
 use haproxy_cfg_parser::model::{Config, Statement, Trust};
@@ -74,6 +77,8 @@ struct Usage {
     tls_files: Vec<(PathBuf, TlsFile)>,
     /// The files with this node's own state, which belong to no version.
     state_files: BTreeSet<PathBuf>,
+    /// The files of `tls-ticket-keys`, whose content does not show that they are secret.
+    ticket_key_files: BTreeSet<PathBuf>,
 }
 
 /// The record belongs to the process, not to a plan: it accumulates over all loads, and a monitor keeps no plan.
@@ -85,6 +90,7 @@ static USAGE: Mutex<Usage> = Mutex::new(Usage {
     lists: Vec::new(),
     tls_files: Vec::new(),
     state_files: BTreeSet::new(),
+    ticket_key_files: BTreeSet::new(),
 });
 
 fn was_accessed(path: &Path, access: Access) -> bool {
@@ -194,6 +200,7 @@ pub(crate) fn record_grants(plan: &Plan) {
             state_files.insert(absolute(&path));
         }
     }
+    secrets::record_ticket_key_files(plan);
     for (path, access) in runtime_paths(plan) {
         record_use(&path, access);
     }

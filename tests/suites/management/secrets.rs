@@ -142,6 +142,41 @@ fn a_rejected_push_prints_no_variable() {
 }
 
 #[test]
+fn a_restricted_push_cannot_publish_a_key() {
+    let mut site = Site::new();
+    let ca = Ca::new(site.directory(), "ca.pem");
+    ca.issue("site", 2);
+    ca.issue("sample", 3);
+    site.write("tickets.txt", format!("{}\n", "QUJD".repeat(16)).repeat(3));
+    site.start(
+        "global
+            shared-config restricted
+            stats socket unix@push.sock level admin cluster-write
+        frontend web
+            bind <0> ssl crt site.pem tls-ticket-keys tickets.txt
+            http-request return content-type text/plain file sample.pem if { path /sample }",
+    );
+    let config = std::fs::read_to_string(site.path("haproxy.cfg")).unwrap();
+
+    for (line, is_refused) in [
+        ("http-request return content-type text/plain file site.pem", true),
+        ("http-request return content-type text/plain lf-file ./site.pem", true),
+        ("http-request return content-type text/plain file tickets.txt", true),
+        ("errorfile 503 site.pem", true),
+        ("http-request deny if { path -f site.pem }", true),
+        ("http-request return hdr x %[path,map_beg_key(site.pem)]", true),
+        ("http-request return hdr x %[path,map_beg_key(opt@site.pem)]", true),
+        ("http-request return content-type text/plain file ca.pem", false),
+        // The installed configuration serves this key on purpose.
+        ("http-request return content-type text/plain file sample.pem", false),
+    ] {
+        let command = format!("cluster config push dry-run <<END\n{config} {line}\nEND");
+        let report = lb_harness::command(&site.path("push.sock"), &command, TIMEOUT).unwrap();
+        assert_eq!(report.contains("it has a secret key"), is_refused, "{line}: {report}");
+    }
+}
+
+#[test]
 fn a_check_prints_no_variable() {
     let site = Site::new();
     site.configure(
