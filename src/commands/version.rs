@@ -68,6 +68,10 @@ fn build_options() -> String {
          Feature list : {list}\n\n\
          Built with multi-threading support (MAX_THREADS={threads}, default={default}).\n\
          {tls}\
+         Built with Lua version : {lua}\n\
+         Built with PCRE2 version : {pcre2}\n\
+         Built with mimalloc version : {mimalloc}\n\
+         Built with zstd version : {zstd}\n\
          Compression algorithms supported : {codings}\n\
          Built with modules : {modules}\n\n\
          Available polling systems :\n      epoll : pref=300,  test result OK\n\
@@ -80,6 +84,10 @@ fn build_options() -> String {
         filters = filters.collect::<String>(),
         arch = std::env::consts::ARCH,
         tls = crate::load::tls_library::describe(),
+        lua = lb_lua::lua_release(),
+        pcre2 = lb_proxy::base::pattern::pcre2_version(),
+        mimalloc = crate::sys::memory::allocator_version(),
+        zstd = lb_compression::zstd_version(),
         options = options.join(" "),
         list = list.join(" "),
         threads = lb_wire::thread::MAX_THREADS,
@@ -102,6 +110,22 @@ mod tests {
         assert!(field("TARGET").starts_with("linux-"));
         assert!(field("Feature list").split(' ').any(|word| word == "+THREAD"));
         assert_eq!(field("Available services"), "prometheus-exporter api");
+    }
+
+    #[test]
+    fn each_bundled_library_has_its_version() {
+        let text = text(VersionForm::Build);
+        for (library, start) in [
+            ("SSL library", if lb_tls::SYSTEM_HEADERS.is_some() { "OpenSSL " } else { "AWS-LC " }),
+            ("Lua", "Lua 5.4."),
+            ("PCRE2", "10."),
+            ("mimalloc", "3."),
+            ("zstd", "1."),
+        ] {
+            let prefix = format!("Built with {library} version : {start}");
+            let rest = text.lines().find_map(|line| line.strip_prefix(prefix.as_str())).unwrap_or_default();
+            assert!(rest.starts_with(|first: char| first.is_ascii_digit()), "{prefix}\n{text}");
+        }
     }
 
     #[test]

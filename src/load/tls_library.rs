@@ -33,8 +33,8 @@ pub(crate) fn describe() -> String {
     let running = tls::library();
     let names = providers::loaded();
     format!(
-        "Built with OpenSSL version : {}\n\
-         Running on OpenSSL version : {running}\n\
+        "Built with SSL library version : {}\n\
+         Running on SSL library version : {running}\n\
          OpenSSL library : {}\n\
          OpenSSL providers loaded : {}\n",
         tls::SYSTEM_HEADERS.unwrap_or(running),

@@ -91,9 +91,16 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-// SAFETY: this is mimalloc's declaration, and any thread may call the function at any time.
+// SAFETY: these are mimalloc's declarations, and any thread may call the functions at any time.
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
+    safe fn mi_version() -> std::ffi::c_int;
+}
+
+/// Returns mimalloc's version, such as `3.3.2`.
+pub(crate) fn allocator_version() -> String {
+    let number = mi_version();
+    format!("{}.{}.{}", number / 10_000, number / 100 % 100, number % 100)
 }
 
 /// Returns freed memory to the kernel. mimalloc does that only during later allocations, so an idle process

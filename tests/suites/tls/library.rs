@@ -83,14 +83,14 @@ fn a_client_s_key_share_saves_a_round_trip() {
 #[test]
 fn quic_depends_on_the_running_version() {
     let report = String::from_utf8(Command::new(crate::lb()).arg("-vv").output().unwrap().stdout).unwrap();
-    let has_quic = match report.split_once("Running on OpenSSL version : OpenSSL ") {
+    let has_quic = match report.split_once("Running on SSL library version : OpenSSL ") {
         Some((_, running)) => {
             assert!(report.contains("OpenSSL providers loaded : default"), "{report}");
             let version: Vec<u32> = running.split('.').take(2).map(|part| part.parse().unwrap()).collect();
             (version[0], version[1]) >= (3, 5)
         }
         None => {
-            assert!(report.contains("Running on OpenSSL version : AWS-LC "), "{report}");
+            assert!(report.contains("Running on SSL library version : AWS-LC "), "{report}");
             true
         }
     };

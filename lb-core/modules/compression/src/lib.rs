@@ -28,6 +28,11 @@ use limits::Limits;
 use state::Compressing;
 use std::sync::Arc;
 
+/// Returns the version of the bundled zstd library, such as `1.5.7`.
+pub fn zstd_version() -> &'static str {
+    zstd::zstd_safe::version_string()
+}
+
 /// The compression module.
 pub static MODULE: Module = Module {
     name: "compression",

@@ -25,6 +25,7 @@ mod value;
 mod vm;
 
 pub use load::scripts_use_system;
+pub use sys::lua_release;
 
 use lb_proxy::model::module::scripted::ScriptHooks;
 use lb_proxy::model::module::{FilterSpec, Module};

@@ -15,7 +15,7 @@ use mlua::ffi::{self, lua_Debug, lua_State};
 use mlua::{Lua, Thread, Value};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use std::cell::Cell;
-use std::ffi::{CStr, c_int};
+use std::ffi::{CStr, c_char, c_int};
 use std::fs::File;
 use std::io::{Seek, Write};
 use std::os::fd::{AsRawFd, IntoRawFd};
@@ -63,6 +63,19 @@ impl Drop for RestoreHookState {
     fn drop(&mut self) {
         HOOK_STATE.set(self.0);
     }
+}
+
+unsafe extern "C" {
+    /// The first character of a string that starts like `$LuaVersion: Lua 5.4.9  Copyright`.
+    static lua_ident: c_char;
+}
+
+/// Returns the release of the bundled library, such as `Lua 5.4.9`. `lua_version` would omit the last number.
+pub fn lua_release() -> String {
+    // SAFETY: the library defines `lua_ident` as a constant, NUL-terminated string.
+    let ident = unsafe { CStr::from_ptr(&raw const lua_ident) }.to_string_lossy();
+    let words: Vec<&str> = ident.split_whitespace().skip(1).take(2).collect();
+    words.join(" ")
 }
 
 /// Creates an interpreter that may load C modules.
