@@ -44,7 +44,7 @@ pub struct StickTable {
 /// Key type of a stick table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyType {
-    /// IPv4 addresses.
+    /// IPv4 addresses. lb also stores IPv6 addresses.
     Ip,
     /// IPv6 addresses.
     Ipv6,

@@ -14,6 +14,7 @@ pub use live::LiveState;
 use crate::base::discover::{DiscoveredServer, ServerChange};
 use crate::base::pattern::overlay::{Line, Overlay};
 use crate::base::pattern::{Reference, Versions};
+use crate::base::table::wire::Part;
 use crate::base::table::{OpenConnections, Table};
 use crate::change::Value;
 use crate::compile::{Snapshot, Tunable, add_discovered, repeat_server_changes};
@@ -23,7 +24,7 @@ use crate::model::proxy::{Backend, ProxyStats, Totals};
 use crate::model::sample::RuntimeName;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use haproxy_cfg_parser::model::Scope;
+use haproxy_cfg_parser::model::{KeyType, Scope};
 use haproxy_cfg_parser::pinned;
 use lb_tls::Seeds;
 use serde::{Deserialize, Serialize};
@@ -71,6 +72,8 @@ pub struct State {
     variables: Vec<VariableRecord>,
     /// The stick tables by name, in base64.
     tables: HashMap<String, String>,
+    /// The IPv6 entries of the `type ip` tables, which lb 0.8 could not read in `tables`.
+    ipv6_entries: HashMap<String, String>,
     /// The `cluster` tables again, with their stamps and the counts of all nodes.
     shared_tables: HashMap<String, Vec<String>>,
     /// The connections that this worker and its predecessors count in `cluster` tables.
@@ -231,7 +234,10 @@ impl State {
 
     fn add_table(&mut self, table: &Table) {
         let name = &table.spec.name;
-        self.tables.insert(name.clone(), STANDARD.encode(table.export()));
+        self.tables.insert(name.clone(), STANDARD.encode(table.export(Part::Main)));
+        if table.spec.key == KeyType::Ip {
+            self.ipv6_entries.insert(name.clone(), STANDARD.encode(table.export(Part::Ipv6)));
+        }
         if table.spec.cluster {
             let messages = table.export_shared().into_iter().map(|message| STANDARD.encode(message));
             self.shared_tables.insert(name.clone(), messages.collect());
@@ -248,8 +254,11 @@ impl State {
                 for message in messages.iter().filter_map(|text| STANDARD.decode(text).ok()) {
                     let _ = table.import_shared(&message);
                 }
-            } else if let Ok(bytes) = STANDARD.decode(text) {
-                let _ = table.import(&bytes);
+            } else {
+                let parts = std::iter::once(text).chain(self.ipv6_entries.get(name));
+                for bytes in parts.filter_map(|text| STANDARD.decode(text).ok()) {
+                    let _ = table.import(&bytes);
+                }
             }
         }
     }
@@ -446,13 +455,38 @@ mod tests {
             State::decode(b"lb-state 1\n{\"future\":[1],\"settings\":{\"backends\":{\"b\":{}}}}").is_ok()
         );
 
-        let table = old.tables.all()[0].export();
+        let table = old.tables.all()[0].export(Part::Main);
         for length in 0..=table.len() {
             // Only the effect matters: truncated data must add no entry.
             let _ = new.tables.all()[0].import(&table[..length]);
             let expected = if length == table.len() { 1 } else { 0 };
             assert_eq!(new.tables.all()[0].used(), expected);
         }
+    }
+
+    #[test]
+    fn ip_table_passes_both_families_to_a_new_worker() {
+        let text = "
+            backend b
+                stick-table type ip size 9 store gpc0
+";
+        let ipv4 = [192, 0, 2, 1];
+        let ipv6 = [0x20; 16];
+        let old = plan(text, None).unwrap();
+        old.tables.all()[0].enter(&ipv6).unwrap();
+        old.tables.all()[0].enter(&ipv4).unwrap();
+        let mut state = State::decode(&State::capture(&old, b"").encode(&old)).unwrap();
+        let restored = |state: &State| {
+            let new = plan(text, None).unwrap();
+            state.restore_tables(&new);
+            let table = &new.tables.all()[0];
+            (table.used(), table.find(&ipv4).is_some(), table.find(&ipv6).is_some())
+        };
+        assert_eq!(restored(&state), (2, true, true));
+
+        // A worker of 0.8 neither writes nor reads this field.
+        state.ipv6_entries.clear();
+        assert_eq!(restored(&state), (1, true, false));
     }
 
     /// The values are from the state that a worker of 0.7 sends to its successor.

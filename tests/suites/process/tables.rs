@@ -42,9 +42,20 @@ fn entries_outlive_reloads() {
     assert_eq!(entry(&sandbox, "a"), "gpt0=0 gpc0=7");
 }
 
-/// The old process sends its entries to the new one through the local peer before it exits.
 #[test]
 fn entries_are_transferred_to_a_new_process() {
+    assert_transferred("string", &["a"]);
+}
+
+#[test]
+fn both_families_of_an_ip_table_are_transferred_to_a_new_process() {
+    if crate::process::program::needs_lb() {
+        assert_transferred("ip", &["192.0.2.1", "2001:db8::1", "192.0.2.2", "2001:db8::2"]);
+    }
+}
+
+/// Checks that the old process sends its entries to the new one through the local peer before it exits.
+fn assert_transferred(key_type: &str, keys: &[&str]) {
     let sandbox = Sandbox::new();
     let peer = loopback::free_port().unwrap();
     let config = sandbox.write(
@@ -60,18 +71,22 @@ fn entries_are_transferred_to_a_new_process() {
                  bind {}
                  http-request return status 200
              backend t
-                 stick-table type string size 100 store gpc0 peers p\n",
+                 stick-table type {key_type} size 100 store gpc0 peers p\n",
             sandbox.path("cli").display(),
             sandbox.front
         ),
     );
     let config = config.to_str().unwrap();
     let mut before = sandbox.start(["-db", "-f", config]);
-    assert_eq!(cli(&sandbox, "set table t key a data.gpc0 7").trim(), "");
+    for key in keys {
+        assert_eq!(cli(&sandbox, &format!("set table t key {key} data.gpc0 7")).trim(), "");
+    }
 
     let socket = sandbox.path("cli");
     let pid = before.pid().to_string();
     let _after = sandbox.spawn(["-db", "-f", config, "-x", socket.to_str().unwrap(), "-sf", &pid]);
     assert_eq!(before.wait(), Exit::Code(0));
-    wait::for_value("gpc0=7", || entry(&sandbox, "a"));
+    for key in keys {
+        wait::for_value("gpc0=7", || entry(&sandbox, key));
+    }
 }

@@ -5,7 +5,7 @@
 //! Those are the changes that the remaining connections of a replaced worker make after it has sent its tables.
 
 use super::{Resync, SectionState};
-use lb_proxy::base::table::wire::{DICTIONARY_SIZE, Definition, put_varint, take_u32, take_varint};
+use lb_proxy::base::table::wire::{DICTIONARY_SIZE, Definition, Part, put_varint, take_u32, take_varint};
 use lb_proxy::base::table::{Entry, Table};
 use lb_wire::net::{Buffer, Io};
 use std::collections::HashMap;
@@ -107,8 +107,8 @@ pub(super) struct Session<'h> {
     sent: usize,
     /// Control messages waiting to be sent.
     pending_control: Vec<u8>,
-    /// Index of the last table announced to the peer. The peer applies the updates that follow to this table.
-    announced_table: Option<usize>,
+    /// Index and part of the last table announced to the peer. The peer applies the updates that follow to this table.
+    announced_table: Option<(usize, Part)>,
     /// ID of the last update sent, per table.
     last_sent: Vec<u64>,
     /// The full resync that is being sent, which the peers protocol calls teaching.
@@ -433,7 +433,7 @@ impl<'h> Session<'h> {
                 continue;
             };
 
-            if !self.is_in_peer_shard(&table, &entry) {
+            if !self.is_for_peer(&table, &entry) {
                 continue;
             }
             let update_id = self.last_sent.get(resync_cursor.table).copied().unwrap_or(0);
@@ -455,7 +455,7 @@ impl<'h> Session<'h> {
                 if self.out.len() >= BATCH_SIZE {
                     return;
                 }
-                if !entry.is_removed() && self.is_in_peer_shard(&log.table, entry) {
+                if !entry.is_removed() && self.is_for_peer(&log.table, entry) {
                     self.write_entry(index, &log.table, entry, *update_id, None);
                 }
                 if let Some(last_sent) = self.last_sent.get_mut(index) {
@@ -465,13 +465,17 @@ impl<'h> Session<'h> {
         }
     }
 
-    /// Returns whether the entry belongs to the peer's shard and must be sent to it.
-    fn is_in_peer_shard(&self, table: &Table, entry: &Entry) -> bool {
+    /// Returns whether the peer receives the entry, which must belong to its shard. The IPv6 entries of a `type ip`
+    /// table go only to the process that replaces this one, because the protocol has no such keys.
+    fn is_for_peer(&self, table: &Table, entry: &Entry) -> bool {
+        if table.part_of(entry) == Part::Ipv6 && !self.state.is_local(self.peer) {
+            return false;
+        }
         let shard = self.state.peer(self.peer).map_or(0, |peer| peer.shard);
         shard == 0 || table.shard(entry) == shard
     }
 
-    /// Writes an update for `entry`, preceded by the table's definition if the previous update was for another table.
+    /// Writes an update for `entry`, preceded by the table's definition if the previous update needed another one.
     fn write_entry(
         &mut self,
         index: usize,
@@ -480,10 +484,11 @@ impl<'h> Session<'h> {
         update_id: u64,
         lifetime: Option<u32>,
     ) {
-        if self.announced_table != Some(index) {
-            self.announced_table = Some(index);
+        let part = table.part_of(entry);
+        if self.announced_table != Some((index, part)) {
+            self.announced_table = Some((index, part));
             let mut body = Vec::new();
-            table.encode_definition(index as u64 + 1, &mut body);
+            table.encode_definition(index as u64 + 1, part, &mut body);
             write_table_message(DEFINE, &body, &mut self.out);
         }
 

@@ -125,6 +125,9 @@ class Traffic:
             headers.append((name, self.rng.choice(values)))
             if name in REPEATABLE_HEADERS and self._chance(0.2):
                 headers.append((name, self.rng.choice(values)))
+        # Only lb stores an IPv6 address in such a table, but both reduce a 6to4 address to IPv4.
+        if "type ip " in self.config:
+            return [(name, value.replace("2001:db8::", "2002:cb00:7109::")) for name, value in headers]
         return headers
 
     def _chance(self, probability: float) -> bool:

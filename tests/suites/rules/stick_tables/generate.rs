@@ -127,7 +127,7 @@ pub(crate) const ACTIONS: [&str; 19] = [
     "set-var(txn.a) sc_inc_gpc(1,A)",
     "set-var(txn.a) req.hdr(c),table_inc_gpc0(string)",
     "set-var(txn.a) req.hdr(c),table_inc_gpc(2,ipv6)",
-    "set-var(txn.a) req.hdr(c),table_clr_gpc0(ip)",
+    "set-var(txn.a) req.hdr(c4),table_clr_gpc0(ip)",
 ];
 
 fn key(rng: &mut Rng, table: &str) -> String {
@@ -165,7 +165,9 @@ fn key(rng: &mut Rng, table: &str) -> String {
         "integer" => &["0", "1", "2", "3", "4000000000"],
         _ => &["a", "b", "c", "abcd", "abcde", "abcdefgh", "x.y-z/1?2"],
     };
-    if rng.one_in(6) { rng.choose(&any) } else { rng.choose(usual) }.to_owned()
+    let key = if rng.one_in(6) { rng.choose(&any) } else { rng.choose(usual) };
+    // Only lb stores an IPv6 address in a `type ip` table.
+    if table == "ip" && key == "2001:db8::1" { "10.0.0.1" } else { key }.to_owned()
 }
 
 /// Escapes a key for use as a command argument.
@@ -235,6 +237,7 @@ fn command(rng: &mut Rng) -> String {
 
 /// Generates the headers that drive the proxy's rules: `tN` and `kN` are the table and key that counter N
 /// tracks, `a` selects an action, `n` is its operand, `c` is the converters' key, and `s` the response's status.
+/// The `type ip` table gets no text of an IPv6 address, which only lb converts, so its converters' key is `c4`.
 fn request(rng: &mut Rng) -> Vec<(String, String)> {
     let mut headers = Vec::new();
     let mut add = |name: &str, value: String| headers.push((name.to_owned(), value));
@@ -242,7 +245,10 @@ fn request(rng: &mut Rng) -> Vec<(String, String)> {
         if counter == 0 || rng.one_in(3) {
             let table = table(rng);
             add(&format!("t{counter}"), table.to_owned());
-            add(&format!("k{counter}"), key(rng, table));
+            let tracked = key(rng, table);
+            if table != "ip" || !tracked.contains(':') {
+                add(&format!("k{counter}"), tracked);
+            }
             for _ in 0..rng.below(3) {
                 add("a", format!("{counter}-{}", rng.below(ACTIONS.len())));
             }
@@ -251,7 +257,11 @@ fn request(rng: &mut Rng) -> Vec<(String, String)> {
 
     if rng.one_in(3) {
         let table = table(rng);
-        add("c", key(rng, table));
+        let converted = key(rng, table);
+        if !converted.contains(':') {
+            add("c4", converted.clone());
+        }
+        add("c", converted);
     }
     add("n", rng.choose(&["0", "1", "5", "4294967295", "4294967296", "-1", "x"]).to_owned());
     match rng.below(12) {

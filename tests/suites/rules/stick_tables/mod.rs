@@ -9,6 +9,7 @@
 //! | `LB_SEED=number` | Random seed, instead of the fixed default |
 //! | `LB_PROGRAM=path` | lb binary to test, instead of the one just built |
 
+mod families;
 mod generate;
 mod run;
 mod shards;

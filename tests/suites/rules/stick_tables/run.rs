@@ -74,7 +74,8 @@ fn config(web: SocketAddr, origin: SocketAddr) -> String {
         ));
     }
     let mut formats: Vec<String> = (0..3).map(|counter| FETCHES.replace('A', &counter.to_string())).collect();
-    formats.extend(["ip", "ipv6", "integer", "string", "sticky"].map(|table| LOOKUPS.replace('T', table)));
+    formats.push(LOOKUPS.replace('T', "ip").replace("hdr(c)", "hdr(c4)"));
+    formats.extend(["ipv6", "integer", "string", "sticky"].map(|table| LOOKUPS.replace('T', table)));
     line(format!(
         "http-request return status 200 content-type text/plain lf-string \"{}\" if !{{ req.hdr(stick) -m found }}",
         formats.join(" | ")

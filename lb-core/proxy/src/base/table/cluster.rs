@@ -122,6 +122,7 @@ impl Tables {
             let mut changes = table.changes();
             // Messages take entries from the end, and the oldest change goes first.
             changes.reverse();
+            table.group_by_part(&mut changes);
             while !changes.is_empty() {
                 messages.push(table.encode_message(&mut changes));
             }
@@ -139,6 +140,7 @@ impl Tables {
             match table.entries_and_tombstones(sync.partition) {
                 Some(entries) => {
                     sync.entries = entries;
+                    table.group_by_part(&mut sync.entries);
                     sync.partition += 1;
                 }
                 None => *sync = FullSync { table: sync.table + 1, ..FullSync::default() },
@@ -217,6 +219,7 @@ impl Table {
         for mut entries in (0..).map_while(|partition| self.entries_and_tombstones(partition)) {
             // Oldest first, so that a smaller table keeps the newest.
             entries.sort_by_cached_key(|entry| std::cmp::Reverse(entry.expires_at.load(Relaxed)));
+            self.group_by_part(&mut entries);
             while !entries.is_empty() {
                 messages.push(self.encode_message(&mut entries));
             }

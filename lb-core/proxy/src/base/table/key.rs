@@ -23,17 +23,18 @@ pub fn sample_type(key: KeyType) -> Type {
 
 /// Casts a sample to a key of the table, or returns `None` if it cannot be cast.
 pub fn of_sample(table: &StickTable, sample: Sample<'_>) -> Option<Key> {
-    // IP addresses are converted between IPv4 and IPv6 to fit the table's key type, unless the sample is a
-    // string.
-    let is_text = matches!(sample, Sample::Str(_));
     Some(match table.key {
         KeyType::Ip => match sample.to_ip()? {
             IpAddr::V4(address) => Key::from_slice(&address.octets()),
-            IpAddr::V6(_) if is_text => return None,
-            IpAddr::V6(address) => Key::from_slice(&embedded_ipv4(address)?.octets()),
+            IpAddr::V6(address) => match embedded_ipv4(address) {
+                Some(embedded) => Key::from_slice(&embedded.octets()),
+                // HAProxy has no key for this address, which exempts the client from the table's limits.
+                None => Key::from_slice(&address.octets()),
+            },
         },
         KeyType::Ipv6 => match sample.to_ip()? {
-            IpAddr::V4(_) if is_text => return None,
+            // As in HAProxy, a string is not converted from the other family.
+            IpAddr::V4(_) if matches!(sample, Sample::Str(_)) => return None,
             IpAddr::V4(address) => Key::from_slice(&address.to_ipv6_mapped().octets()),
             IpAddr::V6(address) => Key::from_slice(&address.octets()),
         },
@@ -77,7 +78,7 @@ pub(crate) fn sample(kind: KeyType, key: &[u8]) -> Sample<'_> {
         (KeyType::String, text) => Sample::str(text),
         (KeyType::Ip, [a, b, c, d]) => Sample::Ip(Ipv4Addr::new(*a, *b, *c, *d).into()),
         (KeyType::Integer, [a, b, c, d]) => Sample::Int(u32::from_be_bytes([*a, *b, *c, *d]).into()),
-        (KeyType::Ipv6, key) => match <[u8; 16]>::try_from(key) {
+        (KeyType::Ip | KeyType::Ipv6, key) => match <[u8; 16]>::try_from(key) {
             Ok(octets) => Sample::Ip(Ipv6Addr::from(octets).into()),
             Err(_) => Sample::Bin(key.into()),
         },

@@ -1,20 +1,24 @@
 //! Copies a table to the process that replaces this one, in the encoding of the peers protocol.
 
-use super::wire::{DICTIONARY_SIZE, Definition, ReceivedValue, put_varint, take_varint};
+use super::wire::{DICTIONARY_SIZE, Definition, Part, ReceivedValue, put_varint, take_varint};
 use super::{Data, Entry, Table, Timestamp};
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 impl Table {
-    /// Encodes the key length, the definition, and each entry with its remaining lifetime, oldest first.
-    pub(crate) fn export(&self) -> Vec<u8> {
+    /// Encodes the key length, the definition, and each entry of `part` with its remaining lifetime, oldest first.
+    pub(crate) fn export(&self, part: Part) -> Vec<u8> {
         let mut out = Vec::new();
         put_varint(&mut out, self.spec.length as u64);
-        self.put_definition(&mut out);
+        self.put_definition(part, &mut out);
 
         let mut entries = Vec::new();
-        self.each(|entry| entries.push((entry.expires_at.load(Relaxed), Arc::clone(entry))));
+        self.each(|entry| {
+            if self.part_of(entry) == part {
+                entries.push((entry.expires_at.load(Relaxed), Arc::clone(entry)));
+            }
+        });
         entries.sort_unstable_by_key(|(expires_at, _)| *expires_at);
         for (_, entry) in entries {
             put_varint(&mut out, self.ttl_millis(&entry, Timestamp::now()));

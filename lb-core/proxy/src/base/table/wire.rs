@@ -1,4 +1,6 @@
 //! Wire encoding of HAProxy's peers protocol 2.1: varints, table definitions and entry values.
+//!
+//! A definition has a single key length, so a `type ip` table is encoded as two tables, one for each [`Part`].
 
 use super::column::StorageFormat;
 use super::{Cell, Data, Entry, Key, Table, Timestamp, rate};
@@ -67,6 +69,21 @@ pub const DICTIONARY_SIZE: usize = 128;
 /// Maximum number of elements in an array such as `gpc`.
 const MAX_ARRAY_LEN: u32 = 100;
 
+/// The end of the name in a definition of [`Part::Ipv6`]. No configured name contains a space, so HAProxy and lb 0.8
+/// ignore the entries as those of an unknown table.
+const IPV6_SUFFIX: &str = " ipv6";
+/// Length of an IPv6 key, in bytes.
+const IPV6_KEY_LEN: usize = 16;
+
+/// The entries of a table that one definition describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// The entries that HAProxy's table of the same type can hold.
+    Main,
+    /// The IPv6 entries of a `type ip` table.
+    Ipv6,
+}
+
 /// A data type in a peer's table, with its array length and rate period.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RemoteColumn {
@@ -82,6 +99,7 @@ pub struct Definition {
     pub id: u64,
     /// Table name as used in the peers protocol.
     pub name: String,
+    part: Part,
     key: KeyType,
     length: usize,
     columns: Vec<RemoteColumn>,
@@ -93,13 +111,18 @@ impl Definition {
         let bytes = &mut bytes;
         let id = take_varint(bytes)?;
         let length = usize::try_from(take_varint(bytes)?).ok()?;
-        let name = String::from_utf8(take_bytes(bytes, length)?.to_vec()).ok()?;
+        let name = std::str::from_utf8(take_bytes(bytes, length)?).ok()?;
 
         let kind = take_varint(bytes)?;
         let key = KEY_TYPES.iter().find(|(number, _)| *number == kind)?.1;
         let length = usize::try_from(take_varint(bytes)?).ok()?;
         let types = take_varint(bytes)?;
         let _expire = take_varint(bytes)?;
+
+        let (name, part) = match name.strip_suffix(IPV6_SUFFIX) {
+            Some(name) if key == KeyType::Ip && length == IPV6_KEY_LEN => (name, Part::Ipv6),
+            _ => (name, Part::Main),
+        };
 
         let mut columns: Vec<RemoteColumn> =
             Data::all().filter(|data| types >> data.bit() & 1 == 1).map(RemoteColumn::new).collect();
@@ -120,7 +143,7 @@ impl Definition {
                 column.period = u32::try_from(take_varint(bytes)?).ok()?;
             }
         }
-        Some(Self { id, name, key, length, columns })
+        Some(Self { id, name: name.to_owned(), part, key, length, columns })
     }
 
     /// Reads the result of [`Table::put_definition`] and advances `bytes`.
@@ -181,17 +204,24 @@ impl Table {
         self.spec.name.find('/').and_then(|at| self.spec.name.get(at..)).unwrap_or(&self.spec.name)
     }
 
-    /// Encodes a table definition for the peers protocol. `id` is the number by which this peer identifies
+    /// Returns the part whose definition must precede `entry`.
+    pub fn part_of(&self, entry: &Entry) -> Part {
+        if self.spec.key == KeyType::Ip && entry.key.len() == IPV6_KEY_LEN { Part::Ipv6 } else { Part::Main }
+    }
+
+    /// Encodes the definition of `part` for the peers protocol. `id` is the number by which this peer identifies
     /// the table.
-    pub fn encode_definition(&self, id: u64, out: &mut Vec<u8>) {
+    pub fn encode_definition(&self, id: u64, part: Part, out: &mut Vec<u8>) {
         let name = self.wire_name();
+        let suffix = if part == Part::Ipv6 { IPV6_SUFFIX } else { "" };
         put_varint(out, id);
-        put_varint(out, name.len() as u64);
+        put_varint(out, (name.len() + suffix.len()) as u64);
         out.extend_from_slice(name.as_bytes());
+        out.extend_from_slice(suffix.as_bytes());
 
         let key = self.spec.key;
         put_varint(out, KEY_TYPES.iter().find(|(_, known)| *known == key).map_or(0, |(number, _)| *number));
-        put_varint(out, self.wire_key_length() as u64);
+        put_varint(out, self.wire_key_length(part) as u64);
         put_varint(out, self.layout.columns().fold(0, |types, column| types | 1 << column.data.bit()));
         put_varint(out, self.spec.expire.map_or(0, |expire| expire.as_millis() as u64));
 
@@ -209,22 +239,25 @@ impl Table {
         }
     }
 
-    /// Encodes the table's definition, preceded by its length.
-    pub(super) fn put_definition(&self, out: &mut Vec<u8>) {
+    /// Encodes the definition of `part`, preceded by its length.
+    pub(super) fn put_definition(&self, part: Part, out: &mut Vec<u8>) {
         let mut definition = Vec::new();
-        self.encode_definition(0, &mut definition);
+        self.encode_definition(0, part, &mut definition);
         put_varint(out, definition.len() as u64);
         out.append(&mut definition);
     }
 
     /// Returns whether the keys of a received definition have this table's type and length.
     pub(super) fn has_key_of(&self, definition: &Definition) -> bool {
-        definition.key == self.spec.key && definition.length == self.wire_key_length()
+        definition.key == self.spec.key && definition.length == self.wire_key_length(definition.part)
     }
 
     /// Returns the key length of the peers protocol, which includes a string's terminating NUL.
-    fn wire_key_length(&self) -> usize {
-        self.spec.length + usize::from(self.spec.key == KeyType::String)
+    fn wire_key_length(&self, part: Part) -> usize {
+        match part {
+            Part::Main => self.spec.length + usize::from(self.spec.key == KeyType::String),
+            Part::Ipv6 => IPV6_KEY_LEN,
+        }
     }
 
     /// Encodes an entry's key and values.
@@ -323,7 +356,8 @@ impl Table {
     /// Converts a key received from a peer to the local key length. Returns `None` if the key types
     /// differ.
     pub(super) fn local_key(&self, definition: &Definition, key: &[u8]) -> Option<Key> {
-        let mut own = Key::from_slice(key.get(..self.spec.length).unwrap_or(key));
+        let length = if definition.part == Part::Ipv6 { IPV6_KEY_LEN } else { self.spec.length };
+        let mut own = Key::from_slice(key.get(..length).unwrap_or(key));
         if self.spec.key == KeyType::Binary {
             own.resize(self.spec.length, 0);
         }

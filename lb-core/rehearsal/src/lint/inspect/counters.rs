@@ -4,12 +4,9 @@ use super::{ExprUse, Inspector};
 use crate::derive::edit::Field;
 use crate::lint::checks;
 use crate::lint::layout::{Phase, is_tcp};
-use haproxy_cfg_parser::model::{
-    ActionArg, Address, Arg, Call, Expr, Host, KeyType, Place, Proxy, StickKind, StickTable,
-};
+use haproxy_cfg_parser::model::{ActionArg, Arg, Call, Expr, KeyType, Place, Proxy, StickKind, StickTable};
 use lb_proxy::serve::trace::RuleLine;
 use std::collections::HashMap;
-use std::net::IpAddr;
 
 /// The default `len` of a table. A shorter key holds too little of a URL to identify it.
 const MIN_URL_KEY_LEN: usize = 32;
@@ -109,7 +106,6 @@ impl<'a> Inspector<'a> {
         for tracker in &tables.trackers {
             self.check_key(tracker.key, tracker.table);
             self.check_counter_already_tracked(tracker, &tables);
-            self.check_address_family(tracker, &tables);
         }
         self.check_stick_rules(&tables);
     }
@@ -259,26 +255,6 @@ impl<'a> Inspector<'a> {
             let reason =
                 format!("{first} already uses counter {}, so this rule is ignored.", tracker.counter);
             self.report(checks::DEAD_COUNTER, line.place, reason);
-        }
-    }
-
-    /// Reports an IPv4 table that tracks `src` on a frontend with IPv6 listeners.
-    fn check_address_family(&self, tracker: &Tracker<'_>, tables: &Tables<'_>) {
-        let line = &self.lines[tracker.rule];
-        let mut addresses = line.proxy.binds.iter().flat_map(|bind| &bind.addresses);
-        let has_ipv6 = addresses.any(|(address, _)| {
-            matches!(address, Address::Inet { host: Host::AnyV6 | Host::Ip(IpAddr::V6(_)), .. })
-        });
-        let has_ipv6_table = || {
-            tables.by_name.values().any(|table| table.key == KeyType::Ipv6)
-                || self.is_in_conditional_line("type ipv6")
-        };
-        if has_ipv6 && tracker.key.text == "src" && tracker.table.key == KeyType::Ip && !has_ipv6_table() {
-            self.report(
-                checks::UNSUITABLE_TABLE,
-                &tracker.table.place,
-                "'type ip' does not count the IPv6 clients. 'type ipv6' holds both families.",
-            );
         }
     }
 

@@ -11,7 +11,7 @@
 
 use super::merge::{Record, Source};
 use super::{MAX_STORED_NODES, MESSAGE_SIZE, Stamp};
-use crate::base::table::wire::{DICTIONARY_SIZE, Definition, put_varint, take_varint};
+use crate::base::table::wire::{DICTIONARY_SIZE, Definition, Part, put_varint, take_varint};
 use crate::base::table::{Entry, Table, Timestamp};
 use std::sync::Arc;
 
@@ -57,13 +57,21 @@ impl<'a> Message<'a> {
 }
 
 impl Table {
-    /// Encodes one message, popping entries from the end of `entries` until it is full.
+    /// Makes the entries of each [`Part`] adjacent, so that they fill whole messages. Keeps the order within a part.
+    pub(super) fn group_by_part(&self, entries: &mut [Arc<Entry>]) {
+        if entries.iter().any(|entry| self.part_of(entry) == Part::Ipv6) {
+            entries.sort_by_key(|entry| self.part_of(entry) == Part::Main);
+        }
+    }
+
+    /// Encodes one message, popping entries from the end of `entries` until it is full or their [`Part`] changes.
     pub(super) fn encode_message(&self, entries: &mut Vec<Arc<Entry>>) -> Vec<u8> {
+        let part = entries.last().map_or(Part::Main, |entry| self.part_of(entry));
         let mut body = Vec::with_capacity(1024);
-        self.put_definition(&mut body);
+        self.put_definition(part, &mut body);
         let now = Timestamp::now();
         while body.len() < MESSAGE_SIZE
-            && let Some(entry) = entries.pop()
+            && let Some(entry) = entries.pop_if(|entry| self.part_of(entry) == part)
         {
             if !entry.is_removed() {
                 self.encode_record(&entry, now, &mut body);

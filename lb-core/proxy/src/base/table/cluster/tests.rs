@@ -5,6 +5,7 @@ use super::*;
 use crate::base::table::Timestamp;
 use crate::base::table::tests::{spec, tables};
 use crate::base::table::tracker::{Event, Tracker};
+use haproxy_cfg_parser::model::KeyType;
 use lb_wire::clock;
 use std::time::{Duration, Instant};
 
@@ -576,4 +577,66 @@ fn attachment_is_a_valid_message_that_changes_no_table() {
 
     nodes.write(0, b"key", Data::Gpt0, 1);
     assert_eq!(Tables::attachment(&nodes.0[0].encode_batch()[0]), None);
+}
+
+const IPV4_KEY: [u8; 4] = [192, 0, 2, 1];
+const IPV6_KEY: [u8; 16] = [0x20; 16];
+
+fn nodes_with_ip_table(count: usize) -> Nodes {
+    let shared = || {
+        let mut spec = spec(1000, &["gpc0"]);
+        spec.key = KeyType::Ip;
+        spec.length = 4;
+        spec.cluster = true;
+        tables(spec)
+    };
+    Nodes((0..count).map(|_| shared()).collect())
+}
+
+#[test]
+fn ip_table_shares_the_counts_and_clears_of_both_families() {
+    let nodes = nodes_with_ip_table(3);
+    for key in [&IPV6_KEY[..], &IPV4_KEY[..]] {
+        nodes.add(0, key, Data::Gpc0, 2);
+    }
+    nodes.send_only(0, 1);
+    nodes.full_sync(1, 2);
+    assert_eq!(nodes.read(&IPV4_KEY, Data::Gpc0), [2; 3]);
+    assert_eq!(nodes.read(&IPV6_KEY, Data::Gpc0), [2; 3]);
+
+    let successor = nodes_with_ip_table(1);
+    successor.table(0).copy_entries_from(nodes.table(2));
+    assert_eq!(successor.read(&IPV6_KEY, Data::Gpc0), [2]);
+
+    assert!(nodes.table(0).clear_everywhere(&IPV6_KEY));
+    nodes.send_only(0, 1);
+    nodes.full_sync(1, 2);
+    assert_eq!(nodes.has(&IPV6_KEY), [false; 3]);
+    assert_eq!(nodes.has(&IPV4_KEY), [true; 3]);
+}
+
+/// lb 0.8 skips a message for an unknown table, but would cut a long key of a known table to four bytes.
+#[test]
+fn ipv6_keys_travel_together_under_a_name_that_0_8_ignores() {
+    let nodes = nodes_with_ip_table(1);
+    for number in 0..50 {
+        nodes.add(0, &[number; 4], Data::Gpc0, 1);
+        nodes.add(0, &[number; 16], Data::Gpc0, 1);
+    }
+    assert!(nodes.table(0).clear_everywhere(&IPV6_KEY));
+
+    // Each has its size, the ID, the name, the key's type and length, the data types and the expiry.
+    let definitions: [&[u8]; 2] = [b"\x07\0\x01t\x04\x04\x04\0", b"\x0c\0\x06t ipv6\x04\x10\x04\0"];
+    for messages in [nodes.0[0].encode_batch(), sync_messages(&nodes.0[0]), nodes.table(0).export_shared()] {
+        assert_eq!(messages.len(), 2);
+        for (message, definition) in messages.iter().zip(definitions) {
+            let header = record::header(Message::parse(message).unwrap().time);
+            assert!(message[header.len()..].starts_with(definition), "{message:?}");
+        }
+
+        let receiver = nodes_with_ip_table(1);
+        receiver.0[0].merge_message(id(1), id(0), &messages[0]).unwrap();
+        assert_eq!(receiver.table(0).used(), 50);
+        receiver.table(0).each(|entry| assert_eq!(entry.key.len(), 4));
+    }
 }
