@@ -1,6 +1,7 @@
 //! Tests of IPv6 clients in a table of `type ip`, which HAProxy does not store.
 
 use crate::support::client::get;
+use crate::support::compare::on_both;
 use crate::support::site::Site;
 use lb_harness::{Launch, Proxy, command, debian, loopback, wait};
 use std::net::SocketAddr;
@@ -71,6 +72,40 @@ fn an_ipv4_mask_does_not_make_ipv6_clients_share_an_entry() {
     );
     let clients = ["2001:db8::1", "2001:db8::2", "192.0.2.1", "192.0.2.2"];
     assert_eq!(clients.map(|client| status(&site, client)), [200, 200, 200, 403]);
+}
+
+#[test]
+fn a_later_rule_for_an_ipv6_table_gets_the_ipv6_clients() {
+    for (first, second) in [
+        ("tcp-request connection", "tcp-request connection"),
+        ("tcp-request connection", "http-request"),
+        ("http-request", "http-request"),
+    ] {
+        on_both(|mut site| {
+            site.start(&format!(
+                "frontend f
+                     bind <0>
+                     tcp-request connection set-src ipv6(2001:db8::1)
+                     {first} track-sc0 src table four
+                     {second} track-sc0 src table six
+                     http-request deny if {{ sc0_http_req_cnt(six) gt 1 }}
+                     http-request return
+                 frontend ipv4
+                     bind <1>
+                     tcp-request connection set-src ipv4(192.0.2.1)
+                     {first} track-sc0 src table four
+                     {second} track-sc0 src table six
+                     http-request return
+                 backend four
+                     stick-table type ip size 9 store http_req_cnt
+                 backend six
+                     stick-table type ipv6 size 9 store http_req_cnt"
+            ));
+            let statuses = [0, 0, 1].map(|frontend| get(site.at[frontend], "/", &[]).status);
+            assert_eq!(statuses, [200, 403, 200], "{first}, {second}");
+            assert_eq!(keys(&site.cli("show table six")), ["2001:db8::1"]);
+        });
+    }
 }
 
 fn start_peer(program: &Path, name: &str, [a, b]: [SocketAddr; 2]) -> Proxy {

@@ -1,7 +1,9 @@
 //! Sticky counters: the stick table entries that a request or connection tracks (HAProxy manual 4.3,
 //! `track-sc0`).
 
+use super::wire::Part;
 use super::{Data, Entry, Key, Table, Timestamp};
+use haproxy_cfg_parser::model::KeyType;
 use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -97,6 +99,12 @@ impl Tracker {
         Some(Self { table: Arc::clone(table), entry })
     }
 
+    /// Returns whether a later `track-sc` rule for `table` takes over this tracker's sticky counter. HAProxy leaves the
+    /// counter vacant for an IPv6 client of a `type ip` table, and files rely on that to give each family its own table.
+    pub(crate) fn yields_to(&self, table: &Table) -> bool {
+        table.spec.key == KeyType::Ipv6 && self.table.part_of(&self.entry) == Part::Ipv6
+    }
+
     /// Counts events in the tracked entry.
     pub(crate) fn count(&self, events: &[(Event, u64)]) {
         let is_counted = |(event, _): &(Event, u64)| self.table.layout.counts(*event);
@@ -170,8 +178,14 @@ impl Tracked {
         }
     }
 
-    /// Assigns a tracker to a sticky counter, unless the counter is already in use.
+    /// Assigns a tracker to a sticky counter, unless the counter has one that does not yield to it.
     pub(crate) fn set(&mut self, number: usize, tracker: Tracker) {
+        if let Some(Slot::Tracking(current)) = self.0.get_mut(number)
+            && current.yields_to(&tracker.table)
+        {
+            *current = tracker;
+            return;
+        }
         self.fill(number, Slot::Tracking(tracker));
     }
 

@@ -146,7 +146,7 @@ fn track(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
 
 /// Starts tracking the key that the expression yields, unless the sticky counter is already in use.
 fn start_tracking(counter: usize, expr: &Expr, table: &Arc<Table>, kind: Kind, exchange: &mut Exchange) {
-    if exchange.tracker(counter).is_some() {
+    if exchange.tracker(counter).is_some_and(|tracker| !tracker.yields_to(table)) {
         return;
     }
     let key = expr.eval(exchange).map(Sample::into_owned).and_then(|sample| of_sample(&table.spec, sample));
