@@ -64,6 +64,7 @@ keys! { Global in Global;
     SSL_PROVIDER: Text, Adds = "ssl-provider",
     SSL_PROVIDER_PATH: Text, Adds = "ssl-provider-path",
     THREAD_HARD_LIMIT: Size, Replaces = "thread-hard-limit",
+    BUFSIZE_LARGE: Size, Replaces = "tune.bufsize.large",
     CLI_MAX_PAYLOAD_SIZE: Size, Replaces = "tune.cli.max-payload-size",
     H1_BE_GLITCHES_THRESHOLD: Size, Replaces = "tune.h1.be.glitches-threshold",
     H1_FE_GLITCHES_THRESHOLD: Size, Replaces = "tune.h1.fe.glitches-threshold",

@@ -3,6 +3,7 @@
 mod client_identity;
 mod client_text;
 mod conditions;
+mod documents;
 mod inheritance;
 mod language;
 mod latin1;

@@ -213,6 +213,7 @@ pub(crate) fn plan() -> Arc<Plan> {
         pipes: 0,
         threads: 1,
         bufsize: 16384,
+        large_bufsize: 1 << 20,
         maxrewrite: 1024,
         shows_bodies: false,
         shows_answers: false,

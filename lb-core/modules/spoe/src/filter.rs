@@ -153,8 +153,11 @@ impl Stream {
     /// Sends `messages` and suspends the exchange until the agent has replied.
     fn process(self: Arc<Self>, trigger: Trigger, messages: &[Message], exchange: &mut Exchange) -> Verdict {
         let engine = &self.engine;
-        let payload =
-            if self.is_disabled.load(Relaxed) { Vec::new() } else { engine.encode(messages, exchange) };
+        if self.is_disabled.load(Relaxed) {
+            return Verdict::Continue;
+        }
+        // A long document would not fit in a frame.
+        let payload = exchange.with_short_body(|exchange| engine.encode(messages, exchange));
         if payload.is_empty() {
             return Verdict::Continue;
         }

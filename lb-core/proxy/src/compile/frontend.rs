@@ -187,6 +187,7 @@ pub(super) fn rules(proxy: &model::Proxy, context: &mut Context<'_>) -> Rules {
         has_name_policy: has_name_policy(proxy, config),
         header_names: super::header_names::header_names(proxy),
         is_literal: proxy.options.has(setting::OPTION_LITERAL_RULES),
+        tests_documents: context.guards.tests_documents(),
         redirect: {
             context.hash_rules.pending = routing_hash_rules;
             Ruleset::compile(if_serves_http(&proxy.redirects), Kind::HttpRequest, context)

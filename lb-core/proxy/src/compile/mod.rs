@@ -201,6 +201,7 @@ pub fn compile(
     let plan = Plan {
         threads: options.threads.max(1),
         bufsize,
+        large_bufsize: large_bufsize(&config.global),
         maxrewrite,
         shows_bodies: read_bodies.requests,
         shows_answers: read_bodies.responses,
@@ -338,6 +339,12 @@ fn http2(global: &model::Global, side: &str) -> h2::Limits {
         headers: max_headers,
         glitches: setting("glitches-threshold").unwrap_or(0),
     }
+}
+
+/// Returns `tune.bufsize.large`, or its default.
+fn large_bufsize(global: &model::Global) -> usize {
+    const DEFAULT: usize = 1 << 20;
+    global.nonzero(setting::BUFSIZE_LARGE).and_then(|size| usize::try_from(size).ok()).unwrap_or(DEFAULT)
 }
 
 /// Returns the maximum number of pipes for splicing.

@@ -10,7 +10,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("req.body", Type::Bin, RequestBody, |_, _| {
         plain(|exchange| {
             exchange.unsettle_body();
-            Some(Sample::Bin(exchange.request_body.as_slice().into()))
+            Some(Sample::Bin(exchange.request_payload().into()))
         })
     }),
     fetch("req.body_len", Type::Int, RequestBody, |_, _| {

@@ -1,6 +1,6 @@
 //! Lets content rules wait, within their inspect delay, for *unsettled* samples: those that more data may change.
 
-use super::Exchange;
+use super::{Document, Exchange};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -17,6 +17,10 @@ pub(crate) struct Inspection {
     pub(crate) announced_request_size: u64,
     /// The response's payload size so far, including the announced rest of the current chunk (`res.body_size`).
     pub(crate) announced_response_size: u64,
+    /// The request's payload, if it has been read beyond the ordinary view.
+    pub(crate) document: Option<Box<Document>>,
+    /// Whether the request's body has been waited for, and rules still cannot see all of it.
+    pub(crate) is_body_cut: bool,
 }
 
 impl Inspection {

@@ -4,6 +4,7 @@
 //! logs only read and modify it, so they can be tested without I/O.
 
 mod captures;
+mod document;
 mod failure;
 mod headers;
 mod inspection;
@@ -11,6 +12,7 @@ mod meter;
 mod times;
 mod tracking;
 
+pub(crate) use document::Document;
 pub(crate) use headers::HeaderGuard;
 pub(crate) use inspection::Inspection;
 pub(crate) use meter::Meter;

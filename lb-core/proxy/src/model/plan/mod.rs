@@ -74,6 +74,8 @@ thread_safe!(
         pub threads: usize,
         /// Size of each buffer in bytes, which also limits the size of a message head (`tune.bufsize`).
         pub bufsize: usize,
+        /// Maximum size of a form or JSON body that access rules can test (`tune.bufsize.large`).
+        pub large_bufsize: usize,
         /// Bytes of each buffer reserved for header rewrites (`tune.maxrewrite`).
         pub maxrewrite: usize,
         /// Whether any expression reads the request body (`req.body` and related fetches). Without `option

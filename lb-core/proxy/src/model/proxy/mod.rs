@@ -336,6 +336,8 @@ pub struct Rules {
     pub(crate) header_names: Option<Arc<HeaderNames>>,
     /// Whether the section has `option literal-rules`.
     pub is_literal: bool,
+    /// Whether a refusal by the section, or by a backend that it can select, depends on a field of a form or JSON body.
+    pub(crate) tests_documents: bool,
     pub redirect: Ruleset,
     pub http_response: Ruleset,
     pub http_after_response: Ruleset,

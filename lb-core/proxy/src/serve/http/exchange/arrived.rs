@@ -5,11 +5,12 @@
 //! buffer (`work.client` or `work.server`), from which they are forwarded later.
 
 use super::buffering::{Buffered, buffering_outcome, copy_payload, frame_complete_body};
+use super::document::NoRoom;
 use super::origin::{Peer, Source};
 use super::{RequestBody, Run, Stop};
 use crate::base::http::error_reason::ErrorReason;
 use crate::base::table::Event;
-use crate::model::exchange::{Cause, Phase};
+use crate::model::exchange::{Cause, Exchange, Phase};
 use crate::model::rule::Room;
 use lb_wire::clock;
 use lb_wire::http::End;
@@ -51,6 +52,9 @@ impl Run<'_> {
         cx: &mut Context<'_>,
         source: Option<&mut Source>,
     ) -> Poll<Buffered> {
+        if source.is_none() && self.holds_long_document() {
+            return Poll::Ready(Buffered::Partial);
+        }
         let link = &mut self.client.link;
         let work = &mut *self.work;
         let exchange = &mut self.exchange;
@@ -147,9 +151,8 @@ impl Run<'_> {
             return Buffered::Failed;
         }
 
-        let timeouts = &self.exchange.frontend.timeouts;
-        let buffered =
-            self.wait_for_view(timeout.or(timeouts.http_request).or(timeouts.client), at_least, None).await;
+        let timeout = self.wait_timeout(timeout);
+        let buffered = self.wait_for_view(timeout, at_least, None).await;
         if buffered == Buffered::Complete && framing == Framing::UntilClose {
             // A stream without `Content-Length` has ended, so its length is now known.
             self.exchange.request.framing =
@@ -158,13 +161,52 @@ impl Run<'_> {
         buffered
     }
 
+    /// Returns a rule's `timeout` for the request body, or else the request timeout.
+    fn wait_timeout(&self, timeout: Option<Duration>) -> Option<Duration> {
+        let timeouts = &self.exchange.frontend.timeouts;
+        timeout.or(timeouts.http_request).or(timeouts.client)
+    }
+
+    /// Like [`Self::buffer_request`], but reads all of a document that access rules test, in spite of `at_least`.
+    async fn buffer_for_rules(
+        &mut self,
+        timeout: Option<Duration>,
+        at_least: usize,
+    ) -> Result<Buffered, NoRoom> {
+        if self.exchange.inspection.document.is_some() {
+            return Ok(Buffered::Partial);
+        }
+        let needs_document = |exchange: &Exchange| exchange.tests_documents() && exchange.is_document();
+        let at_least = if at_least > 0 && needs_document(&self.exchange) { 0 } else { at_least };
+        let mut buffered = self.buffer_request(timeout, at_least).await;
+
+        // The view is smaller than the buffer.
+        let view_size = self.exchange.request_body.len() as u64;
+        let mut is_cut = buffered == Buffered::Partial
+            || (buffered == Buffered::Complete
+                && self.exchange.inspection.announced_request_size > view_size);
+        if is_cut && needs_document(&self.exchange) {
+            let timeout = self.wait_timeout(timeout);
+            buffered = Box::pin(self.read_document(timeout)).await?;
+            is_cut = buffered == Buffered::Partial;
+        }
+        self.exchange.inspection.is_body_cut = is_cut;
+        Ok(buffered)
+    }
+
     /// Implements `option http-buffer-request` and `http-request wait-for-body`.
     pub(super) async fn wait_for_request_body(
         &mut self,
         timeout: Option<Duration>,
         at_least: usize,
     ) -> Result<(), Stop> {
-        match self.buffer_request(timeout, at_least).await {
+        let Ok(buffered) = self.buffer_for_rules(timeout, at_least).await else {
+            self.close = true;
+            // Do not drain the body, because the request would hold its memory meanwhile.
+            self.body = RequestBody::Read;
+            return Err(self.fail(Cause::Resource, Phase::Request, 503));
+        };
+        match buffered {
             Buffered::TimedOut => {
                 self.exchange.times.request = None;
                 if self.was_killed() {

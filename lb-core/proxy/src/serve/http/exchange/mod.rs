@@ -16,6 +16,7 @@ mod arrived;
 mod buffering;
 mod capture;
 mod departure;
+mod document;
 mod finish;
 mod origin;
 mod request;
@@ -245,6 +246,9 @@ async fn run_exchange(client: &mut Client, work: &mut Work, wake: Wake) -> Excha
 
     // Notify the filters that the exchange has ended. `finish` normally does so, but some exit paths skip it.
     run.exchange.end_filters();
+    if run.holds_long_document() {
+        run.end_document();
+    }
     // The end of a larger response may still be in the socket's send buffer.
     if run.close && run.exchange.bytes_out > INITIAL_WINDOW {
         Box::pin(run.finish_delivery()).await;

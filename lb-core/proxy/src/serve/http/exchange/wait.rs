@@ -226,14 +226,15 @@ impl Run<'_> {
     /// `aborts_on_close`. A reset or a cancellation always counts.
     #[inline]
     pub(super) fn poll_client_gone(&mut self, cx: &mut Context<'_>, aborts_on_close: bool) -> bool {
-        let link = &mut self.client.link;
-        let buffer = &mut self.work.client;
         // Skip the check while a long upload has borrowed a large buffer. The check reads from the socket, and could
         // take in more of a pipelined request than fits back into the regular buffer.
-        if !link.is_multiplexed() && buffer.capacity() > self.client.plan.bufsize {
+        if self.work.client.capacity() > self.client.plan.bufsize
+            && !self.release_document()
+            && !self.client.link.is_multiplexed()
+        {
             return false;
         }
-        match link.watch_peer(cx, buffer, &mut self.client_half_closed) {
+        match self.client.link.watch_peer(cx, &mut self.work.client, &mut self.client_half_closed) {
             PeerState::Connected => return false,
             // A background request is closed only to abort it.
             PeerState::Ended => self.client_failed |= matches!(self.skipped, Skipped::Fork(_)),

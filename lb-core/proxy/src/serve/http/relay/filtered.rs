@@ -27,6 +27,8 @@ pub(crate) struct FilteredBody {
 struct Decoder {
     body: Body,
     pipeline: Pipeline,
+    /// Maximum number of bytes to decode at once. The sender's buffer can hold a long document.
+    max_step: usize,
     /// Bytes consumed from the sender's buffer. Reset to 0 when the request is retried.
     taken: u64,
     /// Size of the input, counted like [`Pump::counted_size`].
@@ -54,6 +56,7 @@ impl FilteredBody {
         let decoder = Decoder {
             body,
             pipeline,
+            max_step: bufsize,
             taken: 0,
             counted_size: 0,
             has_started: false,
@@ -120,7 +123,8 @@ impl Decoder {
     fn decode(&mut self, buffer: &mut Buffer) -> Result<bool, PumpError> {
         let before = self.taken;
         while self.pipeline.wants_input() {
-            let step = self.body.step(buffer.filled()).map_err(|_| PumpError::Malformed)?;
+            let input = buffer.slice(0..buffer.len().min(self.max_step));
+            let step = self.body.step(input).map_err(|_| PumpError::Malformed)?;
             let length = match step {
                 Progress::Skip(length) => length,
                 Progress::Data(length) => {
@@ -135,7 +139,9 @@ impl Decoder {
                     self.end_with_trailers();
                     lines + blank
                 }
-                Progress::More if buffer.is_full() => return Err(PumpError::Malformed),
+                Progress::More if buffer.is_full() || buffer.len() >= self.max_step => {
+                    return Err(PumpError::Malformed);
+                }
                 Progress::More => break,
             };
             buffer.consume(length);

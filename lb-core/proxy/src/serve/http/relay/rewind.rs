@@ -27,7 +27,7 @@ impl Pump {
     /// Starts keeping a copy of up to `max_len` bytes of the request body, so that a retry can resend it.
     /// `read` is the part that is already buffered.
     pub(crate) fn with_copy(mut self, read: &[u8], max_len: usize) -> Self {
-        self.copy = Some(ReplayBuffer { bytes: read.to_vec(), max_len });
+        self.copy = (read.len() <= max_len).then(|| ReplayBuffer { bytes: read.to_vec(), max_len });
         self
     }
 

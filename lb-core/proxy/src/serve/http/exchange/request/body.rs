@@ -99,6 +99,10 @@ impl Run<'_> {
         if self.body != RequestBody::Unread {
             return framing == Framing::None;
         }
+        // A retry would need a third copy of the body, until the response arrives.
+        if self.holds_long_document() {
+            return false;
+        }
         let mut cx = Context::from_waker(Waker::noop());
         let filled = poll_fill(&mut cx, &mut self.client.link, framing, &mut self.work.client);
         if self.client.link.is_multiplexed() {

@@ -92,7 +92,10 @@ impl Run<'_> {
         self.exchange.start_backend_filters(backend.id, &backend.filters);
 
         // As in HAProxy, a backend waits for the body before its content rules, and a frontend after them.
-        if backend.options.http_buffer_request && !frontend.options.http_buffer_request {
+        // It also reads a document that only its own rules need.
+        if (backend.options.http_buffer_request && !frontend.options.http_buffer_request)
+            || (self.exchange.is_document_cut() && self.exchange.tests_documents())
+        {
             self.wait_for_request_body(None, 0).await?;
         }
         // The page of a `listen` section has already been checked with the frontend's rules.
