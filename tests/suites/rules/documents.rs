@@ -136,3 +136,24 @@ fn long_forms_pass_without_a_refusing_test_or_with_literal_rules() {
         assert_eq!(post(&site, false, FORM, &form(300_000, "admin")), 200, "{rules}");
     }
 }
+
+#[test]
+fn a_field_is_tested_as_applications_read_it() {
+    let origin = echo();
+    let rules = "option http-buffer-request
+        http-request deny if { req.body_param(user_role) -m sub admin }
+        http-request deny if { req.body_param(user[id]) -m found }";
+    let site = start(&origin, rules, "");
+    let literal = start(&origin, &format!("option literal-rules\n{rules}"), "");
+    for body in [
+        "user_r%6fle=admin",
+        "user_role=%61dmin",
+        "+user.role%00x=admin",
+        "user_role=a;admin",
+        "user%5Bid%5D=1",
+    ] {
+        assert_eq!([post(&site, false, FORM, body), post(&literal, false, FORM, body)], [403, 200], "{body}");
+    }
+    assert_eq!(post(&site, false, FORM, "user_role=user&user_role=admin"), 403);
+    assert_eq!(post(&site, false, FORM, "user_role=100%&about=admin&x%26user_role=admin"), 200);
+}
