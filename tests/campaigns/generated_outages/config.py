@@ -128,6 +128,8 @@ class Configuration:
         lines += [f"{phase} set-var(txn.broken) src,map_ip(broken.map)", f"{phase} lua.approve"]
         if self.script.consequence == "denied":
             lines.append(f"{phase} {'deny' if self.site.is_http else 'reject'} unless {{ var(txn.approved) -m found }}")
+        else:
+            lines.append("option literal-rules")
         return lines
 
     def routing_line(self, route: Route) -> str:

@@ -531,6 +531,7 @@ fn failing_lua_functions_are_reported_with_the_place_of_their_error() {
             lua-load guards.lua
         frontend shop
             bind <0>
+            option literal-rules
             http-request lua.action
             http-request lua.endless
             http-request lua.healthy

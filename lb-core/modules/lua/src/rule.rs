@@ -4,12 +4,14 @@ use crate::failure::Failure;
 use crate::run::{Access, Call, Inputs, Run};
 use crate::value::{Datum, Scalar};
 use crate::vm::{Callback, Scripts};
+use haproxy_cfg_parser::model::Place;
+use haproxy_cfg_parser::setting;
 use lb_proxy::base::sample::{Needs, Sample, Type};
 use lb_proxy::model::exchange::{Cause, Exchange};
 use lb_proxy::model::log::LEVEL_ERR;
 use lb_proxy::model::module::{ActionBuilder, ActionSpec, BuildResult, act, action};
 use lb_proxy::model::plan::Context;
-use lb_proxy::model::rule::{Kind, Reply, Verdict, error_reply};
+use lb_proxy::model::rule::{Kind, Reply, Verdict, error_reply, refuse};
 use lb_proxy::model::sample::converter::{self, ConverterSpec};
 use lb_proxy::model::sample::fetch::{self, Args, FetchSpec};
 use mlua::MultiValue;
@@ -59,6 +61,13 @@ struct ScriptFunction {
     call: Call,
     /// The word for the function in error messages.
     kind_name: &'static str,
+    /// Whether an error fails the request. Otherwise a client that can cause one would skip the script's checks.
+    fails_request: bool,
+}
+
+/// Returns whether the section that `context` compiles ignores the errors of scripts, as HAProxy does.
+fn is_literal(context: &Context<'_>) -> bool {
+    context.proxy.is_some_and(|proxy| proxy.options.has(setting::OPTION_LITERAL_RULES))
 }
 
 pub(crate) fn session_timeout(context: &Context<'_>) -> Option<Duration> {
@@ -74,10 +83,11 @@ impl ScriptFunction {
             callback,
             call: Call::new(context, args.place, false, session_timeout(context)),
             kind_name: kind,
+            fails_request: !is_literal(context),
         })
     }
 
-    /// Calls a fetch or converter. Its error fails the request, because a missing value would skip a `deny` rule.
+    /// Calls a fetch or converter.
     fn sample(&self, args: Vec<Datum>, exchange: &Exchange) -> Option<Sample<'static>> {
         let inputs = Inputs { exchange: Access::Read(exchange), ..Inputs::default() };
         let results = self.callback.start(args, self.call).and_then(|mut run| run.finish(inputs));
@@ -88,16 +98,12 @@ impl ScriptFunction {
             }
             Err(reason) => {
                 self.report(&reason, exchange);
-                exchange.record_failure(None, format_args!("'{}' has failed", self.callback.name));
+                if self.fails_request {
+                    exchange.record_failure(None, format_args!("'{}' has failed", self.callback.name));
+                }
                 None
             }
         }
-    }
-
-    /// Reports the failure of an action. As in HAProxy, the rules after it still run.
-    fn fail(&self, reason: &Failure, exchange: &Exchange) -> Verdict {
-        self.report(reason, exchange);
-        Verdict::Continue
     }
 
     /// Logs a failure, and records it for the status.
@@ -110,6 +116,7 @@ impl ScriptFunction {
 }
 
 fn build_action(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
+    let line = build.context.here.clone();
     let ruleset = match build.kind {
         Kind::TcpContent => "tcp-req",
         Kind::TcpResponse => "tcp-res",
@@ -134,14 +141,17 @@ fn build_action(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     };
     let inspect_delay = inspect_delay.filter(|delay| !delay.is_zero());
 
-    let function = ScriptFunction { callback, call, kind_name: "function" };
-    act(Arc::new(Action { function, kind: build.kind, inspect_delay }), Action::run)
+    let fails_request =
+        matches!(build.kind, Kind::TcpContent | Kind::HttpRequest) && !is_literal(build.context);
+    let function = ScriptFunction { callback, call, kind_name: "function", fails_request };
+    act(Arc::new(Action { function, kind: build.kind, line, inspect_delay }), Action::run)
 }
 
 /// A rule that calls a script.
 struct Action {
     function: ScriptFunction,
     kind: Kind,
+    line: Place,
     /// The `inspect-delay` of a TCP content rule, which limits how long its script may wait.
     inspect_delay: Option<Duration>,
 }
@@ -216,7 +226,7 @@ impl Action {
                 Progress::Running(run) => *run,
                 _ => match function.callback.start(Vec::new(), function.call) {
                     Ok(run) => run,
-                    Err(reason) => return Poll::Ready(function.fail(&reason, exchange)),
+                    Err(reason) => return Poll::Ready(self.fail(&reason, None, exchange)),
                 },
             };
             let inputs = Inputs::writing(exchange);
@@ -226,22 +236,35 @@ impl Action {
                 return Poll::Pending;
             };
 
+            let decided = run.effects.verdict.take();
             let verdict = match results.as_ref().map(code) {
-                Ok(Some(YIELD)) if can_wait && run.effects.verdict.is_none() => {
+                Ok(Some(YIELD)) if can_wait && decided.is_none() => {
                     let delay =
                         run.effects.wake_after.unwrap_or(DEFAULT_WAKE_TIME).max(Duration::from_millis(1));
                     *progress = Progress::Yielded(Box::pin(tokio::time::sleep(delay)), input_state(exchange));
                     continue;
                 }
-                Ok(Some(YIELD)) => function.fail(&Failure::new("yield not allowed", None), exchange),
+                Ok(Some(YIELD)) => self.fail(&Failure::new("yield not allowed", None), decided, exchange),
                 Ok(code) => {
                     function.callback.results.record_success();
-                    verdict_of(code, self.kind, exchange)
+                    decided.unwrap_or_else(|| verdict_of(code, self.kind, exchange))
                 }
-                Err(reason) => function.fail(reason, exchange),
+                Err(reason) => self.fail(reason, decided, exchange),
             };
-            return Poll::Ready(run.effects.verdict.take().unwrap_or(verdict));
+            return Poll::Ready(verdict);
         }
+    }
+
+    /// Reports a failure, and returns the rule's verdict. `decided` is any verdict that the script has already caused.
+    fn fail(&self, reason: &Failure, decided: Option<Verdict>, exchange: &mut Exchange) -> Verdict {
+        let function = &self.function;
+        function.report(reason, exchange);
+        if !function.fails_request {
+            return decided.unwrap_or(Verdict::Continue);
+        }
+        exchange.record_failure(None, format_args!("'{}' has failed", function.callback.name));
+        // The ruleset takes the failure of an action only if that has not waited.
+        refuse(self.kind, Some(&self.line), exchange)
     }
 }
 

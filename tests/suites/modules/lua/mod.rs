@@ -1,6 +1,7 @@
 //! Lua scripts, compared with HAProxy where it behaves the same.
 
 mod content;
+mod errors;
 mod http_client;
 mod limits;
 mod reference;
@@ -124,7 +125,7 @@ fn actions_fetches_and_converters_combine_with_access_rules() {
             assert_eq!(
                 [fetch("/before", "al"), fetch("/", "mallory"), fetch("/", "broken")]
                     .map(|reply| reply.status),
-                [404, 403, 401]
+                [404, 403, if site.is_lb() { 500 } else { 401 }]
             );
         }
         wait::until("the error", || site.messages().contains("s.lua:7: no such thing"));
@@ -261,7 +262,7 @@ fn runaway_scripts_are_stopped_and_waiting_ones_block_nobody() {
         ("/nested", "execution timeout at s.lua:5"),
         ("/grow", "out of memory"),
     ] {
-        assert_eq!(get(site.at[0], path, &[]).status, 403);
+        assert_eq!(get(site.at[0], path, &[]).status, 500);
         wait::until(message, || site.messages().contains(message));
     }
 

@@ -9,6 +9,8 @@ mod ruleset;
 pub use haproxy_cfg_parser::model::rule::Kind;
 pub use replies::{Replies, error_reply};
 pub use room::Room;
+#[doc(hidden)]
+pub use ruleset::refuse;
 pub(crate) use ruleset::reply_phase;
 pub use ruleset::{Reply, Ruleset, Verdict, Wait};
 

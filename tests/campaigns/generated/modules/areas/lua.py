@@ -8,6 +8,9 @@ from ..case import CONFIG, OPTIONAL, SCRIPT, Command, Connection, Site, Step
 from ..dice import Dice
 from .common import BACKEND, DEFAULTS, FRONTEND, GLOBAL, exchange
 
+# By default, an error in an action fails lb's request, which would hide the rest of the comparison.
+CONTINUES_AFTER_ERRORS = ["  .if feature(CLUSTER)", "  option literal-rules", "  .endif"]
+
 
 @dataclass
 class Script:
@@ -72,6 +75,7 @@ def actions(dice: Dice) -> Script:
         "end)",
     ]
     rules = [
+        *CONTINUES_AFTER_ERRORS,
         "? http-request lua.ask word",
         "? http-request set-header X-Var %[var(txn.a)]",
         "? http-response lua.tell",
@@ -151,6 +155,7 @@ def tcp(dice: Dice) -> Script:
         "  mode tcp",
         "  bind 127.0.0.1:8082",
         "  server echo 127.0.0.1:9005",
+        *CONTINUES_AFTER_ERRORS,
         "  tcp-request inspect-delay 10s",
         "  tcp-request content reject unless { req.len gt 0 }",
         "? tcp-request content lua.look",

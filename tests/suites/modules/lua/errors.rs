@@ -1,0 +1,83 @@
+//! The effect of a script's error on its request.
+
+use super::start;
+use crate::support::client::{Connection, get};
+use crate::support::message::response;
+use crate::support::origin::Origin;
+use crate::support::site::Site;
+use lb_harness::wait;
+
+const SCRIPT: &str = r#"
+    local function broken() error("broken") end
+    core.register_action("broken", { "tcp-req", "http-req", "http-res" }, broken)
+    core.register_action("late", { "tcp-req", "http-req" }, function() core.msleep(1) broken() end)
+    core.register_action("stalled", { "tcp-req" }, function() core.sleep(3600) end)
+    core.register_fetches("broken", broken)
+    core.register_converters("broken", broken)"#;
+
+fn start_with_rules(origin: &Origin, frontend: &str, backend: &str) -> Site {
+    let mut site = Site::new();
+    let proxies = format!(
+        "frontend f
+             bind <0>
+             {frontend}
+             default_backend b
+         backend b
+             {backend}
+             server s {}",
+        origin.address
+    );
+    start(&mut site, SCRIPT, &proxies);
+    site
+}
+
+fn status(site: &Site) -> Option<u16> {
+    Some(Connection::open(site.at[0], false, None)?.get("/", &[])?.status)
+}
+
+#[test]
+fn an_error_in_a_request_action_fails_the_request_and_names_the_rule() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    for (rule, expected) in [
+        ("http-request lua.broken", Some(500)),
+        ("http-request lua.late", Some(500)),
+        ("tcp-request content lua.broken", None),
+        ("tcp-request content lua.late", None),
+        ("tcp-request content lua.stalled", None),
+    ] {
+        let rules = format!(
+            "tcp-request inspect-delay 50ms
+             {rule}
+             http-request allow"
+        );
+        let site = start_with_rules(&origin, &rules, "");
+        assert_eq!(status(&site), expected, "{rule}");
+
+        let config = std::fs::read_to_string(site.path("haproxy.cfg")).unwrap();
+        let line = config.lines().position(|line| line.contains(rule)).unwrap() + 1;
+        wait::for_text(&format!("haproxy.cfg:{line} could not be evaluated: 'lua."), || site.messages());
+    }
+    assert!(origin.requests("/").is_empty());
+}
+
+#[test]
+fn an_error_in_a_response_action_is_only_logged() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    let site = start_with_rules(&origin, "http-response lua.broken", "");
+    assert_eq!(get(site.at[0], "/", &[]).status, 200);
+}
+
+#[test]
+fn literal_rules_ignore_the_errors_of_their_own_section() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    for rule in [
+        "http-request lua.broken",
+        "http-request deny if { lua.broken -m found }",
+        "http-request deny if { path,lua.broken -m found }",
+    ] {
+        let literal = format!("option literal-rules\n {rule}");
+        assert_eq!(status(&start_with_rules(&origin, &literal, "")), Some(200), "{rule}");
+        assert_eq!(status(&start_with_rules(&origin, "", &literal)), Some(200), "{rule}");
+        assert_eq!(status(&start_with_rules(&origin, &literal, rule)), Some(500), "{rule}");
+    }
+}
