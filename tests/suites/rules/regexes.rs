@@ -61,7 +61,7 @@ fn undecided_request_rule_fails_the_request_and_is_named() {
         "http-request allow unless { hdr(x) -m reg REGEX }",
         "http-request deny if { hdr(x) -m reg -f long.lst }",
         "http-request deny if { hdr(x),map_reg(long.map,no) -m str yes }",
-        "http-request set-var(txn.y) hdr(x),map_regm(long.map)",
+        "http-request set-var(sess.y) hdr(x),map_regm(long.map)",
         "http-request set-header y '%[hdr(x),regsub(\"REGEX\",b,g)]'",
         "http-request replace-header x REGEX b",
         "http-request replace-value x REGEX b",

@@ -81,3 +81,40 @@ fn literal_rules_ignore_the_errors_of_their_own_section() {
         assert_eq!(status(&start_with_rules(&origin, &literal, rule)), Some(500), "{rule}");
     }
 }
+
+#[test]
+fn a_value_that_is_only_logged_fails_no_request() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    for rule in [
+        "http-request capture lua.broken len 10",
+        "http-request set-var(txn.user) lua.broken\n http-request capture var(txn.user) len 10",
+        "http-request set-var-fmt(txn.user) %[lua.broken]",
+        "http-request do-log",
+        "http-response do-log",
+        "log-steps accept,request,connect,response",
+        "option logasap",
+    ] {
+        let rules = format!(
+            "log <1> local0
+             log-format %[lua.broken]/%hr
+             {rule}"
+        );
+        assert_eq!(status(&start_with_rules(&origin, &rules, "")), Some(200), "{rule}");
+    }
+}
+
+#[test]
+fn a_rule_that_reads_a_failed_value_fails_the_request() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    for rules in [
+        "http-request capture lua.broken len 10
+         http-request deny if { capture.req.hdr(0) -m str banned }",
+        "http-request set-var(txn.user) lua.broken
+         http-request set-var(txn.copy) var(txn.user)
+         http-request deny if { var(txn.copy) -m str banned }",
+        "http-request capture lua.broken,set-var(txn.user) len 10
+         http-request deny if { var(txn.user) -m str banned }",
+    ] {
+        assert_eq!(status(&start_with_rules(&origin, rules, "")), Some(500), "{rules}");
+    }
+}

@@ -1,8 +1,10 @@
 //! The `capture` action, which stores a sample for logging.
 
 use super::HTTP;
+use crate::model::exchange::Exchange;
 use crate::model::rule::action::{ActionBuilder, ActionSpec, BuildResult, act, action};
 use crate::model::rule::{Kind, Verdict};
+use crate::model::sample::{Expr, VarKey};
 
 pub(super) const ROWS: &[ActionSpec] =
     &[action("capture", HTTP, capture), action("capture", &[Kind::TcpContent], capture)];
@@ -38,27 +40,41 @@ fn capture(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
 
     // With `len`, the slot belongs to the rule's own section. A `listen` section that acts as a backend has none.
     let owner = build.number("slot").and(build.context.proxy).map(|proxy| proxy.name.clone());
-    act((expr, slot, length, is_response, owner), |(expr, slot, length, is_response, owner), exchange| {
+    // A failure could also skip a `set-var` converter, whose variable would then pass for unset.
+    let key = match u16::try_from(slot) {
+        Ok(slot) if !expr.text().contains("set-var(") => Some(VarKey::for_capture(is_response, slot)),
+        _ => None,
+    };
+    let data = (expr, slot, length, is_response, owner, key);
+    act(data, |(expr, slot, length, is_response, owner, key), exchange| {
         if exchange.backend.is_some() && owner.as_ref().is_some_and(|owner| *owner != exchange.frontend.name)
         {
             return Verdict::Continue;
         }
-        let Some(value) = expr.eval(exchange) else { return Verdict::Continue };
-        let value = value.into_bytes();
-        let frontend = &exchange.frontend;
-        let slots = if *is_response { &frontend.response_captures } else { &frontend.request_captures };
-        let Some((_, limit)) = slots.get(*slot) else { return Verdict::Continue };
-        let value = value.get(..(*length).min(*limit)).unwrap_or(&value).to_vec();
-
-        let captures =
-            if *is_response { &mut exchange.response_captures } else { &mut exchange.request_captures };
-        if captures.len() <= *slot {
-            captures.resize(*slot + 1, None);
+        let store = |exchange: &mut Exchange| store(expr, *slot, *length, *is_response, exchange);
+        match key {
+            Some(key) => exchange.deferring_failure(*key, store),
+            None => store(exchange),
         }
-        if let Some(capture) = captures.get_mut(*slot) {
-            *capture = Some(value);
-        }
-        exchange.drop_converter_capture(*is_response, *slot);
         Verdict::Continue
     })
+}
+
+/// Stores up to `length` bytes of the value of `expr` in a capture slot.
+fn store(expr: &Expr, slot: usize, length: usize, is_response: bool, exchange: &mut Exchange) {
+    let Some(value) = expr.eval(exchange) else { return };
+    let value = value.into_bytes();
+    let frontend = &exchange.frontend;
+    let slots = if is_response { &frontend.response_captures } else { &frontend.request_captures };
+    let Some((_, limit)) = slots.get(slot) else { return };
+    let value = value.get(..length.min(*limit)).unwrap_or(&value).to_vec();
+
+    let captures = if is_response { &mut exchange.response_captures } else { &mut exchange.request_captures };
+    if captures.len() <= slot {
+        captures.resize(slot + 1, None);
+    }
+    if let Some(capture) = captures.get_mut(slot) {
+        *capture = Some(value);
+    }
+    exchange.drop_converter_capture(is_response, slot);
 }

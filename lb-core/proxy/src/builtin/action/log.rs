@@ -30,7 +30,7 @@ fn do_log(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
         _ => None,
     };
     act((step, profile), |(step, profile), exchange| {
-        emit_for_rule(*step, profile.as_ref(), exchange);
+        exchange.ignoring_failure(|exchange| emit_for_rule(*step, profile.as_ref(), exchange));
         Verdict::Continue
     })
 }

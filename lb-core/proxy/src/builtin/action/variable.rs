@@ -12,9 +12,12 @@ pub(super) const ROWS: &[ActionSpec] = &[
     action("set-var", ALL, |build| {
         let key = build.var(0)?;
         let expr = build.expr(1)?;
-        act((key, expr, conditions(build, key)?), |(key, expr, conditions), exchange| {
+        let defers = defers_failure(key, expr.text());
+        act((key, expr, conditions(build, key)?, defers), |(key, expr, conditions, defers), exchange| {
+            let value =
+                evaluate(*key, *defers, exchange, |exchange| expr.eval(exchange).map(Sample::into_owned));
             // If the expression yields no value, the variable is left unchanged.
-            if let Some(value) = expr.eval(exchange).map(Sample::into_owned) {
+            if let Some(value) = value {
                 set(*key, value, conditions, exchange);
             }
             Verdict::Continue
@@ -23,9 +26,12 @@ pub(super) const ROWS: &[ActionSpec] = &[
     action("set-var-fmt", ALL, |build| {
         let key = build.var(0)?;
         let format = build.plain_format(1)?;
-        act((key, format, conditions(build, key)?), |(key, format, conditions), exchange| {
-            let value = Sample::owned(format.text(exchange));
-            set(*key, value, conditions, exchange);
+        let defers =
+            matches!(build.args.get(1), Some(ActionArg::Format(source)) if defers_failure(key, &source.text));
+        act((key, format, conditions(build, key)?, defers), |(key, format, conditions, defers), exchange| {
+            if let Some(text) = evaluate(*key, *defers, exchange, |exchange| Some(format.text(exchange))) {
+                set(*key, Sample::owned(text), conditions, exchange);
+            }
             Verdict::Continue
         })
     }),
@@ -36,6 +42,27 @@ pub(super) const ROWS: &[ActionSpec] = &[
         })
     }),
 ];
+
+/// Returns whether a failure of the expression or format `text` can be left to the readers of `key`. It cannot if the
+/// variable outlives the exchange, or if the failure may skip a converter that sets another.
+fn defers_failure(key: VarKey, text: &str) -> bool {
+    !key.is_process() && !key.is_session() && !text.contains("set-var(")
+}
+
+/// Computes the value of the variable `key`.
+fn evaluate<T>(
+    key: VarKey,
+    defers: bool,
+    exchange: &mut Exchange,
+    compute: impl FnOnce(&Exchange) -> Option<T>,
+) -> Option<T> {
+    if !defers {
+        return compute(exchange);
+    }
+    let mut value = None;
+    exchange.deferring_failure(key, |exchange| value = compute(exchange));
+    value
+}
 
 fn conditions(build: &ActionBuilder<'_, '_>, key: VarKey) -> Result<Conditions, Error> {
     let names = build.args.iter().filter_map(|arg| match arg {

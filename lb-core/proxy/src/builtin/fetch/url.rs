@@ -128,7 +128,6 @@ struct Param {
     delimiter: u8,
     ignore_case: bool,
     integer: bool,
-    is_in_body: bool,
 }
 
 fn param(args: &crate::model::sample::fetch::Args<'_>, integer: bool) -> Built {
@@ -139,29 +138,14 @@ fn param(args: &crate::model::sample::fetch::Args<'_>, integer: bool) -> Built {
         Some("i") => true,
         Some(other) => return Err(format!("unknown flag '{other}'; use 'i'")),
     };
-    Ok(Box::new(Param { name, delimiter, ignore_case, integer, is_in_body: false }))
-}
-
-/// Compiles `req.body_param([NAME[,i]])`. As in a query, an ACL tests every parameter of that name.
-pub(super) fn body_param(args: &crate::model::sample::fetch::Args<'_>, integer: bool) -> Built {
-    let name = args.bytes(0).filter(|name| !name.is_empty()).map(|name| name.as_bytes().into());
-    Ok(Box::new(Param {
-        name,
-        delimiter: b'&',
-        ignore_case: args.text(1)? == Some("i"),
-        integer,
-        is_in_body: true,
-    }))
+    Ok(Box::new(Param { name, delimiter, ignore_case, integer }))
 }
 
 impl Param {
     fn values<'a>(&'a self, exchange: &'a Exchange) -> impl Iterator<Item = &'a [u8]> {
         let target = exchange.request.target();
-        let text = if self.is_in_body {
-            exchange.request_body.as_slice()
-        } else {
-            memchr::memchr(self.delimiter, target).and_then(|at| target.get(at + 1..)).unwrap_or_default()
-        };
+        let text =
+            memchr::memchr(self.delimiter, target).and_then(|at| target.get(at + 1..)).unwrap_or_default();
         params(text, self.delimiter).filter(|(name, _)| self.matches_name(name)).map(|(_, value)| value)
     }
 

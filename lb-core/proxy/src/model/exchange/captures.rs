@@ -39,7 +39,9 @@ impl Exchange {
         };
         let mut merged = Cow::Borrowed(&captured[..]);
         for (slot, index) in (0..=u16::MAX).zip(0..slots.len()) {
-            if let Some(value) = self.vars.get(VarKey::for_capture(side == Side::Response, slot)) {
+            let key = VarKey::for_capture(side == Side::Response, slot);
+            self.require_known(key);
+            if let Some(value) = self.vars.get(key) {
                 let merged = merged.to_mut();
                 merged.resize(merged.len().max(slots.len()), None);
                 merged[index] = Some(value.into_bytes().into_owned());
@@ -50,7 +52,9 @@ impl Exchange {
 
     /// Returns the value in one capture slot.
     pub(crate) fn capture(&self, side: Side, slot: usize) -> Option<Sample<'_>> {
-        let converted = self.vars.get(VarKey::for_capture(side == Side::Response, slot.try_into().ok()?));
+        let key = VarKey::for_capture(side == Side::Response, slot.try_into().ok()?);
+        self.require_known(key);
+        let converted = self.vars.get(key);
         let captured = if side == Side::Request { &self.request_captures } else { &self.response_captures };
         converted.or_else(|| captured.get(slot)?.as_deref().map(Sample::str))
     }

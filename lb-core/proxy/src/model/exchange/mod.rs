@@ -4,6 +4,7 @@
 //! logs only read and modify it, so they can be tested without I/O.
 
 mod captures;
+mod deferred;
 mod document;
 mod failure;
 mod headers;
@@ -331,6 +332,8 @@ pub struct Exchange {
     pub(crate) error_reason: Option<ErrorReason>,
     /// Set while the request is bound to fail, because a rule could not be evaluated.
     pub(crate) failure: OnceLock<Box<failure::Failure>>,
+    /// The variables and captures whose rules have failed. Reading one is a failure.
+    pub(crate) unknown_values: Vec<VarKey>,
     /// Bytes read from the client, head included (`%U`).
     pub bytes_in: u64,
     /// Bytes sent to the client, head included (`%B`).
@@ -450,6 +453,7 @@ impl Exchange {
             termination: Default::default(),
             error_reason: None,
             failure: OnceLock::new(),
+            unknown_values: Vec::new(),
             bytes_in: 0,
             bytes_out: 0,
             retries: 0,

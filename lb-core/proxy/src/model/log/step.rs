@@ -143,7 +143,8 @@ impl Steps {
 impl Filter for Steps {
     fn attach(&self, exchange: &mut Exchange) -> Option<Box<dyn FilterState>> {
         if self.accept {
-            super::emit::at_step(Step::ACCEPT, exchange, Instant::now());
+            exchange
+                .ignoring_failure(|exchange| super::emit::at_step(Step::ACCEPT, exchange, Instant::now()));
         }
         if self.request || self.connect || self.response { Some(Box::new(*self)) } else { None }
     }
@@ -170,7 +171,7 @@ impl FilterState for Steps {
 
         // The response head has not been sent yet, but `%B` includes it in this line.
         exchange.bytes_out += head_size;
-        super::emit::at_step(step, exchange, Instant::now());
+        exchange.ignoring_failure(|exchange| super::emit::at_step(step, exchange, Instant::now()));
         exchange.bytes_out -= head_size;
     }
 }

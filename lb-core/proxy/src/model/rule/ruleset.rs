@@ -117,7 +117,7 @@ pub(crate) fn reply_phase(kind: Kind) -> Phase {
 
 /// Takes the exchange's failure, and returns the verdict with which a ruleset refuses the request.
 #[cold]
-fn refuse(kind: Kind, rule: Option<&model::Place>, exchange: &mut Exchange) -> Verdict {
+pub fn refuse(kind: Kind, rule: Option<&model::Place>, exchange: &mut Exchange) -> Verdict {
     exchange.take_failure(rule);
     match kind {
         Kind::HttpRequest | Kind::HttpResponse | Kind::HttpAfterResponse => {

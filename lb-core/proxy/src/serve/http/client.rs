@@ -17,7 +17,7 @@ use crate::model::filter::{Chain, FilterId, FilterState};
 use crate::model::plan::Plan;
 use crate::model::plan::current::{self, on_plan};
 use crate::model::proxy::{Backend, Frontend, Listener};
-use crate::model::sample::Vars;
+use crate::model::sample::{VarKey, Vars};
 use crate::model::server::Priority;
 use crate::serve::arrival::{Arrival, admit_boxed, readmit};
 use haproxy_cfg_parser::model::{Mode, Place};
@@ -96,6 +96,7 @@ pub(crate) struct InheritedState {
     vars: Box<Vars>,
     tracked: Tracked,
     captures: Vec<Option<Vec<u8>>>,
+    unknown_values: Vec<VarKey>,
     src_override: Option<SocketAddr>,
     dst_override: Option<SocketAddr>,
     /// The level from `set-log-level`. `Some(None)` stands for `silent`.
@@ -122,6 +123,7 @@ impl InheritedState {
             vars: exchange.vars,
             tracked: exchange.tracked,
             captures: exchange.request_captures,
+            unknown_values: exchange.unknown_values,
             src_override: exchange.src_override,
             dst_override: exchange.dst_override,
             log_level: exchange.log_level,
@@ -150,6 +152,7 @@ impl InheritedState {
             vars: exchange.vars.clone(),
             tracked: exchange.tracked.detached_copy(),
             captures: exchange.request_captures.clone(),
+            unknown_values: exchange.unknown_values.clone(),
             src_override: exchange.src_override,
             dst_override: exchange.dst_override,
             log_level: exchange.log_level,
@@ -171,6 +174,7 @@ impl InheritedState {
         exchange.vars = self.vars;
         exchange.tracked = self.tracked;
         exchange.request_captures = self.captures;
+        exchange.unknown_values = self.unknown_values;
         exchange.src_override = self.src_override;
         exchange.dst_override = self.dst_override;
         exchange.log_level = self.log_level;

@@ -33,7 +33,7 @@ impl TcpSession {
     fn log(&mut self, now: Instant) {
         self.logged = true;
         let mut line = Vec::new();
-        crate::model::log::emit(&self.exchange, now, &mut line);
+        self.exchange.ignoring_failure(|exchange| crate::model::log::emit(exchange, now, &mut line));
     }
 
     /// Counts the finished session and writes its log line.

@@ -164,7 +164,7 @@ impl VarKey {
     }
 
     /// Returns whether the variable has scope `sess` and lives as long as the client connection.
-    fn is_session(self) -> bool {
+    pub(crate) fn is_session(self) -> bool {
         self.is(Scope::Sess)
     }
 }
@@ -461,6 +461,7 @@ impl crate::model::exchange::Exchange {
         } else if key.is_session() {
             self.session.vars.get(key)
         } else {
+            self.require_known(key);
             self.vars.get(key)
         }
     }

@@ -282,7 +282,10 @@ impl Run<'_> {
     /// Writes the log line when only `arrived` bytes of the response are known (`option logasap`).
     pub(super) fn log_early(&mut self, arrived: u64) {
         self.exchange.bytes_out += arrived;
+        // A value that only the log line uses must not fail the response.
+        let earlier_failure = std::mem::take(&mut self.exchange.failure);
         self.log_at(clock::now());
+        self.exchange.failure = earlier_failure;
         self.exchange.bytes_out -= arrived;
         self.logged = true;
     }
