@@ -8,6 +8,7 @@ import "files_and_commands/recipe.just"
 import "generated_outages/recipe.just"
 import "service_discovery/recipe.just"
 import "soak_modules/recipe.just"
+import "spellings/recipe.just"
 
 _list:
     @just --list proxy

@@ -13,6 +13,7 @@ mod redirects;
 mod regexes;
 mod rejections;
 mod request_values;
+mod spellings;
 mod stick_tables;
 mod unusual_input;
 mod warnings;
