@@ -7,7 +7,7 @@ pub(super) struct Check {
 }
 
 /// The checks for mistakes that are no longer possible. A comment may still name them.
-pub(super) const RETIRED: &[&str] = &["cache-bypass", "cached-cookie"];
+pub(super) const RETIRED: &[&str] = &["cache-bypass", "cached-cookie", "host-bypass", "path-bypass"];
 
 macro_rules! checks {
     ($($constant:ident = $name:literal: $problem:literal, $fix:literal;)+) => {
@@ -17,18 +17,15 @@ macro_rules! checks {
 }
 
 checks! {
-    PATH_BYPASS = "path-bypass":
-        "Another spelling of the path, which servers treat as the same, gets around this rule.",
-        r"Test the decoded path, as in { path,url_dec -m beg /admin }, and put this first: http-request deny deny_status 400 if !{ path,url_dec -m found } || { path,url_dec -m reg '//|/\.\.?(/|$)|[;\\]' }";
-    HOST_BYPASS = "host-bypass":
-        "Another spelling of the host gets around this rule.",
-        "Test 'req.hdr(host),host_only,rtrim(.)' against lower-case names.";
+    QUERY_BYPASS = "query-bypass":
+        "A query gets around this rule.",
+        "Test 'path' instead of 'url' or 'pathq', which end with the query.";
     SNI_BYPASS = "sni-bypass":
         "A client gets around this rule by naming the site only in the Host header.",
-        "Test 'req.hdr(host),host_only,rtrim(.)' instead of the TLS server name.";
+        "Test 'req.hdr(host)' instead of the TLS server name.";
     PROTOCOL_BYPASS = "protocol-bypass":
         "The same request gets around this rule over another version of HTTP.",
-        "Test 'path' instead of 'url', which starts with the scheme in HTTP/2 and 3, and give QUIC listeners the same rules.";
+        "Give QUIC listeners the same rules, and route by 'path' instead of 'url', which starts with the scheme in HTTP/2 and 3.";
     LATE_BODY = "late-body":
         "This rule reads the body, but nothing waits for it.",
         "Use an 'http-request' rule, and add 'option http-buffer-request' or 'http-request wait-for-body time 10s' before it.";

@@ -5,7 +5,7 @@
 //! matches the rule under examination.
 //!
 //! For example, the base `GET /` is edited to `GET /admin`, a witness for `deny if { path_beg /admin }`. The checks
-//! then vary the witness, as to `GET //admin`. A *trial* is any request together with its result.
+//! then vary the witness, as by adding a header. A *trial* is any request together with its result.
 
 use super::{Linter, Trial};
 use crate::derive::edit::{Edit, edited};

@@ -1,14 +1,14 @@
 //! Tries to get a refused request around the rule that refuses it.
 //!
 //! Such a rule is a *guard*, and a request that matches it is a *witness*. The witness first runs with all guards
-//! disabled, which shows the servers that the rule protects. It is then varied, as from `/admin` to `/%61dmin`. A
+//! disabled, which shows the servers that the rule protects. It is then varied, as by adding a header. A
 //! variation that reaches the same servers is a bypass.
 //!
 //! The checks report through the linter, and return `None` only to stop early.
 
 use super::checks::{self, Check};
 use super::{Cause, Linter, Trial};
-use crate::derive::edit::{Edit, Field, Value, edited};
+use crate::derive::edit::{Edit, Field, edited};
 use crate::explanation::Explanation;
 use crate::listener::expects_proxy_header;
 use crate::request::{Experiment, Request, Url, Variant, Version, header_value};
@@ -42,70 +42,6 @@ fn reaches_protected_target(result: &Explanation, protected: &Explanation) -> bo
         && is_same_site
         && (!addresses(actual).is_disjoint(&addresses(expected))
             || expected.servers.is_empty() && is_same_reply)
-}
-
-/// Lists the targets that common servers treat like `target`: with a doubled slash, a percent-encoded character, dot
-/// segments or a query. `exempt` has paths that the rules may admit, for targets such as `/public/../admin`.
-fn equivalent_targets(target: &str, exempt: &BTreeSet<String>) -> Vec<String> {
-    let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
-    let encoded = |(at, byte): (usize, u8)| format!("{}%{byte:02x}{}", &path[..at], &path[at + 1..]);
-    let mut letters = path
-        .bytes()
-        .enumerate()
-        .filter(|(_, byte)| byte.is_ascii_graphic() && *byte != b'/' && !path.contains('%'));
-
-    let mut all = vec![format!("/{path}")];
-    all.extend([letters.next(), letters.next_back()].into_iter().flatten().map(encoded));
-    all.extend([format!("/.{path}"), format!("/x/..{path}")]);
-    for prefix in exempt.iter().map(|prefix| prefix.trim_end_matches('/')).filter(|prefix| !prefix.is_empty())
-    {
-        all.extend(
-            ["/..", "/%2e%2e"].map(|up| format!("{prefix}{}{path}", up.repeat(prefix.matches('/').count()))),
-        );
-    }
-
-    for path in &mut all {
-        path.push_str(query);
-    }
-    if query.is_empty() {
-        all.push(format!("{path}?x"));
-    }
-    all
-}
-
-/// Lists the paths that `edits` suggest outside the refused one, which the rules may admit.
-fn exempt_paths(request: &Request, url: &Url, edits: &[Vec<Edit>]) -> BTreeSet<String> {
-    let varied = edits.iter().filter_map(|edits| Url::parse(&edited(request, edits)?.url).ok());
-    varied
-        .map(|url| url.target)
-        .filter(|target| !target.starts_with(&url.target) || url.target == "/")
-        .filter(|target| !target.contains(['?', '%']) && !target.contains("/.") && !target.contains("//"))
-        .collect()
-}
-
-/// Returns whether `edits` name the request's host.
-fn has_listed_host(request: &Request, edits: &[Vec<Edit>]) -> bool {
-    let Some(host) = request.headers.iter().find_map(|line| header_value(line, "host")) else { return false };
-    let edit = (Field::Host, Value::Whole(host.into()));
-    edits.iter().any(|edits| edits.contains(&edit))
-}
-
-fn host_spellings(request: &Request, url: &Url) -> Vec<Request> {
-    let host = request
-        .headers
-        .iter()
-        .find_map(|line| header_value(line, "host"))
-        .map_or(url.authority(), str::to_owned);
-    let name = host.split(':').next().unwrap_or_default();
-    let with_host = |host: String| {
-        let mut request = request.clone();
-        request.headers.retain(|line| header_value(line, "host").is_none());
-        request.headers.push(format!("Host: {host}"));
-        request
-    };
-    [host.to_uppercase(), format!("{name}:{}", url.port), name.to_owned(), format!("{name}.")]
-        .map(with_host)
-        .into()
 }
 
 /// Returns what lets `bypass` get around `line`: a forged header, or else that the section tests requests as they come.
@@ -198,21 +134,12 @@ impl<'a> Linter<'a> {
         edits: &[Vec<Edit>],
     ) -> Vec<(&'static Check, Vec<Request>)> {
         let request = &refused.request;
-        let mut targets = equivalent_targets(&url.target, &exempt_paths(request, url, edits));
-        // A converter turns `path_beg` into an exact match.
-        if self.reads(line, |expr| expr.text.starts_with("path_beg,")) {
-            targets.push(format!("{}x", url.target));
+        let mut attempts = Vec::new();
+        let reads_target = self.reads(line, |expr| Field::from_fetch(&expr.fetch) == Some(Field::Target));
+        if reads_target && !url.target.contains('?') {
+            let url = Url { target: format!("{}?x", url.target), ..url.clone() }.to_string();
+            attempts.push((checks::QUERY_BYPASS, vec![Request { url, ..request.clone() }]));
         }
-        let paths = targets
-            .into_iter()
-            .map(|target| Request { url: Url { target, ..url.clone() }.to_string(), ..request.clone() });
-
-        // Skip the hosts that the rules name explicitly. If an allowlist admits `a.com` and refuses `a.com.`, then
-        // sending `a.com` is no bypass.
-        let mut hosts = host_spellings(request, url);
-        hosts.retain(|other| !has_listed_host(other, edits));
-        let mut attempts = vec![(checks::PATH_BYPASS, paths.collect()), (checks::HOST_BYPASS, hosts)];
-
         if refused.result.certificate.is_some() && request.sni.is_none() {
             attempts
                 .push((checks::SNI_BYPASS, vec![Request { sni: Some(String::new()), ..request.clone() }]));

@@ -4,8 +4,6 @@ use crate::support::site::Site;
 use serde_json::{Value, json};
 use std::process::Command;
 
-const SAFE_PATHS: &str = r"http-request deny deny_status 400 if !{ path,url_dec -m found } || { path,url_dec -m reg '//|/\.\.?(/|$)|[;\\]' }";
-const SAFE_HOST: &str = "http-request deny if { req.hdr(host),host_only,rtrim(.) a.test }";
 const CACHE: &str = "http-request cache-use pages\n http-response cache-store pages";
 
 fn lint(rules: &str, format: &str) -> (Option<i32>, Value) {
@@ -54,37 +52,26 @@ fn mistakes_are_found_and_their_fixes_pass() {
     let user = "http-request set-header x-user ann if { src 10.0.0.1 }";
     let track = "stick-table type ip size 9 store http_req_rate(1s)\n http-request track-sc0";
     let cases: &[(&str, &str, &str)] = &[
+        ("query-bypass", "http-request deny if { url_end .bak }", "http-request deny if { path_end .bak }"),
         (
-            "path-bypass",
-            "http-request deny if { path_beg /a }",
-            &format!("{SAFE_PATHS}\n http-request deny if {{ path,url_dec -m beg /a }}"),
-        ),
-        (
-            "path-bypass",
-            "http-request allow if { path_beg /a/ }\n http-request deny",
-            &format!("{SAFE_PATHS}\n http-request deny unless {{ path_beg /a/ }}"),
-        ),
-        (
-            "path-bypass protocol-bypass",
-            "http-request deny if { url_beg /a }",
+            "protocol-bypass",
+            "option literal-rules\n http-request deny if { url_beg /a }",
             "http-request deny if HTTP_1.1",
         ),
         (
-            "misread-pattern path-bypass",
-            &format!("{SAFE_PATHS}\n http-request deny if {{ path_beg,url_dec /a }}"),
-            SAFE_PATHS,
+            "misread-pattern",
+            "http-request deny if { path_beg,url_dec /a }",
+            "http-request deny if { path,url_dec -m beg /a }",
         ),
-        ("path-bypass", "use_backend no if { path_beg /a }\nbackend no\n http-request deny", ""),
         (
             "protocol-bypass",
             "bind :443 ssl crt a.pem\n use_backend other if { url_beg /a }",
             "use_backend other if { url_beg /a }",
         ),
-        ("host-bypass", "http-request deny if { hdr(host) -i a.test }", SAFE_HOST),
         (
             "sni-bypass",
             "bind :443 ssl crt a.pem\n http-request deny if { ssl_fc_sni a.test }",
-            &format!("bind :443 ssl crt a.pem\n {SAFE_HOST}"),
+            "bind :443 ssl crt a.pem\n http-request deny if { req.hdr(host) a.test }",
         ),
         ("late-body", body, &format!("option http-buffer-request\n {body}")),
         (
@@ -148,6 +135,19 @@ fn mistakes_are_found_and_their_fixes_pass() {
 }
 
 #[test]
+fn ordinary_access_rules_pass() {
+    for rules in [
+        "http-request deny if { path_beg /a }",
+        "http-request deny if { url_beg /a }",
+        "http-request deny if { hdr(host) -i a.test }",
+        "http-request allow if { path_beg /a/ }\n http-request deny",
+        "use_backend no if { path_beg /a }\nbackend no\n http-request deny",
+    ] {
+        assert_findings(rules, "");
+    }
+}
+
+#[test]
 fn everyday_mistakes_are_found_and_their_corrections_pass() {
     for paragraph in include_str!("mistakes.txt").split("\n\n").skip(1) {
         let (checks, lines) = paragraph.split_once('\n').unwrap();
@@ -164,7 +164,7 @@ fn everyday_mistakes_are_found_and_their_corrections_pass() {
 fn a_cause_is_reported_once_with_its_further_lines() {
     // The rules start at line 6.
     let cases = [
-        ("path-bypass", "http-request deny if { path_beg /a }", "http-request deny if { path_beg /b }", ""),
+        ("query-bypass", "http-request deny if { pathq /a }", "http-request deny if { pathq /b }", ""),
         ("no-effect", "retries 1", "retries 2", "retries 3"),
         ("protocol-mismatch", "server t 10.0.0.2:443", "server u 10.0.0.3:443", ""),
         (
@@ -193,12 +193,12 @@ fn a_cause_is_reported_once_with_its_further_lines() {
 #[test]
 fn different_causes_stay_apart() {
     let sections = "
-        http-request deny if { path_beg /a }
+        http-request deny if { pathq /a }
         listen second
             bind :81
-            http-request deny if { path_beg /a }
+            http-request deny if { pathq /a }
             server s 10.0.0.2:80";
-    assert_findings(sections, "path-bypass path-bypass");
+    assert_findings(sections, "query-bypass query-bypass");
 
     let headers = "
         http-request deny if METH_POST !{ hdr(x-role) editor }
@@ -347,10 +347,10 @@ fn a_script_qualifies_the_findings_behind_it() {
         frontend scripted
             bind :81
             http-request lua.audit
-            http-request deny if { path_beg /a }
+            http-request deny if { pathq /a }
             default_backend other";
     let (_, report) = lint(rules, "--json");
-    assert_eq!(report["findings"][0]["check"], "path-bypass", "{report}");
+    assert_eq!(report["findings"][0]["check"], "query-bypass", "{report}");
     assert!(report["findings"].to_string().contains("unless a script"), "{report}");
 }
 
@@ -390,27 +390,25 @@ fn a_forgeable_rate_limit_is_proved_by_its_keys() {
 
 #[test]
 fn nothing_is_reported_without_proof() {
-    // The other spelling goes to other servers.
-    assert_findings(
-        "http-request deny if { path_beg /a } !LOCALHOST\n use_backend other if { path_beg /a }",
-        "",
-    );
+    // A request with a query goes to other servers.
+    assert_findings("http-request deny if { pathq /a } !LOCALHOST\n use_backend other if { pathq /a }", "");
     assert_findings("http-request deny unless { hdr(host) a.test }", "");
-    let (code, report) = lint("http-request deny if { path_beg /a } !{ src -f absent }", "--json");
+    let (code, report) = lint("http-request deny if { pathq /a } !{ src -f absent }", "--json");
     assert!(code == Some(1) && report.to_string().contains("with the stand-in for 'absent'"), "{report}");
 }
 
 #[test]
 fn a_comment_silences_one_check() {
-    let rule = "http-request deny if { url_beg /a }";
-    assert_findings(&format!("{rule} # lint: allow path-bypass"), "protocol-bypass");
-    assert_findings(&format!("# lint: allow path-bypass, protocol-bypass (only a hint)\n {rule}"), "");
+    let rule = "http-request deny if { pathq /a } !{ hdr(x-role) editor }";
+    assert_findings(&format!("{rule} # lint: allow query-bypass"), "trusted-header");
+    assert_findings(&format!("# lint: allow query-bypass, trusted-header (only a hint)\n {rule}"), "");
+    assert_findings("http-request deny if { path /a } # lint: allow path-bypass, host-bypass", "");
     assert_eq!(lint("# lint: allow path", "--json").0, Some(2));
 }
 
 #[test]
 fn sarif_has_the_place_and_describes_the_checks() {
-    let run = &lint("http-request deny if { path_beg /a }", "--sarif").1["runs"][0];
+    let run = &lint("http-request deny if { pathq /a }", "--sarif").1["runs"][0];
     let place = &run["results"][0]["locations"][0]["physicalLocation"];
     assert!(place["artifactLocation"]["uri"] == "a.cfg" && place["region"]["startLine"] == 6, "{run}");
     for rule in run["tool"]["driver"]["rules"].as_array().unwrap() {
