@@ -287,6 +287,19 @@ fn one_key_in_the_wrong_case_is_found() {
 }
 
 #[test]
+fn capitals_are_a_mistake_only_where_the_sent_form_decides() {
+    let acl = "acl shop hdr(host) Shop.test";
+    for (rules, checks) in [
+        ("http-request deny if shop", ""),
+        ("http-request deny unless shop", "misread-pattern"),
+        ("http-request deny if shop METH_POST\n use_backend other if shop", "misread-pattern"),
+        ("option literal-rules\n http-request deny if shop", "misread-pattern"),
+    ] {
+        assert_findings(&format!("{acl}\n {rules}"), checks);
+    }
+}
+
+#[test]
 fn counters_that_can_start_pass() {
     let counters = "
         stick-table type ip size 9 store gpc0,gpc1,http_req_rate(1m)

@@ -34,6 +34,7 @@ use super::checks::Check;
 use super::layout::{Layout, Phase, starts_with};
 use crate::Subject;
 use crate::derive::rule_index::RuleIndex;
+use crate::stand_in::is_guard;
 use haproxy_cfg_parser::model::{AclTest, Class, Expr, FormatPart, Place, Proxy};
 use lb_proxy::serve::trace::RuleLine;
 use std::borrow::Cow;
@@ -54,6 +55,8 @@ struct ExprUse<'a> {
     test: Option<&'a AclTest>,
     /// Whether the expression is in a negated term beside others, like `trusted` in `deny if admin !trusted`.
     is_exemption: bool,
+    /// Whether a match leads straight to the rule's refusal, like `admin` in `deny if admin !trusted`.
+    is_refusing: bool,
     proxy: &'a Proxy,
     /// The line that evaluates the expression. For a named ACL, that is the rule.
     place: &'a Place,
@@ -123,6 +126,7 @@ fn rule_usages<'a>(rule_index: &'a RuleIndex<'a>) -> Vec<ExprUse<'a>> {
             test,
             proxy: line.proxy,
             is_exemption: false,
+            is_refusing: false,
             place: line.place,
             phase,
             rule: Some(index),
@@ -137,6 +141,7 @@ fn rule_usages<'a>(rule_index: &'a RuleIndex<'a>) -> Vec<ExprUse<'a>> {
                 if let Cow::Borrowed(test) = test {
                     all.push(ExprUse {
                         is_exemption: term.negated && has_other_terms,
+                        is_refusing: term.negated == condition.unless && is_guard(line.subject, line.args),
                         ..usage(&test.expr, Some(test))
                     });
                 }
@@ -165,6 +170,7 @@ fn setting_usages(proxy: &Proxy) -> Vec<ExprUse<'_>> {
             expr,
             test: None,
             is_exemption: false,
+            is_refusing: false,
             proxy,
             place: &expr.place,
             phase,

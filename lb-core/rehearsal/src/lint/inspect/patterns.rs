@@ -9,6 +9,7 @@ use crate::derive::rule_index::matcher;
 use crate::derive::values::network;
 use crate::lint::checks;
 use haproxy_cfg_parser::model::{AclTest, Call, Expr, Proxy};
+use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::tables::{acl, fetch};
 use std::collections::HashSet;
 
@@ -23,6 +24,10 @@ const MAX_KEYS_FOR_CASE: usize = 100_000;
 
 impl Inspector<'_> {
     pub(super) fn check_patterns(&self) {
+        let sent_form_usages = self.usages.iter().filter(|usage| !tests_normal_form(usage));
+        let case_sensitive: HashSet<_> =
+            sent_form_usages.filter_map(|usage| usage.test).map(std::ptr::from_ref).collect();
+
         let mut seen = HashSet::new();
         for test in self.usages.iter().filter_map(|usage| usage.test) {
             if !seen.insert(std::ptr::from_ref(test)) {
@@ -46,6 +51,9 @@ impl Inspector<'_> {
                 );
             }
 
+            // Literal patterns match the normal form without case.
+            let ignore_case = test.ignore_case || !case_sensitive.contains(&std::ptr::from_ref(test));
+            let test = &AclTest { ignore_case, ..test.clone() };
             let listed =
                 test.files.iter().flat_map(|(_, patterns)| patterns.iter().take(MAX_PATTERNS_PER_FILE));
             let mut all = test.patterns.iter().chain(listed);
@@ -154,6 +162,15 @@ impl Inspector<'_> {
             })
         })
     }
+}
+
+/// Returns whether `usage` is certain to test the normal form of a path or host, besides the sent form.
+fn tests_normal_form(usage: &ExprUse<'_>) -> bool {
+    let has_normal_form = matches!(
+        Field::from_fetch(&usage.expr.fetch),
+        Some(Field::Path | Field::Target | Field::Base | Field::Host)
+    );
+    has_normal_form && usage.is_refusing && !usage.proxy.options.has(setting::OPTION_LITERAL_RULES)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
