@@ -24,6 +24,8 @@ pub(crate) struct Focus {
     pub(crate) names: HashSet<String>,
     /// The patterns and keys that are most likely to show a difference.
     pub(crate) words: HashSet<String>,
+    /// The names of the proxies that have `option literal-rules` in only one of the configurations.
+    pub(crate) literal_toggles: HashSet<String>,
 }
 
 /// Lists the listeners, with only the first and the last of a port range.

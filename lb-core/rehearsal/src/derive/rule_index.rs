@@ -8,7 +8,7 @@
 
 use super::Focus;
 use super::edit::{Edit, Field, Value, first_argument};
-use super::values::{numbers, values_around};
+use super::values::{numbers, other_spellings, values_around};
 use crate::Subject;
 use crate::request::basic;
 use crate::stand_in::{is_live_converter, key};
@@ -168,10 +168,12 @@ impl<'a> RuleIndex<'a> {
             || test.files.iter().any(|(name, _)| self.changes.names.contains(name))
     }
 
-    /// Returns whether the rule, one of its ACLs or files, or the backend that it selects has changed.
+    /// Returns whether the rule, one of its ACLs or files, the backend that it selects, or the way in which its proxy
+    /// reads requests has changed.
     pub(crate) fn is_affected(&self, line: &RuleLine<'a>) -> bool {
         let mut terms = line.condition.iter().flat_map(|condition| condition.any_of.iter().flatten());
         self.changes.places[self.side].contains(line.place)
+            || self.changes.literal_toggles.contains(&line.proxy.name)
             || line.keyword == "use_backend"
                 && (self.changes.names.contains(line.subject) || !line.expressions.is_empty())
             || line.expressions.iter().any(|expr| self.reads_changed(expr))
@@ -309,7 +311,7 @@ impl<'a> RuleIndex<'a> {
         }
 
         let Some((field, map)) = self.source_field(&test.expr) else { return };
-        let values: Vec<Value> = match (map, matcher(test)) {
+        let mut values: Vec<Value> = match (map, matcher(test)) {
             (Some(map), _) => self.map_inputs(map, &test.patterns),
             (_, "bool" | "found") => vec![Value::Whole("1".into()), Value::Whole("0".into())],
             (_, "int") => {
@@ -321,6 +323,13 @@ impl<'a> RuleIndex<'a> {
                 .collect(),
             (_, matcher) => self.pattern_values(test, matcher, is_thorough),
         };
+        if !self.changes.literal_toggles.is_empty()
+            && let Some(first) = values.first()
+        {
+            // The first value stays first, because it is the one that is meant to match.
+            let spellings = other_spellings(&field, first);
+            values.splice(1..1, spellings);
+        }
 
         term_edits.miss.push((field.clone(), field.other_than(&test.patterns)));
         term_edits

@@ -2,6 +2,7 @@
 //!
 //! For `-m str /a` they are `/a`, `/ax` and `/A`. The first value of each list is meant to match.
 
+use super::edit::Field;
 use super::edit::Value::{self, Prefix, Suffix, Whole};
 use regex_syntax::hir::{Class, Hir, HirKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -40,6 +41,25 @@ pub(super) fn values_around(matcher: &str, pattern: &str) -> Vec<Value> {
         }
         _ => vec![Whole(same), Whole(suffixed), Whole(other_case)],
     }
+}
+
+/// Returns spellings of `value` that rules read differently with and without `option literal-rules`.
+pub(super) fn other_spellings(field: &Field, value: &Value) -> Vec<Value> {
+    let (Whole(text) | Prefix(text) | Suffix(text)) = value else { return Vec::new() };
+    let mut escaped = text.clone();
+    if let Some(at) = text.rfind(|c: char| c.is_ascii_alphabetic()) {
+        escaped.replace_range(at..=at, &format!("%{:02x}", text.as_bytes()[at]));
+    }
+
+    let spellings = match field {
+        Field::Host => vec![format!("{text}.")],
+        Field::Path | Field::Target | Field::Base => {
+            vec![text.replacen('/', "//", 1), escaped, format!("{}/..", text.trim_end_matches('/'))]
+        }
+        Field::Query | Field::Parameter(_) => vec![escaped],
+        _ => Vec::new(),
+    };
+    spellings.into_iter().map(Whole).collect()
 }
 
 fn around_regex(pattern: &str) -> Vec<Value> {

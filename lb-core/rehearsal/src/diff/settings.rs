@@ -7,7 +7,7 @@ use super::stored::StoredEntries;
 use crate::Subject;
 use crate::derive::Focus;
 use haproxy_cfg_parser::model::{Config, Place, Proxy, Statement};
-use haproxy_cfg_parser::pinned;
+use haproxy_cfg_parser::{pinned, setting};
 use serde::Serialize;
 use similar::{Algorithm, DiffTag, capture_diff_slices_deadline};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -76,6 +76,10 @@ impl Section<'_> {
     fn fingerprint(&self) -> Option<u64> {
         let hashes = self.proxies.iter().map(|&(config, proxy)| hash_proxy(config, proxy));
         hashes.reduce(|all, next| pinned::hash(&(all, next)))
+    }
+
+    fn has_literal_rules(&self) -> bool {
+        self.proxies.iter().any(|(_, proxy)| proxy.options.has(setting::OPTION_LITERAL_RULES))
     }
 
     fn has_same_text(&self, other: &Self) -> bool {
@@ -259,6 +263,11 @@ impl Changes {
             words[side].extend(&lines[side][index].words);
         }
         self.focus.words.extend(words[OLD].symmetric_difference(&words[NEW]).copied().cloned());
+        if let [Some(old), Some(new)] = sides
+            && old.has_literal_rules() != new.has_literal_rules()
+        {
+            self.focus.literal_toggles.insert(name.to_owned());
+        }
 
         self.add(
             kind,

@@ -115,7 +115,7 @@ fn changes_are_shown_with_requests() {
             &["frontend web (changed)"],
         ),
         ("default_backend app", "", &["old: 200 from backend app", "new: 303 from lb"]),
-        (" -i ", " ", &["/ADMIN", "old: 403"]),
+        ("-m str owner", "-i -m str owner", &["role=OWNER", "old: 403"]),
         ("/12", "/16", &["file office.lst (changed)", "--src 172.31.", "new: 403"]),
         (
             "www.test www",
@@ -164,8 +164,8 @@ fn no_edit_is_hidden() {
             "new: 403",
         ),
         (
-            "http-request deny if { path_beg /a }",
-            "http-request deny if { url_beg /a }",
+            "option literal-rules\n http-request deny if { path_beg /a }",
+            "option literal-rules\n http-request deny if { url_beg /a }",
             1,
             "admitted:\n\n  --http2",
         ),
@@ -181,6 +181,33 @@ fn no_edit_is_hidden() {
             site.write(name, format!("listen l\n mode http\n bind :80\n {rules}\n server s 10.0.0.1:80\n"));
         }
         run(&site, "diff --examples 1 old.cfg new.cfg", code, &[part]);
+    }
+}
+
+#[test]
+fn literal_rules_are_shown_with_a_spelling() {
+    let site = Site::new();
+    for (rule, request) in [
+        ("deny if { path_beg -i /admin }", "http://host.example//admin"),
+        ("deny if { path_end -i .bak }", "http://host.example/x.ba%6b"),
+        ("deny if { urlp(debug) -i on }", "http://host.example/?debug=o%6e"),
+        ("deny if { hdr(host) -i a.test }", "http://a.test./"),
+        ("deny unless { path_beg /public/ }", "http://host.example/public/.."),
+    ] {
+        for (name, option) in [("normal.cfg", ""), ("literal.cfg", "option literal-rules")] {
+            let text = format!(
+                "defaults
+                     mode http
+                     {option}
+                 listen web
+                     bind :80
+                     http-request {rule}
+                     server s 10.0.0.1:80\n"
+            );
+            site.write(name, text);
+        }
+        run(&site, "diff normal.cfg literal.cfg", 1, &["+ option literal-rules", "Newly admitted", request]);
+        run(&site, "diff literal.cfg normal.cfg", 1, &["- option literal-rules", "old: 200", request]);
     }
 }
 

@@ -160,6 +160,7 @@ fn expect_verdict(proxy: &str, case: &str, code: i32, part: &str) {
 #[test]
 fn a_case_must_hold_for_every_real_client() {
     const BANNED: &str = "url = 'a.test:81'\nsource = '10.0.0.7'\nexpect.rejected = true";
+    const LITERAL_URL: &str = "option literal-rules\n http-request deny if { url_beg /a }";
     const INNER: &str =
         "listen inner\n bind abns@inner accept-proxy\n http-request deny if { src 192.0.2.1 }";
     for (proxy, case, code, part) in [
@@ -170,8 +171,9 @@ fn a_case_must_hold_for_every_real_client() {
             1,
             "chunked body",
         ),
-        ("http-request deny if { url_beg /a }", "url = 'a.test/a'", 1, "over HTTP/2: status is '200'"),
-        ("http-request deny if { url_beg /a }", "url = 'a.test/a'\nversion = '1.1'", 0, "1 passed"),
+        ("http-request deny if { url_beg /a }", "url = 'a.test/a'", 0, "1 passed"),
+        (LITERAL_URL, "url = 'a.test/a'", 1, "over HTTP/2: status is '200'"),
+        (LITERAL_URL, "url = 'a.test/a'\nversion = '1.1'", 0, "1 passed"),
         (
             "bind :443 ssl crt a.pem\n http-request deny\nlisten quic\n bind quic4@:443 ssl crt a.pem",
             "url = 'https://a.test'",
