@@ -223,7 +223,7 @@ fn configuration_examples_are_valid() {
 }
 
 #[test]
-fn path_guards_cover_the_spellings_that_nginx_accepts() {
+fn path_rules_cover_the_spellings_that_nginx_accepts() {
     let Some(nginx) = NGINX.require() else { return };
     let mut site = Site::new();
     let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
