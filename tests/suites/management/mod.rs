@@ -16,7 +16,7 @@ mod operation;
 mod problems;
 mod prometheus;
 mod pushes;
-mod rehearsal;
+pub(crate) mod rehearsal;
 mod runtime_commands;
 mod secrets;
 mod servers;

@@ -8,6 +8,7 @@ mod inheritance;
 mod language;
 mod latin1;
 mod log_fetches;
+mod normal_form;
 mod persistence;
 mod redirects;
 mod regexes;

@@ -2,7 +2,7 @@
 
 mod lint;
 mod state;
-pub(super) mod tap;
+pub(crate) mod tap;
 
 use crate::support::machine::Machine;
 use crate::support::pki::Ca;

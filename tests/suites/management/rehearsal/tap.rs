@@ -46,7 +46,7 @@ impl Tap {
         }
     }
 
-    fn finish(mut self) -> String {
+    pub(crate) fn finish(mut self) -> String {
         self.output.read_to_string(&mut self.text).unwrap();
         self.text
     }
