@@ -155,11 +155,7 @@ const NEVER_CHECK_SUBJECT: X509CheckFlags = X509CheckFlags::from_bits_retain(0x2
 fn select_host_names(store: &mut X509StoreContextRef) {
     let has_only_subject =
         sys::certificate_to_verify(store).is_some_and(|leaf| leaf.subject_alt_names().is_none());
-    let subject = if has_only_subject {
-        X509CheckFlags::ALWAYS_CHECK_SUBJECT
-    } else {
-        NEVER_CHECK_SUBJECT
-    };
+    let subject = if has_only_subject { X509CheckFlags::ALWAYS_CHECK_SUBJECT } else { NEVER_CHECK_SUBJECT };
     sys::verification_parameters(store).set_hostflags(X509CheckFlags::NO_PARTIAL_WILDCARDS | subject);
 }
 

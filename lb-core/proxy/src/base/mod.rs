@@ -1,5 +1,6 @@
 //! Data structures and formats that do not depend on exchanges, proxies or servers.
 
+pub(crate) mod access;
 pub(crate) mod balance;
 pub mod check;
 pub mod discover;

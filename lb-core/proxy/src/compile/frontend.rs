@@ -2,11 +2,13 @@
 
 use super::page::page;
 use super::{Options, condition, registry};
+use crate::base::access::{self, Refusal};
 use crate::base::http::compression::Compression;
 use crate::base::log::builtin::Builtin;
 use crate::base::sample::Place;
 use crate::model::acl::Selector;
 use crate::model::filter::FilterEntry;
+use crate::model::guard::RouteGuard;
 use crate::model::log::{Format, Identity, Logger, Steps, Style, resolve};
 use crate::model::plan::Context;
 use crate::model::proxy::{ForwardFor, Frontend, Listener, Logging, Rules, Switch, SwitchTarget};
@@ -104,6 +106,8 @@ pub(super) fn frontend(
         inspect_delay: proxy.tcp_inspect_delay,
         asks_kernel: context.uses_tcp_info(),
         reads_http: std::mem::take(&mut context.reads_http),
+        // The guard comes first, because it determines whether the selector ignores case.
+        route_guard: RouteGuard::new(proxy, &switching, context),
         switch_selector: Selector::new(switching.iter().map(|rule| rule.condition.as_ref()), context),
         switching,
         backends: OnceLock::new(),
@@ -186,8 +190,9 @@ pub(super) fn rules(proxy: &model::Proxy, context: &mut Context<'_>) -> Rules {
         unusual_names: proxy.options.unusual_names,
         has_name_policy: has_name_policy(proxy, config),
         header_names: super::header_names::header_names(proxy),
-        is_literal: proxy.options.has(setting::OPTION_LITERAL_RULES),
-        tests_documents: context.guards.tests_documents(),
+        is_literal: access::is_literal(proxy),
+        tests_documents: tests_documents(proxy, context),
+        refusal: Refusal::of(proxy),
         redirect: {
             context.hash_rules.pending = routing_hash_rules;
             Ruleset::compile(if_serves_http(&proxy.redirects), Kind::HttpRequest, context)
@@ -199,6 +204,12 @@ pub(super) fn rules(proxy: &model::Proxy, context: &mut Context<'_>) -> Rules {
             context,
         ),
     }
+}
+
+/// Returns whether a refusal by the section, or by a backend that it can select, depends on a field of the body.
+pub(crate) fn tests_documents(proxy: &model::Proxy, context: &Context<'_>) -> bool {
+    let has_rules = proxy.rules().next().is_some() || proxy.kind.is_frontend();
+    has_rules && context.uses_fetch_prefix("req.body") && context.access().tests_documents(proxy)
 }
 
 /// Compiles a `use_backend` rule. The backend name is resolved after all backends are compiled.

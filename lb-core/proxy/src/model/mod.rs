@@ -14,6 +14,7 @@ pub mod connect;
 pub mod exchange;
 pub mod filter;
 pub mod forwarded;
+pub(crate) mod guard;
 pub mod log;
 pub mod mail;
 pub mod module;

@@ -54,6 +54,9 @@ pub struct AclStep {
     pub(crate) name: String,
     pub expression: String,
     pub(crate) values: Vec<String>,
+    /// The value that decided, if it is not one of those that were sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) normal_form: Option<String>,
     /// Why `values` is empty. Only set in a rehearsal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) missing: Option<String>,

@@ -34,6 +34,12 @@ pub(crate) enum ErrorReason {
     CacheableCookie,
     /// A rule could not be evaluated.
     RuleFailed,
+    /// A rule has refused the request's normal form, although it admits the sent form.
+    NormalForm,
+    /// An access rule tests a path that has a `..` segment or a NUL.
+    AmbiguousPath,
+    /// An access rule tests a form or JSON body that it cannot see whole.
+    DocumentTooLarge,
 }
 
 impl ErrorReason {
@@ -80,6 +86,11 @@ impl fmt::Display for ErrorReason {
             Self::StreamRefused => "The server refused the stream without processing the request.",
             Self::InvalidUpgrade => "Invalid response: the protocol switch does not match the request.",
             Self::RuleFailed => "A rule could not be evaluated. The log names its line.",
+            Self::NormalForm => "A rule refused the request's normal form.",
+            Self::AmbiguousPath => {
+                "A rule tests the path, which has no normal form because of a '..' segment or %00. 'option literal-rules' admits it."
+            }
+            Self::DocumentTooLarge => "A rule tests the form or JSON body, which exceeds tune.bufsize.large.",
             Self::CacheableCookie => {
                 "The response sets a cookie and is cacheable, which 'option checkcache' forbids."
             }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// A map from patterns of one match method to values. Clones are cheap and copy-on-write.
 #[derive(Clone, Debug)]
 pub(crate) struct Map {
-    index: Index<Value>,
+    pub(super) index: Index<Value>,
     /// Whether values are templates filled with the capture groups of the key's regex (`regm`).
     expands_groups: bool,
     /// ID of the most recently inserted key.
@@ -21,7 +21,7 @@ pub(crate) struct Map {
 
 /// A map value, converted to the output type.
 #[derive(Clone, Debug)]
-enum Value {
+pub(super) enum Value {
     Text(Arc<[u8]>),
     /// A text of a `regm` map.
     Template(Arc<Template>),

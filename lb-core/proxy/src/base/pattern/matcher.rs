@@ -155,7 +155,7 @@ impl Matcher {
             Self::Words(words) => text(sample).is_some_and(|text| words.any_in(&text)),
             Self::Regex(patterns) => {
                 let Some(text) = text(sample) else { return Ok(false) };
-                any_regex_matches(patterns, &text)?
+                any_regex_matches(patterns, &text, Pattern::is_match)?
             }
             Self::Many(index) => index.matches(&sample)?,
             Self::Method(patterns, ignore_case) => {
@@ -164,11 +164,30 @@ impl Matcher {
             }
         })
     }
+
+    /// Like [`Self::matches`], but `test` decides whether a regex matches.
+    pub(crate) fn matches_with(
+        &self,
+        sample: &Sample<'_>,
+        test: impl Fn(&Pattern, &[u8]) -> Result<bool, MatchError>,
+    ) -> Result<bool, MatchError> {
+        match self {
+            Self::Regex(patterns) => {
+                text(sample.borrow()).map_or(Ok(false), |text| any_regex_matches(patterns, &text, test))
+            }
+            Self::Many(index) => index.matches_with(sample, test),
+            _ => self.matches(sample.borrow()),
+        }
+    }
 }
 
-fn any_regex_matches(patterns: &[Pattern], text: &[u8]) -> Result<bool, MatchError> {
+fn any_regex_matches(
+    patterns: &[Pattern],
+    text: &[u8],
+    test: impl Fn(&Pattern, &[u8]) -> Result<bool, MatchError>,
+) -> Result<bool, MatchError> {
     for pattern in patterns {
-        if pattern.is_match(text)? {
+        if test(pattern, text)? {
             return Ok(true);
         }
     }

@@ -1,6 +1,7 @@
 //! Pattern lists and maps, with their indexes and versions (HAProxy manual 7.1).
 
 mod cache;
+mod capitals;
 mod cidr;
 mod content_hash;
 mod entries;
@@ -20,6 +21,7 @@ pub(crate) mod view;
 mod words;
 
 pub use cache::ListCache;
+pub(crate) use capitals::Capitals;
 pub use cidr::OFFLINE_RESOLVER;
 pub(crate) use cidr::embedded_ipv4;
 pub(crate) use content_hash::ContentHash;

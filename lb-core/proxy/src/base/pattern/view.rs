@@ -133,6 +133,15 @@ impl MapView {
     pub fn value(&self, sample: &Sample<'_>) -> Result<Option<Sample<'static>>, MatchError> {
         Ok(self.current.load().find(sample)?.map(Sample::into_owned))
     }
+
+    /// Returns whether `sample` finds an entry whose key does not match `other`.
+    pub(crate) fn finds_new_entry(
+        &self,
+        sample: &Sample<'_>,
+        other: &Sample<'_>,
+    ) -> Result<bool, MatchError> {
+        self.current.load().index.finds_new_entry(sample, other)
+    }
 }
 
 impl View for MapView {
@@ -243,7 +252,7 @@ fn max_derived_edits(references: &[Arc<Reference>]) -> usize {
 }
 
 /// Combines a list's index and an entry's ID into an ID that is unique across lists.
-fn combined_id(list: usize, id: u64) -> u64 {
+pub(super) fn combined_id(list: usize, id: u64) -> u64 {
     (list as u64) << 48 | id
 }
 
@@ -317,6 +326,11 @@ impl AclView {
     fn hosts(&self) -> &Hosts {
         static NO_HOSTS: LazyLock<Hosts> = LazyLock::new(Hosts::default);
         self.set.as_ref().map_or(&*NO_HOSTS, |set| &set.hosts)
+    }
+
+    /// Returns the match method, unless it ignores case.
+    pub(crate) fn case_sensitive_matcher(&self) -> Option<&'static str> {
+        (!self.options.ignore_case).then_some(self.matcher)
     }
 
     pub(crate) fn references(&self) -> &[Arc<Reference>] {

@@ -205,6 +205,15 @@ impl Tracked {
         }
     }
 
+    /// Stops tracking the sticky counters whose numbers are not in `kept`.
+    pub(crate) fn retain(&mut self, kept: &[usize]) {
+        for (number, slot) in self.0.iter_mut().enumerate() {
+            if !kept.contains(&number) && matches!(slot, Slot::Tracking(_)) {
+                *slot = Slot::Vacant(None);
+            }
+        }
+    }
+
     /// Returns whether a sticky counter is vacant because its table was full.
     pub(crate) fn is_refused(&self, number: usize) -> bool {
         matches!(self.0.get(number), Some(Slot::Vacant(Some(_))))

@@ -5,7 +5,7 @@ use super::ALL;
 use crate::base::sample::Sample;
 use crate::base::table::{Data, Event, Table, Tracker, of_sample, sample_type};
 use crate::model::exchange::Exchange;
-use crate::model::rule::action::{ActionBuilder, ActionSpec, BuildResult, Error, act, action};
+use crate::model::rule::action::{Action, ActionBuilder, ActionSpec, BuildResult, Error, act, action};
 use crate::model::rule::{Kind, Verdict};
 use crate::model::sample::Expr;
 use haproxy_cfg_parser::model::ActionArg;
@@ -138,10 +138,25 @@ fn track(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
         return Err(Error::Reported);
     }
 
-    act((counter, expr, table, build.kind), |(counter, expr, table, kind), exchange| {
-        start_tracking(*counter, expr, table, *kind, exchange);
+    Ok(Box::new(Track { counter, expr, table, kind: build.kind }))
+}
+
+struct Track {
+    counter: usize,
+    expr: Expr,
+    table: Arc<Table>,
+    kind: Kind,
+}
+
+impl Action for Track {
+    fn run(&self, exchange: &mut Exchange) -> Verdict {
+        start_tracking(self.counter, &self.expr, &self.table, self.kind, exchange);
         Verdict::Continue
-    })
+    }
+
+    fn key(&self) -> Option<&Expr> {
+        Some(&self.expr)
+    }
 }
 
 /// Starts tracking the key that the expression yields, unless the sticky counter is already in use.

@@ -85,11 +85,14 @@ fn build(args: &Args<'_>, context: &mut Context<'_>, matcher: &'static str, outp
         Some(text) => Some(Map::read(text, output)?),
         None => args.int(1)?.map(Sample::Int),
     };
-    with((view, default, place), |(view, default, place), input, exchange| match view.value(&input) {
-        Ok(value) => value.or_else(|| default.as_ref().map(Sample::borrow)),
-        Err(error) => {
-            exchange.record_failure(Some(place), error);
-            None
+    with((view, default, place), |(view, default, place), input, exchange| {
+        let input = exchange.map_input(std::ptr::from_ref(place).addr(), view, input);
+        match view.value(&input) {
+            Ok(value) => value.or_else(|| default.as_ref().map(Sample::borrow)),
+            Err(error) => {
+                exchange.record_failure(Some(place), error);
+                None
+            }
         }
     })
 }

@@ -4,13 +4,15 @@
 //! evaluating it has no side effects. If the exchange has a [`Recorder`], each evaluation is also recorded, for a live
 //! trace or for a *rehearsal*: a simulated request, as in `lb explain`.
 
+use super::judge::{Bounds, Truth};
 use super::lines::Lines;
 use super::predefined;
 use super::test::Acl;
 use crate::base::sample::Place;
 use crate::model::exchange::Exchange;
+use crate::model::guard::{Forms, Inputs};
 use crate::model::plan::Context;
-use crate::model::recorder::{Recorder, Step};
+use crate::model::recorder::{AclStep, Recorder, Step};
 use haproxy_cfg_parser::model;
 use std::sync::Arc;
 
@@ -127,42 +129,87 @@ impl Condition {
         exchange: &Exchange,
         evaluate: impl FnOnce(&Self, &mut dyn FnMut(&Term, &Acl) -> bool) -> Outcome,
     ) -> Outcome {
-        // The number of ACL lines that have been evaluated.
-        let mut cost = 0;
-        let shortened = self.shorten_for_rehearsal(recorder, exchange, &mut cost);
-
-        let mut acls = Vec::new();
-        // A fingerprint of the path that the evaluation takes: one bit for the result of each evaluated line. The
-        // leading
-        // 1 distinguishes paths of different lengths.
-        let mut path = 1_u64;
+        let mut trace = Trace::default();
+        let shortened = self.shorten_for_rehearsal(recorder, exchange, &mut trace.cost);
         let outcome = evaluate(shortened.as_ref().unwrap_or(self), &mut |term, acl| {
-            cost += 1;
-            let matched = if recorder.is_detailed {
-                let step = acl.record(&term.name, exchange);
-                let matched = step.matched;
-                acls.push(step);
-                matched
-            } else {
-                acl.holds(exchange)
-            };
-            path = path.rotate_left(1) ^ u64::from(matched);
+            let step = recorder.is_detailed.then(|| acl.record(&term.name, exchange));
+            let matched = step.as_ref().map_or_else(|| acl.holds(exchange), |step| step.matched);
+            trace.add(matched, step);
             matched
         });
-
-        if let Some(place) = self.place.clone() {
-            recorder.push(Step {
-                place,
-                rule: String::new(),
-                matched: outcome == Outcome::Holds,
-                acls,
-                changes: Vec::new(),
-                missing: None,
-                path,
-                cost,
-            });
-        }
+        self.record(outcome, trace, recorder);
         outcome
+    }
+
+    fn record(&self, outcome: Outcome, trace: Trace, recorder: &Recorder) {
+        let Some(place) = self.place.clone() else { return };
+        let Trace { acls, path, cost } = trace;
+        recorder.push(Step {
+            place,
+            matched: outcome == Outcome::Holds,
+            acls,
+            path,
+            cost,
+            ..Step::default()
+        });
+    }
+
+    /// Prepares the condition for a guard that needs `bounds`, and adds what it reads to `inputs`.
+    pub(crate) fn prepare(&self, bounds: Bounds, inputs: &mut Inputs) {
+        for term in self.any_of.iter().flatten() {
+            inputs.reads |= term.lines.reads;
+            if bounds.negated(term.negated == self.result_on_match).highest {
+                inputs.capitals.extend(term.lines.index_capitals().cloned());
+            }
+        }
+    }
+
+    /// Evaluates the condition in all readings of the request. With `can_wait`, a result is open if it depends on data
+    /// that may still arrive. A trace shows the highest result if `bounds` requests it, and otherwise the lowest.
+    pub(crate) fn judge(
+        &self,
+        bounds: Bounds,
+        can_wait: bool,
+        forms: &mut Forms,
+        exchange: &mut Exchange,
+    ) -> Truth {
+        let is_detailed = exchange.recorder.as_ref().is_some_and(|recorder| recorder.is_detailed);
+        let mut trace = Trace::default();
+        let mut judge = |term: &Term| {
+            let bounds = bounds.negated(term.negated == self.result_on_match);
+            let mut truth = Truth::certain(false);
+            for acl in term.any_of.iter() {
+                let name = is_detailed.then_some(&*term.name);
+                let (result, step) = acl.judge(bounds, can_wait, name, forms, exchange);
+                trace.add(result.highest == Outcome::Holds, step);
+                truth = truth.or(result);
+                if truth.lowest == Outcome::Holds {
+                    break;
+                }
+            }
+            truth.negated(term.negated)
+        };
+
+        let mut truth = Truth::certain(false);
+        for terms in &self.any_of {
+            let mut alternative = Truth::HOLDS;
+            for term in terms {
+                alternative = alternative.and(judge(term));
+                if alternative.highest != Outcome::Holds {
+                    break;
+                }
+            }
+            truth = truth.or(alternative);
+            if truth.lowest == Outcome::Holds {
+                break;
+            }
+        }
+
+        let truth = truth.negated(!self.result_on_match);
+        if let Some(recorder) = &exchange.recorder {
+            self.record(if bounds.highest { truth.highest } else { truth.lowest }, trace, recorder);
+        }
+        truth
     }
 
     /// Returns a copy in which each ACL with many lines keeps only the lines that decide its result for `exchange`.
@@ -206,6 +253,30 @@ impl Condition {
     }
 }
 
+/// The ACL lines that a recorded condition has evaluated.
+struct Trace {
+    acls: Vec<AclStep>,
+    /// A fingerprint of the path that the evaluation takes: one bit for the result of each evaluated line. The leading 1
+    /// distinguishes paths of different lengths.
+    path: u64,
+    /// The number of lines.
+    cost: usize,
+}
+
+impl Default for Trace {
+    fn default() -> Self {
+        Self { acls: Vec::new(), path: 1, cost: 0 }
+    }
+}
+
+impl Trace {
+    fn add(&mut self, matched: bool, step: Option<AclStep>) {
+        self.acls.extend(step);
+        self.path = self.path.rotate_left(1) ^ u64::from(matched);
+        self.cost += 1;
+    }
+}
+
 /// Result of evaluating a condition on possibly incomplete data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
@@ -218,7 +289,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    fn negated(self, negate: bool) -> Self {
+    pub(super) fn negated(self, negate: bool) -> Self {
         match self {
             Self::Holds if negate => Self::Fails,
             Self::Fails if negate => Self::Holds,

@@ -5,10 +5,12 @@
 //! ACL once, and reuses the result for later rules while the sample values stay the same.
 
 use super::test::Acl;
+use crate::base::access::Reads;
 use crate::model::exchange::Exchange;
 use crate::model::recorder::{Recorder, sample_text};
 use std::collections::HashSet;
-use std::sync::{Arc, Weak};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock, Weak};
 
 /// Number of lines above which a rehearsal reuses an ACL's result.
 const LONG_ACL_THRESHOLD: usize = 32;
@@ -21,6 +23,9 @@ pub(super) struct Lines {
     pub(super) is_pure: bool,
     /// Whether a selector can index every line.
     pub(super) is_indexable: bool,
+    pub(super) reads: Reads,
+    /// The result of [`Self::index_capitals`].
+    has_capitals: OnceLock<Option<Arc<AtomicBool>>>,
     /// One line for each distinct sample expression. Set only for a long ACL whose result depends on nothing but the
     /// values of these expressions.
     pub(super) inputs: Option<Arc<[Arc<Acl>]>>,
@@ -55,12 +60,25 @@ impl Lines {
             all: all.into(),
             is_pure,
             is_indexable: all.iter().all(|line| line.lookup_key().is_some()),
+            reads: all.iter().fold(Reads::NOTHING, |reads, line| reads | line.reads),
+            has_capitals: OnceLock::new(),
             inputs: is_reusable.then(|| one_line_per_expression(all)),
         });
         if let Some(cache) = cache {
             cache.get_or_init(|| Arc::downgrade(&lines));
         }
         lines
+    }
+
+    /// Prepares the lines for a refusing test. Returns the flag that is set once one of their patterns has capitals, or
+    /// `None` if the case of their patterns does not matter.
+    pub(super) fn index_capitals(&self) -> Option<&Arc<AtomicBool>> {
+        let index = || {
+            let flag = Arc::default();
+            let indexed = self.all.iter().filter(|line| line.index_capitals(&flag)).count();
+            (indexed > 0).then_some(flag)
+        };
+        self.has_capitals.get_or_init(index).as_ref()
     }
 
     /// Returns a few lines that give the same result as the whole ACL: the first matching line, or `inputs` if none

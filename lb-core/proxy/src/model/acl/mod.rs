@@ -7,6 +7,7 @@
 mod condition;
 pub(crate) mod file;
 pub(crate) mod former;
+mod judge;
 pub(crate) mod lines;
 pub(crate) mod predefined;
 pub mod selector;
@@ -16,6 +17,7 @@ mod tests;
 pub(crate) mod unused;
 
 pub use condition::{Condition, Outcome};
+pub(crate) use judge::{Bounds, Truth};
 pub use selector::Selector;
 pub use test::Acl;
 

@@ -11,12 +11,14 @@
 use super::condition::Condition;
 use super::lines::Lines;
 use super::test::Acl;
+use crate::base::access::Reads;
 use crate::base::pattern::Reference;
 use crate::base::pattern::index::Index;
 use crate::base::pattern::lookup_key::LookupKey;
 use crate::base::pattern::versions::Edit;
 use crate::base::pattern::view::View;
 use crate::model::exchange::Exchange;
+use crate::model::guard::Forms;
 use crate::model::plan::Context;
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
@@ -34,6 +36,7 @@ pub struct Selector {
     /// Positions of the rules that the prefilter cannot rule out, in ascending order. Their conditions are
     /// always evaluated.
     ungrouped: Box<[u32]>,
+    rule_count: u32,
 }
 
 /// ACLs that differ only in their patterns.
@@ -175,7 +178,11 @@ impl Selector {
                 ungrouped.push(position);
             }
         }
-        Some(Box::new(Self { groups, ungrouped: ungrouped.into() }))
+        Some(Box::new(Self {
+            groups,
+            ungrouped: ungrouped.into(),
+            rule_count: u32::try_from(required.len()).ok()?,
+        }))
     }
 
     /// Returns the position of the first rule, at or after `from`, whose condition may be true for
@@ -190,6 +197,40 @@ impl Selector {
             (Some(grouped), Some(ungrouped)) => Some(grouped.min(ungrouped)),
             (grouped, ungrouped) => grouped.or(ungrouped),
         }
+    }
+
+    /// Prepares `walk` for a list with guards, which `reads` these parts in all readings of the request.
+    #[inline]
+    pub(crate) fn find_in_all_readings(
+        &self,
+        reads: Reads,
+        walk: &mut Walk,
+        forms: &mut Forms,
+        exchange: &mut Exchange,
+    ) {
+        let reads = reads & Reads::SPELLED;
+        if walk.candidates.is_none() && !forms.is_plain(reads, exchange) {
+            walk.candidates = Some(self.find_for_each_reading(reads, forms, exchange));
+        }
+    }
+
+    #[cold]
+    fn find_for_each_reading(
+        &self,
+        reads: Reads,
+        forms: &mut Forms,
+        exchange: &mut Exchange,
+    ) -> SmallVec<[u32; 16]> {
+        // Any guard that tests such a path refuses it.
+        if forms.is_ambiguous(reads, exchange) {
+            return (0..self.rule_count).collect();
+        }
+        let mut candidates = self.find(exchange);
+        for reading in forms.readings(reads, exchange) {
+            candidates.extend(forms.read(reading, reads, exchange, |exchange| self.find(exchange)));
+        }
+        candidates.sort_unstable();
+        candidates
     }
 
     fn find(&self, exchange: &Exchange) -> SmallVec<[u32; 16]> {
@@ -233,7 +274,9 @@ impl Group {
     }
 
     fn build_index(&self) -> Option<Arc<Index<()>>> {
-        let mut index = Index::new(self.key.matcher, self.key.ignore_case)?;
+        let has_capitals =
+            self.members.iter().flat_map(|member| &member.lines).any(|line| line.has_capitals());
+        let mut index = Index::new(self.key.matcher, self.key.ignore_case || has_capitals)?;
         let mut count = 0_u32;
         for (position, member) in (0_u64..).zip(&self.members) {
             for list in member.lines.iter().flat_map(|line| line.lists()) {

@@ -7,9 +7,10 @@
 use super::file;
 use super::former;
 use super::lines::Lines;
+use crate::base::access::Reads;
 use crate::base::pattern::lookup_key::{self, LookupKey};
 use crate::base::pattern::view::MAX_SMALL_SET;
-use crate::base::pattern::{AclView, ListFile, Matcher, Reference, matcher};
+use crate::base::pattern::{AclView, Capitals, ListFile, Matcher, Reference, matcher};
 use crate::base::sample::{Place, Sample, Type};
 use crate::model::exchange::Exchange;
 use crate::model::plan::Context;
@@ -23,8 +24,11 @@ use std::sync::{Arc, OnceLock, Weak};
 #[derive(Debug)]
 pub struct Acl {
     expr: Expr,
-    patterns: Patterns,
-    place: model::Place,
+    pub(super) patterns: Patterns,
+    pub(super) place: model::Place,
+    pub(super) reads: Reads,
+    /// Set once a refusing test uses the ACL.
+    pub(super) capitals: OnceLock<Option<Arc<Capitals>>>,
     /// In a long rule list, ACLs with the same key are evaluated together in one lookup. The key consists of
     /// the sample expression and the match method. `None` if this ACL cannot be indexed or has many patterns.
     lookup_key: Option<LookupKey>,
@@ -136,6 +140,8 @@ impl Acl {
             expr,
             patterns,
             place: test.expr.place.clone(),
+            reads: context.reads(&test.expr, place.is_response()),
+            capitals: OnceLock::new(),
             lookup_key: if has_few_patterns { LookupKey::of(test, method) } else { None },
             has_side_effects: lookup_key::has_side_effects(&test.expr),
             lines: OnceLock::new(),
@@ -154,6 +160,7 @@ impl Acl {
             name: name.into(),
             expression: self.expr.text().into(),
             values: Vec::new(),
+            normal_form: None,
             missing: None,
             matched: false,
         };
@@ -170,7 +177,7 @@ impl Acl {
     }
 
     #[inline]
-    fn evaluate(&self, exchange: &Exchange, on_sample: &mut impl FnMut(&Sample<'_>)) -> bool {
+    pub(super) fn evaluate(&self, exchange: &Exchange, on_sample: &mut impl FnMut(&Sample<'_>)) -> bool {
         match &self.patterns {
             Patterns::Fixed { matcher, .. } => self.matches(matcher, exchange, on_sample),
             Patterns::Listed(view) => self.matches(&view.patterns(), exchange, on_sample),

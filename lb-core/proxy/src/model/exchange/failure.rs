@@ -52,22 +52,28 @@ impl Exchange {
         self.error_reason = Some(ErrorReason::RuleFailed);
         self.count(|counters| counters.eint.inc());
         self.session.listener.count(|counters| counters.eint.inc());
-        if self.is_rehearsal() {
-            return;
-        }
 
         let subject = match (rule, failure.place.as_ref()) {
             (Some(rule), Some(acl)) if rule != acl => format!("the rule at {rule} with the ACL at {acl}"),
             (Some(place), _) | (None, Some(place)) => format!("the rule at {place}"),
             (None, None) => "a script".to_owned(),
         };
-        let frontend = &self.frontend;
-        let line = format!(
-            "Proxy {} refused a request, because {subject} could not be evaluated: {}.",
-            frontend.name, failure.reason
+        let reason = failure.reason;
+        self.report(
+            LEVEL_ERR,
+            format_args!("refused a request, because {subject} could not be evaluated: {reason}."),
         );
-        match &frontend.log.logger {
-            Some(logger) => logger.send(LEVEL_ERR, line.as_bytes()),
+    }
+
+    /// Logs what the frontend has done to this request. `event` must not quote the client's data.
+    #[cold]
+    pub(crate) fn report(&self, level: u8, event: impl Display) {
+        if self.is_rehearsal() {
+            return;
+        }
+        let line = format!("Proxy {} {event}", self.frontend.name);
+        match &self.frontend.log.logger {
+            Some(logger) => logger.send(level, line.as_bytes()),
             None => warn_once_per_second(&line),
         }
     }

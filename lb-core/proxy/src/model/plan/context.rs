@@ -1,6 +1,7 @@
 //! The compilation context of a configuration section.
 
 use super::{Directory, Memo, Saved, States};
+use crate::base::access::{Analysis, Reads, Section};
 use crate::base::http::case::Cases;
 use crate::base::log::ring::Ring;
 use crate::base::pattern::References;
@@ -18,7 +19,7 @@ use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The inputs available while compiling one section, and the diagnostics collected for it.
 ///
@@ -94,6 +95,8 @@ pub struct Context<'a> {
     pub diagnostics: Vec<Diagnostic>,
     /// Set while the proxies of a file are compiled.
     pub(crate) memo: Option<Arc<Memo>>,
+    /// The result of [`Self::access`], if there is no `memo` to share it.
+    pub(crate) own_access: OnceLock<Analysis>,
     /// Whether the proxy will carry no traffic, because its plan is only validated.
     pub(crate) is_validating: bool,
 }
@@ -160,6 +163,7 @@ impl<'a> Context<'a> {
             read: None,
             diagnostics: Vec::new(),
             memo: None,
+            own_access: OnceLock::new(),
             is_validating: false,
         }
     }
@@ -177,6 +181,23 @@ impl<'a> Context<'a> {
     /// Returns the results that the proxies of a file share, or an empty set of them for anything else.
     pub(crate) fn memo(&self) -> Arc<Memo> {
         self.memo.clone().unwrap_or_default()
+    }
+
+    /// Returns what the configuration's access rules depend on.
+    pub(crate) fn access(&self) -> &Analysis {
+        let proxies = self.config.proxies.iter();
+        match &self.memo {
+            Some(memo) => memo.access.get_or_init(|| Analysis::new(proxies)),
+            // A backend that is added at run time is not part of the configuration.
+            None => self.own_access.get_or_init(|| Analysis::new(proxies.chain(self.proxy))),
+        }
+    }
+
+    /// Returns the parts of a request that `expr` reads. In a response's rules, only variables still hold them.
+    pub(crate) fn reads(&self, expr: &model::Expr, is_for_response: bool) -> Reads {
+        let section = Section { name: self.proxy.map_or("", |proxy| &proxy.name), acls: &self.acls };
+        let reads = section.reads(expr, &|| self.access());
+        if is_for_response { reads & !(Reads::SPELLED | Reads::DOCUMENT) } else { reads }
     }
 
     /// Calls `compile` for the expressions of a `server` line, which may name the selected server.

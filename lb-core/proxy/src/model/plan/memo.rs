@@ -1,5 +1,6 @@
 //! Results that the proxies of one compilation share, so that none has to search or repeat the work of the others.
 
+use crate::base::access::Analysis;
 use crate::base::http::message::Message;
 use crate::model::auth::Users;
 use crate::model::sample::origin::{self, VariableOrigins};
@@ -14,6 +15,7 @@ pub(crate) struct Memo {
     /// The positions in `Config::proxies` by name. A frontend and a backend may share a name.
     positions: OnceLock<HashMap<String, Vec<usize>>>,
     variable_origins: OnceLock<VariableOrigins>,
+    pub(super) access: OnceLock<Analysis>,
     error_pages: Mutex<foldhash::HashMap<PageSource, Arc<Message>>>,
     /// The literal parts of formats, which an `lf-file` can make large.
     texts: Mutex<foldhash::HashSet<Arc<[u8]>>>,

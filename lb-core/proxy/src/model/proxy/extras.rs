@@ -118,7 +118,7 @@ impl Backend {
 impl Frontend {
     /// Returns whether this frontend's switching rules may select `backend` for `exchange`.
     #[inline]
-    pub(super) fn may_select(&self, backend: &Backend, exchange: &Exchange) -> bool {
+    pub(crate) fn may_select(&self, backend: &Backend, exchange: &Exchange) -> bool {
         // A `listen` section can always use its own backend side.
         if backend.is_published() || backend.id == self.id {
             return true;

@@ -28,6 +28,7 @@ pub use stick::Stick;
 pub use switch::RouteId;
 pub use totals::Totals;
 
+use crate::base::access::Refusal;
 use crate::base::discover::Discovery;
 use crate::base::http::case::Cases;
 use crate::base::http::compression::Compression;
@@ -40,6 +41,7 @@ use crate::model::check::{Announcer, CheckSpec};
 use crate::model::exchange::{Exchange, ServerConnection};
 use crate::model::filter::FilterEntry;
 use crate::model::forwarded::Forwarded;
+use crate::model::guard::RouteGuard;
 use crate::model::log::{Format, Logger};
 use crate::model::rule::{Replies, Ruleset};
 use crate::model::server::{Server, ServerList, ServerPool};
@@ -107,6 +109,8 @@ thread_safe!(
         /// Lookup index over the `use_backend` conditions, used to skip rules that cannot match. Only built for
         /// long rule lists.
         pub switch_selector: Option<Box<Selector>>,
+        /// Set if another reading of a request could select a refusing backend.
+        pub(crate) route_guard: Option<Box<RouteGuard>>,
         /// The file and line of each rule in `switching`, followed by those of `default_backend`.
         pub switch_places: Box<[model::Place]>,
         /// All backends by name, for dynamic `use_backend` rules. Set once the whole configuration is compiled.
@@ -338,6 +342,8 @@ pub struct Rules {
     pub is_literal: bool,
     /// Whether a refusal by the section, or by a backend that it can select, depends on a field of a form or JSON body.
     pub(crate) tests_documents: bool,
+    /// Whether the request rules refuse.
+    pub(crate) refusal: Refusal,
     pub redirect: Ruleset,
     pub http_response: Ruleset,
     pub http_after_response: Ruleset,

@@ -10,12 +10,14 @@
 use super::action;
 use super::action::Action;
 use super::error_reply;
+use crate::base::access::{self, Reads};
 use crate::base::http::message::Message;
 use crate::base::sample::Place;
 use crate::model::acl::selector::{self, Walk};
 use crate::model::acl::{Condition, Outcome, Selector};
 use crate::model::auth::credentials;
 use crate::model::exchange::{Cause, Exchange, Phase};
+use crate::model::guard::{Forms, Guard, Step};
 use crate::model::plan::Context;
 use crate::model::recorder::StandIns;
 use crate::model::service::Choice;
@@ -135,10 +137,13 @@ pub struct Ruleset {
     selector: Option<Arc<Selector>>,
     /// The implicit rules that run when any rule accepts the request, and thereby skips the others.
     safeguards: Option<Arc<[Rule]>>,
+    /// What the guards among the rules read.
+    guarded: Reads,
 }
 
 struct Rule {
     condition: Option<Condition>,
+    guard: Option<Box<Guard>>,
     action: Box<dyn Action>,
     name: &'static str,
     kind: Kind,
@@ -158,6 +163,7 @@ impl Rule {
     fn safeguard(&self) -> Option<Self> {
         Some(Self {
             condition: None,
+            guard: None,
             action: self.action.safeguard()?,
             name: SAFEGUARD,
             kind: self.kind,
@@ -178,6 +184,14 @@ impl Rule {
         let place = self.condition.as_ref().map_or(self.unconditional_place.as_ref(), Condition::place);
         exchange.ended_by(self.place.as_ref());
         refuse(self.kind, place, exchange)
+    }
+
+    /// Runs the rule as a guard. Returns `None` if it is none, or if the request is plain.
+    #[inline]
+    fn run_as_guard(&self, can_wait: bool, forms: &mut Forms, exchange: &mut Exchange) -> Option<Step> {
+        let guard = self.guard.as_ref().filter(|guard| !guard.is_plain(forms, exchange))?;
+        let run = |exchange: &mut Exchange| self.run_recorded(exchange);
+        Some(guard.run(self.condition.as_ref(), can_wait, &*self.action, &run, forms, exchange))
     }
 
     /// Runs the action, and reports it to the exchange's recorder, if any.
@@ -234,11 +248,22 @@ impl Ruleset {
     pub(crate) fn compile(rules: &[model::Rule], kind: Kind, context: &mut Context<'_>) -> Self {
         let mut compiled = take_hash_rules(kind, context);
         compiled.reserve(rules.len());
-        for rule in rules {
-            let rule = compile(rule, kind, context);
+        let effects = context.proxy.map(|proxy| access::effects(rules, proxy, &|| context.access()));
+        let mut effects = effects.into_iter().flatten();
+        for source in rules {
+            let effect = effects.next().flatten();
+            let rule = compile(source, kind, context);
+            let hash_rules = take_hash_rules(kind, context);
+            let Some(mut rule) = rule else { continue };
+            rule.guard =
+                effect.and_then(|effect| Guard::new(effect, source, rule.condition.as_ref(), kind, context));
+
             // The rules that hash passwords go before the rule that needs them.
-            compiled.append(&mut take_hash_rules(kind, context));
-            let Some(rule) = rule else { continue };
+            for mut hash_rule in hash_rules {
+                let guarded = rule.guard.as_ref().zip(hash_rule.condition.as_ref());
+                hash_rule.guard = guarded.map(|(guard, condition)| guard.preparing(condition));
+                compiled.push(hash_rule);
+            }
 
             // A safeguard follows each rule that its condition may skip.
             let safeguard = if rule.condition.is_some() { rule.safeguard() } else { None };
@@ -256,7 +281,9 @@ impl Ruleset {
         let selector =
             Selector::new(rules.iter().map(|rule| rule.condition.as_ref()), context).map(Arc::from);
         let safeguards: Vec<Rule> = rules.iter().filter_map(Rule::safeguard).collect();
-        Self { rules, selector, safeguards: (!safeguards.is_empty()).then(|| safeguards.into()) }
+        let guards = rules.iter().filter_map(|rule| rule.guard.as_ref());
+        let guarded = guards.fold(Reads::NOTHING, |reads, guard| reads | guard.reads());
+        Self { rules, selector, safeguards: (!safeguards.is_empty()).then(|| safeguards.into()), guarded }
     }
 
     fn run_safeguards(&self, verdict: &Verdict, exchange: &mut Exchange) {
@@ -322,17 +349,18 @@ impl Ruleset {
     /// which to resume.
     #[inline]
     pub(crate) fn resume(&self, next: &mut usize, exchange: &mut Exchange) -> Verdict {
+        let holds = Condition::holds_unrecorded;
+        let run = |rule: &Rule, exchange: &mut Exchange| rule.action.run(exchange);
         match exchange.recorder {
-            None => self.run_from(next, exchange, Condition::holds_unrecorded, |rule, exchange| {
-                rule.action.run(exchange)
-            }),
-            Some(_) => self.run_from(next, exchange, Condition::holds, Rule::run_recorded),
+            None if self.guarded == Reads::NOTHING => self.run_from::<false>(next, exchange, holds, run),
+            None => self.run_from::<true>(next, exchange, holds, run),
+            Some(_) => self.run_from::<true>(next, exchange, Condition::holds, Rule::run_recorded),
         }
     }
 
-    /// The loop of [`Self::resume`]. It is generic, so that exchanges without a recorder pay nothing for recording.
+    /// The loop of [`Self::resume`]. It is generic, so that an exchange pays for guards and recording only if it has them.
     #[inline(never)]
-    fn run_from(
+    fn run_from<const HAS_GUARDS: bool>(
         &self,
         next: &mut usize,
         exchange: &mut Exchange,
@@ -346,25 +374,41 @@ impl Ruleset {
 
         // The selector skips rules that cannot match, based on samples that it fetches once and caches here.
         let mut selector_cache = Walk::default();
-        while let Some(position) =
-            selector::next(self.selector.as_deref(), *next, self.rules.len(), &mut selector_cache, exchange)
-        {
-            let Some(rule) = self.rules.get(position) else { break };
-            *next = position + 1;
-            if let Some(condition) = &rule.condition {
-                let applies = holds(condition, exchange);
-                if exchange.has_failure() {
-                    return rule.fail(exchange);
-                }
-                if !applies {
-                    continue;
-                }
+        let selector = self.selector.as_deref();
+        let mut forms = Forms::default();
+        loop {
+            if HAS_GUARDS && let Some(selector) = selector {
+                selector.find_in_all_readings(self.guarded, &mut selector_cache, &mut forms, exchange);
             }
+            let position = selector::next(selector, *next, self.rules.len(), &mut selector_cache, exchange);
+            let Some((position, rule)) =
+                position.and_then(|position| Some((position, self.rules.get(position)?)))
+            else {
+                break;
+            };
+            *next = position + 1;
 
-            match run(rule, exchange) {
-                _ if exchange.has_failure() => return rule.fail(exchange),
+            let guarded = if HAS_GUARDS { rule.run_as_guard(false, &mut forms, exchange) } else { None };
+            let step = guarded.unwrap_or_else(|| {
+                let applies = rule
+                    .condition
+                    .as_ref()
+                    .is_none_or(|condition| holds(condition, exchange) && !exchange.has_failure());
+                if applies { Step::Ran(run(rule, exchange)) } else { Step::Skipped }
+            });
+            if exchange.has_failure() {
+                return rule.fail(exchange);
+            }
+            let Step::Ran(verdict) = step else { continue };
+
+            match verdict {
                 Verdict::Continue if rule.preserves_samples => {}
-                Verdict::Continue => selector_cache.forget(),
+                Verdict::Continue => {
+                    selector_cache.forget();
+                    if HAS_GUARDS {
+                        forms = Forms::default();
+                    }
+                }
                 wait @ Verdict::Wait(_) => return wait,
                 verdict => {
                     self.run_safeguards(&verdict, exchange);
@@ -399,18 +443,22 @@ impl Ruleset {
         // A script or a filter may have fetched an incomplete sample, which must not make the first condition wait.
         exchange.take_unsettled();
         for (index, rule) in self.rules.iter().enumerate().skip(*first) {
-            match rule.condition.as_ref().map_or(Outcome::Holds, |condition| condition.test(exchange)) {
+            let step = rule.run_as_guard(true, &mut Forms::default(), exchange).unwrap_or_else(|| match rule
+                .condition
+                .as_ref()
+                .map_or(Outcome::Holds, |condition| condition.test(exchange))
+            {
+                Outcome::Holds if !exchange.has_failure() => Step::Ran(rule.run_recorded(exchange)),
+                Outcome::Holds | Outcome::Fails => Step::Skipped,
+                Outcome::Open => Step::Open,
+            });
+            let verdict = match step {
                 _ if exchange.has_failure() => return Some(rule.fail(exchange)),
-                Outcome::Holds => {}
-                Outcome::Fails => continue,
-                // The result depends on data that has not arrived yet.
-                Outcome::Open => return None,
-            }
+                Step::Ran(verdict) => verdict,
+                Step::Skipped => continue,
+                Step::Open => return None,
+            };
 
-            let verdict = rule.run_recorded(exchange);
-            if exchange.has_failure() {
-                return Some(rule.fail(exchange));
-            }
             // `capture` and `track-sc` rules wait for more data if their sample is incomplete. Other
             // actions use whatever data has arrived.
             let is_incomplete = exchange.take_unsettled();
@@ -443,6 +491,7 @@ fn take_hash_rules(kind: Kind, context: &mut Context<'_>) -> Vec<Rule> {
         // `tcp-request content` rules hash unconditionally. The hash rule has only one alternative of the original
         // condition, which could wait for data although another alternative already matches.
         condition: if kind == Kind::HttpRequest { rule.condition } else { None },
+        guard: None,
         action: Box::new(rule.action),
         name: HASH_PASSWORD,
         kind,
@@ -487,6 +536,7 @@ fn compile(rule: &model::Rule, kind: Kind, context: &mut Context<'_>) -> Option<
     Some(Rule {
         unconditional_place: condition.is_none().then(|| rule.place.clone()),
         condition,
+        guard: None,
         action,
         name,
         kind,

@@ -4,9 +4,11 @@ use super::buffer_pool;
 use super::flow::Flow;
 use super::inspect::Inspected;
 use super::relay::{Relay, RelayTimeouts};
+use crate::base::access::Refusal;
 use crate::base::peeked::Peeked;
 use crate::model::exchange::{Cause, Exchange, Meter, Phase, Session, Times};
 use crate::model::filter;
+use crate::model::guard::Detour;
 use crate::model::plan::Plan;
 use crate::model::plan::current::on_plan;
 use crate::model::proxy::{Backend, Frontend, InBackend};
@@ -194,8 +196,19 @@ impl TcpSession {
         }
 
         self.exchange.fire(&[Event::SwitchingRulesRequest]);
-        let backend = frontend.switch(&self.exchange);
-        if self.exchange.take_failure(None) {
+        let mut backend = frontend.switch(&self.exchange);
+        let mut is_refused = false;
+        if let (Some(guard), Some(selected)) = (&frontend.route_guard, &mut backend) {
+            match guard.detour(&frontend, selected, &mut self.exchange) {
+                Detour::None => {}
+                Detour::Backend(other) if selected.rules_for(&frontend).refusal == Refusal::Never => {
+                    *selected = other
+                }
+                // A session cannot pass the rules of two backends.
+                Detour::Backend(_) | Detour::Ambiguous => is_refused = true,
+            }
+        }
+        if self.exchange.take_failure(None) || is_refused {
             self.terminate(Cause::Proxy, Phase::Request);
             return NextStep::Finish;
         }

@@ -212,7 +212,7 @@ impl Masker {
 
     fn mask_acl(&self, acl: &mut AclStep) {
         let visibility = self.visibility(&acl.expression);
-        for value in &mut acl.values {
+        for value in acl.values.iter_mut().chain(&mut acl.normal_form) {
             match visibility {
                 Visibility::Whole => {}
                 Visibility::Path | Visibility::Url => *value = mask_url(value),

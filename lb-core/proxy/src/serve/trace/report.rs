@@ -102,7 +102,11 @@ impl fmt::Display for Trace {
                 } else {
                     format!("= \"{}\"", acl.values.join("\", \""))
                 };
-                writeln!(f, "        {name}{} {values} -> {}", acl.expression, acl.matched)?;
+                let normal_form = acl
+                    .normal_form
+                    .as_ref()
+                    .map_or(String::new(), |value| format!(", normal form \"{value}\""));
+                writeln!(f, "        {name}{} {values}{normal_form} -> {}", acl.expression, acl.matched)?;
             }
             for line in &step.changes {
                 writeln!(f, "        {line}")?;

@@ -152,6 +152,36 @@ impl<T: Clone> Index<T> {
         Ok(found.map(|(_, composed)| composed))
     }
 
+    /// Returns whether `sample` finds an entry whose pattern does not match `other`.
+    pub(super) fn finds_new_entry(
+        &self,
+        sample: &Sample<'_>,
+        other: &Sample<'_>,
+    ) -> Result<bool, MatchError> {
+        if let (IndexKind::Regex(keys), Some(text), Some(other)) = (&self.0, text(sample), text(other)) {
+            let is_new = |pattern: &Pattern, _| {
+                if pattern.is_match(&text)? { Ok(Some(!pattern.is_match(&other)?)) } else { Ok(None) }
+            };
+            return Ok(keys.find(&text, is_new)?.is_some_and(|(_, is_new)| is_new));
+        }
+        let Some((found, _)) = self.find(sample)? else { return Ok(false) };
+        let mut is_new = true;
+        self.for_each_match(other, &mut |id| is_new &= id != found);
+        Ok(is_new)
+    }
+
+    /// Like [`Self::matches`], but `test` decides whether a regex matches.
+    pub(super) fn matches_with(
+        &self,
+        sample: &Sample<'_>,
+        test: impl Fn(&Pattern, &[u8]) -> Result<bool, MatchError>,
+    ) -> Result<bool, MatchError> {
+        let (IndexKind::Regex(keys), Some(text)) = (&self.0, text(sample)) else {
+            return self.matches(sample);
+        };
+        Ok(keys.find(&text, |pattern, _| Ok(test(pattern, &text)?.then_some(())))?.is_some())
+    }
+
     /// Returns whether any pattern matches the sample.
     #[inline]
     pub(super) fn matches(&self, sample: &Sample<'_>) -> Result<bool, MatchError> {

@@ -54,6 +54,7 @@ pub struct Pattern {
     quick: OnceLock<Result<Code, MatchError>>,
     automaton: OnceLock<Option<Box<Automaton>>>,
     timed: OnceLock<Result<Box<Code>, MatchError>>,
+    without_case: OnceLock<Box<Self>>,
 }
 
 /// The positions of the capture groups of one match. Group 0 is the whole match.
@@ -94,18 +95,33 @@ impl Pattern {
     /// Validates a regex. The error describes why it is invalid.
     pub fn new(text: &str, ignore_case: bool) -> Result<Self, String> {
         regex::check(text)?;
-        Ok(Self {
-            source: regex::source(text).into(),
+        Ok(Self::from_source(regex::source(text).into(), ignore_case))
+    }
+
+    fn from_source(source: Box<str>, ignore_case: bool) -> Self {
+        Self {
+            source,
             ignore_case,
             quick: OnceLock::new(),
             automaton: OnceLock::new(),
             timed: OnceLock::new(),
-        })
+            without_case: OnceLock::new(),
+        }
     }
 
     /// Like [`Self::new`], for a regex that need not be UTF-8.
     pub fn from_bytes(source: &[u8], ignore_case: bool) -> Result<Self, String> {
         Self::new(&haproxy_cfg_parser::raw::text(source), ignore_case)
+    }
+
+    /// Returns the same expression, matched without case.
+    pub(crate) fn without_case(&self) -> &Self {
+        self.without_case.get_or_init(|| Box::new(Self::from_source(self.source.clone(), true)))
+    }
+
+    /// Returns whether the expression has a negative lookahead or lookbehind.
+    pub(crate) fn has_negative_lookaround(&self) -> bool {
+        self.source.contains("(?!") || self.source.contains("(?<!")
     }
 
     /// Returns whether the regex matches anywhere in the text.

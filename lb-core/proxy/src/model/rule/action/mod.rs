@@ -25,6 +25,12 @@ pub trait Action: Send + Sync {
     fn safeguard(&self) -> Option<Box<dyn Action>> {
         None
     }
+
+    /// Returns the expression of the stick table key that the action tracks, if any.
+    #[doc(hidden)]
+    fn key(&self) -> Option<&Expr> {
+        None
+    }
 }
 
 /// Error from compiling an action.

@@ -3,6 +3,7 @@
 //! The names in the configuration are *declared*: they are kept for the life of the process. Any other name, such
 //! as one that a script builds from a request, is stored with its value and freed with it (`undeclared`).
 
+mod alternatives;
 mod process;
 mod undeclared;
 
@@ -237,6 +238,8 @@ pub struct Vars {
     values: Values,
     /// Undeclared variables, and pending writes that override `values`. After [`Self::share`], it holds all variables.
     locked: OnceLock<Arc<Mutex<Locked>>>,
+    /// Only set for a request that has several readings.
+    alternatives: Option<Box<alternatives::Alternatives>>,
     /// Set by [`Exchange::mark_authenticated`]. It passes to copies of a request like a variable, but has no size limit.
     pub(crate) is_authenticated: AtomicBool,
     /// Whether a userlist has accepted the request's password.
@@ -260,6 +263,7 @@ impl Clone for Vars {
         Self {
             values: self.values.clone(),
             locked,
+            alternatives: self.alternatives.clone(),
             is_authenticated: AtomicBool::new(self.is_authenticated.load(Relaxed)),
             has_verified_password: AtomicBool::new(self.has_verified_password.load(Relaxed)),
         }
@@ -342,6 +346,7 @@ impl Vars {
     /// Removes all variables.
     pub(crate) fn clear(&mut self) {
         self.values.clear();
+        self.alternatives = None;
         *self.is_authenticated.get_mut() = false;
         *self.has_verified_password.get_mut() = false;
         if self.locked.get().is_some() {
@@ -493,6 +498,9 @@ impl crate::model::exchange::Exchange {
     /// Sets a variable of any scope, or removes it with `None`. This takes `&self` because converters have no
     /// mutable access to the exchange.
     pub(crate) fn set_var_later(&self, key: VarKey, mut value: Option<Sample<'static>>) {
+        if self.is_in_other_reading() {
+            return;
+        }
         if !self.check_limits(key, &value) {
             value = None;
         }

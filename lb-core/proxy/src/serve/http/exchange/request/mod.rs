@@ -1,6 +1,7 @@
 //! Receives a request and routes it to a [`Target`].
 
 mod body;
+mod detour;
 mod fork;
 mod headers;
 mod receive;

@@ -12,6 +12,7 @@ use crate::base::http::error_reason::ErrorReason;
 use crate::base::table::Event;
 use crate::model::exchange::{Cause, Phase};
 use crate::model::filter::{Checkpoint, FilterId, Routing};
+use crate::model::guard::Detour;
 use crate::model::proxy::deliveries::Delivery;
 use crate::model::proxy::{Backend, Frontend, InBackend, Page, Rules};
 use crate::model::rule::{Kind, Reply, Ruleset, Verdict, error_reply};
@@ -66,7 +67,13 @@ impl Run<'_> {
         }
 
         self.enter(Stage::Switching);
-        let backend = self.select_backend(frontend);
+        let mut backend = self.select_backend(frontend);
+        if let (Some(guard), Some(selected)) = (&frontend.route_guard, &mut backend) {
+            match guard.detour(frontend, selected, &mut self.exchange) {
+                Detour::None => {}
+                detour => *selected = Box::pin(self.take_detour(detour, Arc::clone(selected))).await?,
+            }
+        }
         if self.exchange.take_failure(None) {
             return Err(self.fail(Cause::Proxy, Phase::Request, 500).into());
         }
@@ -141,7 +148,7 @@ impl Run<'_> {
     }
 
     #[inline(always)]
-    fn count_in_backend(&mut self, backend: &Arc<Backend>) {
+    pub(super) fn count_in_backend(&mut self, backend: &Arc<Backend>) {
         self.in_backend = Some(InBackend::enter(backend));
         if let Some(entry) = &self.entry {
             entry.in_backend(backend);
@@ -333,7 +340,7 @@ impl Run<'_> {
     }
 
     /// Applies the verdict of request rules.
-    async fn apply_verdict(&mut self, verdict: Verdict) -> Result<(), Target> {
+    pub(super) async fn apply_verdict(&mut self, verdict: Verdict) -> Result<(), Target> {
         let stop = match verdict {
             Verdict::Continue | Verdict::Accept | Verdict::Wait(_) | Verdict::Close | Verdict::Http => {
                 return Ok(());

@@ -1,0 +1,115 @@
+//! The patterns of an ACL that contain capital letters, indexed without case.
+//!
+//! A path's normal form is lower case, so a refusing test needs them to match `/web-inf` with `/WEB-INF`.
+
+use super::Reference;
+use super::index::Index;
+use super::versions::Edit;
+use super::view::{View, combined_id};
+use crate::base::sample::Sample;
+use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+#[derive(Debug)]
+pub(crate) struct Capitals {
+    matcher: &'static str,
+    lists: Vec<Arc<Reference>>,
+    /// `None` until a pattern has a capital.
+    index: ArcSwapOption<Index<()>>,
+    /// Set along with `index`. Several ACL lines share it, so that a rule has to check only one flag.
+    is_needed: Arc<AtomicBool>,
+    write_lock: Mutex<()>,
+}
+
+impl Capitals {
+    /// Returns `None` unless `matcher` compares literal text.
+    pub(crate) fn new(
+        lists: &[Arc<Reference>],
+        matcher: &'static str,
+        is_needed: &Arc<AtomicBool>,
+    ) -> Option<Arc<Self>> {
+        if !matches!(matcher, "str" | "beg" | "end" | "sub" | "dir" | "dom") {
+            return None;
+        }
+        let capitals = Arc::new(Self {
+            matcher,
+            lists: lists.to_vec(),
+            index: ArcSwapOption::empty(),
+            is_needed: Arc::clone(is_needed),
+            write_lock: Mutex::new(()),
+        });
+        capitals.rebuild();
+        for list in lists {
+            list.attach(&capitals, false);
+        }
+        Some(capitals)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.index.load().is_none()
+    }
+
+    pub(crate) fn matches(&self, sample: &Sample<'_>) -> bool {
+        self.is_needed.load(Relaxed)
+            && self.index.load().as_ref().is_some_and(|index| index.matches(sample) == Ok(true))
+    }
+
+    fn put(&self, index: &mut Option<Index<()>>, key: &Arc<str>, id: u64) {
+        if !key.bytes().any(|byte| byte.is_ascii_uppercase()) {
+            return;
+        }
+        if index.is_none() {
+            *index = Index::new(self.matcher, true);
+        }
+        if let Some(index) = index {
+            // Any text is a valid literal pattern.
+            let _ = index.put(key, id, ());
+        }
+    }
+
+    fn publish(&self, index: Option<Index<()>>) {
+        self.is_needed.fetch_or(index.is_some(), Relaxed);
+        self.index.store(index.map(Arc::new));
+    }
+}
+
+/// The ACL's own view validates and looks up patterns.
+impl View for Capitals {
+    fn check(&self, _: &str, _: Option<&str>) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn update(&self, list: &Reference, edits: &[Edit]) {
+        let _writing = self.write_lock.lock();
+        let mut index = self.index.load().as_deref().cloned();
+        for (position, _) in self.lists.iter().enumerate().filter(|(_, own)| std::ptr::eq(&***own, list)) {
+            for edit in edits {
+                match (edit, &mut index) {
+                    (Edit::Put(entry), index) => self.put(index, &entry.key, combined_id(position, entry.id)),
+                    (Edit::Remove(entry), Some(index)) => {
+                        index.remove(&entry.key, combined_id(position, entry.id))
+                    }
+                    (Edit::Remove(_), None) => {}
+                }
+            }
+        }
+        self.publish(index);
+    }
+
+    fn rebuild(&self) {
+        let _writing = self.write_lock.lock();
+        let mut index = None;
+        for (position, list) in self.lists.iter().enumerate() {
+            for entry in list.versions().entries() {
+                self.put(&mut index, &entry.key, combined_id(position, entry.id));
+            }
+        }
+        self.publish(index);
+    }
+
+    fn find(&self, _: &str) -> Option<String> {
+        None
+    }
+}

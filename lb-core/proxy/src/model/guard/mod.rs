@@ -1,0 +1,277 @@
+//! Makes a rule close what it was written to close, however a request is spelled.
+//!
+//! A *guard* is a rule that has an [`Effect`] on access and tests something that a server can read differently. It
+//! judges a request by its worst [`Reading`], and changes no byte of it. A *plain* request has only one reading, and
+//! takes the same way through a guard as through any other rule.
+
+mod forms;
+mod route;
+
+pub(crate) use forms::{Forms, Reading};
+pub(crate) use route::{Detour, RouteGuard};
+
+use crate::base::access::{self, Reads, value_expressions};
+use crate::base::http::error_reason::ErrorReason;
+use crate::model::acl::{Bounds, Condition, Outcome, Truth};
+use crate::model::exchange::Exchange;
+use crate::model::log::LEVEL_NOTICE;
+use crate::model::plan::Context;
+use crate::model::rule::action::Action;
+use crate::model::rule::{Kind, Reply, Verdict, error_reply};
+use crate::model::sample::VarKey;
+use forms::Spelling;
+use haproxy_cfg_parser::model::{self, Place};
+use smallvec::SmallVec;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// The compiled form of [`access::Effect`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Effect {
+    Refuses,
+    Exempts,
+    Counts,
+    Sets(VarKey),
+    /// The rule is implicit, and prepares what a guard needs.
+    Prepares,
+}
+
+/// What a condition or a list of routes reads.
+#[derive(Debug, Default)]
+pub(crate) struct Inputs {
+    pub(crate) reads: Reads,
+    /// For each refusing ACL, whether a pattern has capitals, which even a plain request must match without case.
+    pub(crate) capitals: SmallVec<[Arc<AtomicBool>; 1]>,
+}
+
+impl Inputs {
+    #[inline]
+    fn is_plain(&self, forms: &mut Forms, exchange: &Exchange) -> bool {
+        forms.is_plain(self.reads, exchange) && !self.capitals.iter().any(|flag| flag.load(Relaxed))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Guard {
+    effect: Effect,
+    /// The inputs of the condition and the value.
+    inputs: Inputs,
+    /// What the value of a variable, or the key of a counter, reads.
+    value: Reads,
+    kind: Kind,
+    place: Place,
+}
+
+/// The result of a rule.
+pub(crate) enum Step {
+    Skipped,
+    /// The condition depends on data that has not arrived yet.
+    Open,
+    Ran(Verdict),
+}
+
+impl Guard {
+    /// Returns `None` if `rule` reads nothing that has another reading. `condition` is its compiled condition.
+    pub(crate) fn new(
+        effect: access::Effect<'_>,
+        rule: &model::Rule,
+        condition: Option<&Condition>,
+        kind: Kind,
+        context: &Context<'_>,
+    ) -> Option<Box<Self>> {
+        let mut relevant = !Reads::NOTHING;
+        let effect = match effect {
+            access::Effect::Refuses => Effect::Refuses,
+            access::Effect::Exempts => Effect::Exempts,
+            access::Effect::Counts => Effect::Counts,
+            access::Effect::Sets(name) => {
+                if !context.access().decides_refusal(name) {
+                    relevant = !Reads::DOCUMENT;
+                }
+                Effect::Sets(VarKey::new(name))
+            }
+        };
+
+        let mut value = Reads::NOTHING;
+        if effect != Effect::Refuses {
+            for expr in value_expressions(rule) {
+                value |= context.reads(expr, kind.is_response()) & relevant;
+            }
+        }
+        let mut inputs = Inputs { reads: value, ..Inputs::default() };
+        if let Some(condition) = condition {
+            condition.prepare(effect.bounds(), &mut inputs);
+        }
+        inputs.reads = inputs.reads & relevant;
+        // Writing a constant must still discard the variable's other values.
+        if matches!(effect, Effect::Sets(_)) {
+            inputs.reads |= Reads::VARIABLE;
+        }
+        let place = rule.place.clone();
+        inputs.reads.has(Reads::CHECKED).then(|| Box::new(Self { effect, inputs, value, kind, place }))
+    }
+
+    /// Returns the guard of an implicit rule that must run whenever this one may need it.
+    pub(crate) fn preparing(&self, condition: &Condition) -> Box<Self> {
+        let mut inputs = Inputs::default();
+        condition.prepare(Bounds::HIGHEST, &mut inputs);
+        let place = self.place.clone();
+        Box::new(Self { effect: Effect::Prepares, inputs, value: Reads::NOTHING, kind: self.kind, place })
+    }
+
+    pub(crate) fn reads(&self) -> Reads {
+        self.inputs.reads
+    }
+
+    /// Returns whether the rule can run like any other.
+    #[inline]
+    pub(crate) fn is_plain(&self, forms: &mut Forms, exchange: &Exchange) -> bool {
+        self.inputs.is_plain(forms, exchange)
+    }
+
+    /// Runs the rule for a request that is not plain. `run` runs `action`, and reports that to a recorder.
+    #[cold]
+    pub(crate) fn run(
+        &self,
+        condition: Option<&Condition>,
+        can_wait: bool,
+        action: &dyn Action,
+        run: &dyn Fn(&mut Exchange) -> Verdict,
+        forms: &mut Forms,
+        exchange: &mut Exchange,
+    ) -> Step {
+        if forms.is_ambiguous(self.inputs.reads, exchange) {
+            match self.effect {
+                Effect::Sets(_) => exchange.store_ambiguous_path(),
+                Effect::Prepares => return Step::Skipped,
+                _ => return self.refuse(ErrorReason::AmbiguousPath, 400, exchange),
+            }
+        }
+
+        let bounds = self.effect.bounds();
+        let truth =
+            condition.map_or(Truth::HOLDS, |condition| condition.judge(bounds, can_wait, forms, exchange));
+        let outcome = if self.effect == Effect::Exempts { truth.lowest } else { truth.highest };
+        let reads_cut_document = std::mem::take(&mut forms.has_read_cut_document)
+            || (outcome == Outcome::Holds && self.value.has(Reads::DOCUMENT) && exchange.is_document_cut());
+        if reads_cut_document && self.inputs.reads.has(Reads::DOCUMENT) {
+            return self.refuse(ErrorReason::DocumentTooLarge, 413, exchange);
+        }
+        match outcome {
+            _ if exchange.has_failure() => return Step::Skipped,
+            Outcome::Open => return Step::Open,
+            Outcome::Fails if truth.sent == Outcome::Holds => {
+                self.report("does not exempt its normal form", "did not exempt", exchange);
+                return Step::Skipped;
+            }
+            Outcome::Fails => return Step::Skipped,
+            Outcome::Holds => {}
+        }
+
+        Step::Ran(match self.effect {
+            Effect::Sets(key) => self.set_variable(key, truth, action, run, forms, exchange),
+            Effect::Counts => {
+                if let Some(key) = action.key() {
+                    exchange.with_sent_values(|exchange| drop(key.eval(exchange)));
+                }
+                forms.read(Reading::Canonical, self.value, exchange, run)
+            }
+            Effect::Refuses if truth.sent != Outcome::Holds => {
+                let verdict = run(exchange);
+                if !matches!(verdict, Verdict::Continue | Verdict::Wait(_)) {
+                    exchange.error_reason = Some(ErrorReason::NormalForm);
+                    self.report("matches its normal form", "refused", exchange);
+                }
+                verdict
+            }
+            Effect::Refuses | Effect::Exempts | Effect::Prepares => run(exchange),
+        })
+    }
+
+    /// Runs a `set-var` or `unset-var` rule in every reading, and keeps the results that differ as alternatives.
+    fn set_variable(
+        &self,
+        key: VarKey,
+        truth: Truth,
+        action: &dyn Action,
+        run: &dyn Fn(&mut Exchange) -> Verdict,
+        forms: &mut Forms,
+        exchange: &mut Exchange,
+    ) -> Verdict {
+        let result_of = |run: &dyn Fn(&mut Exchange) -> Verdict, exchange: &mut Exchange| {
+            let before = exchange.stored_value(key);
+            run(exchange);
+            exchange.replace_value(key, before)
+        };
+        let result = |exchange: &mut Exchange| result_of(&|exchange| action.run(exchange), exchange);
+        let assigned = exchange.with_sent_values(|exchange| result_of(run, exchange));
+
+        let mut values: Vec<(Reading, _)> = Vec::new();
+        for reading in Reading::ALL {
+            let spelling = forms.spelling(reading, self.value);
+            let is_like =
+                |other| !exchange.has_values_for(other) && forms.spelling(other, self.value) == spelling;
+            let known = match values.iter().find(|(other, _)| is_like(*other)) {
+                _ if exchange.has_values_for(reading) => None,
+                _ if spelling == Spelling::SENT => Some(assigned.clone()),
+                earlier => earlier.map(|(_, value)| Option::clone(value)),
+            };
+            values
+                .push((reading, known.unwrap_or_else(|| forms.read(reading, self.value, exchange, result))));
+        }
+
+        let is_certain = truth.lowest == Outcome::Holds;
+        let mut doubts = vec![assigned.clone()];
+        for doubt in exchange.doubts() {
+            if doubt.0 == key && !is_certain {
+                doubts.push(doubt.1.clone());
+            }
+            if doubt.0 == key || self.value.has(Reads::VARIABLE) {
+                doubts.push(exchange.with_doubt(doubt, result));
+            }
+        }
+        if !is_certain {
+            doubts.push(exchange.stored_value(key));
+        }
+
+        if truth.sent == Outcome::Holds {
+            exchange.replace_value(key, assigned);
+        }
+        exchange.set_alternatives(key, values, doubts);
+        Verdict::Continue
+    }
+
+    /// Refuses a request that the rule cannot judge.
+    fn refuse(&self, reason: ErrorReason, status: u16, exchange: &mut Exchange) -> Step {
+        exchange.refuse_unjudged(reason, &self.place);
+        if exchange.has_no_request() {
+            return Step::Ran(Verdict::Reject);
+        }
+        Step::Ran(Verdict::Reply(Reply::denied(error_reply(exchange, status), self.kind)))
+    }
+
+    fn report(&self, cause: &str, action: &str, exchange: &Exchange) {
+        let place = &self.place;
+        exchange
+            .report(LEVEL_NOTICE, format_args!("{action} a request, because the rule at {place} {cause}."));
+    }
+}
+
+impl Effect {
+    /// Returns the results of a condition that the rule acts on.
+    fn bounds(self) -> Bounds {
+        match self {
+            Self::Refuses | Self::Counts | Self::Prepares => Bounds::HIGHEST,
+            Self::Exempts => Bounds::LOWEST,
+            Self::Sets(_) => Bounds::BOTH,
+        }
+    }
+}
+
+impl Exchange {
+    /// Records and logs that the request is refused, because the line at `place` cannot judge it.
+    fn refuse_unjudged(&mut self, reason: ErrorReason, place: &Place) {
+        self.error_reason = Some(reason);
+        self.report(LEVEL_NOTICE, format_args!("refused a request at {place}. {reason}"));
+    }
+}
