@@ -92,6 +92,7 @@ pub(super) fn frontend(
             ..proxy.timeouts
         },
         keeps_idle: proxy.options.has(setting::OPTION_IDLE_CLOSE_ON_RESPONSE),
+        refuses_miscased_methods: !access::is_literal(proxy) && context.uses(|name| name == "method"),
         turns_to_h2: !proxy.options.has(setting::OPTION_DISABLE_H2_UPGRADE),
         // `tcpka` and `h1_case_adjust` are pairs of the client-side and the server-side setting.
         probes: proxy.options.tcpka.0.then(|| Probes::new(&proxy.client_probes)),

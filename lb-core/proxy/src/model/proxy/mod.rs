@@ -84,6 +84,8 @@ thread_safe!(
         /// `option idle-close-on-response`: a soft stop leaves idle connections open until their next
         /// response or their timeout.
         pub keeps_idle: bool,
+        /// Whether a method such as `delete` gets 400, because it would pass the rules that test the method.
+        pub(crate) refuses_miscased_methods: bool,
         /// Whether clients may start with cleartext HTTP/2. Cleared by `option disable-h2-upgrade`.
         pub turns_to_h2: bool,
         /// TCP keep-alive settings for client connections, if enabled.

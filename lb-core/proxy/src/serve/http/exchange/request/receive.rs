@@ -66,7 +66,7 @@ impl Run<'_> {
             self.receive_failed(failure).await;
             return false;
         };
-        if request.has_miscased_method() && !self.frontend.rules.is_literal {
+        if request.has_miscased_method() && self.frontend.refuses_miscased_methods {
             self.receive_failed(Failure::invalid(400, Defect::MiscasedMethod)).await;
             return false;
         }
@@ -170,7 +170,9 @@ impl Run<'_> {
                 self.capture_invalid_request(n);
                 Err(Failure::invalid(431, Defect::HeadTooLarge))
             }
-            Parsed::Complete(_) if request.has_miscased_method() && !self.frontend.rules.is_literal => {
+            Parsed::Complete(_)
+                if request.has_miscased_method() && self.frontend.refuses_miscased_methods =>
+            {
                 request.clear();
                 self.capture_invalid_request(0);
                 Err(Failure::invalid(400, Defect::MiscasedMethod))
