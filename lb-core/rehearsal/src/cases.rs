@@ -122,6 +122,11 @@ impl Expectation {
         if !failures.is_empty() {
             let last = &result.last().trace;
             failures.push(format!("result: {}. {}", last.summary(), last.reason));
+            failures.extend(
+                last.normal_form
+                    .as_ref()
+                    .map(|value| format!("a rule has tested the normal form \"{value}\"")),
+            );
         }
         failures
     }

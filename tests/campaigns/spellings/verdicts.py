@@ -26,8 +26,6 @@ class Verdict:
 
 
 def expected_leak(site: Site, request: Request, serving: list[str]) -> str | None:
-    if serving == ["node-url"] and "authority" in request.kinds:
-        return "authority"
     if serving == ["apache"] and re.search(r"\.php/+[^/]", unquote(request.path)):
         return "path-info"
     if serving == ["apache"] and re.search(r"\?(\+action|action%00)=", request.target):

@@ -395,7 +395,10 @@ fn the_report_states_the_cost_of_differences() {
     for part in [
         "init-state up",
         "later backups",
-        "PCRE2's limits",
+        "takes a second",
+        "normal form",
+        "IPv6 clients",
+        "X-API-Key",
         "leaves it unset",
         "ClientHello",
         "percent-encoded",

@@ -30,10 +30,16 @@ fn a_standard_method_must_be_in_upper_case() {
     let site = Site::running(
         "frontend web
              bind <0>
+             http-request deny if METH_TRACE
              http-request return
          frontend literal
              bind <1>
              option literal-rules
+             http-request return",
+    );
+    let without_tests = Site::running(
+        "frontend web
+             bind <0>
              http-request return",
     );
     for is_http2 in [false, true] {
@@ -44,6 +50,7 @@ fn a_standard_method_must_be_in_upper_case() {
         let statuses = ["DELETE", "delete", "Patch", "purge"].map(|method| status(site.at[0], method));
         assert_eq!(statuses, [200, 400, 400, 200]);
         assert_eq!(status(site.at[1], "delete"), 200);
+        assert_eq!(status(without_tests.at[0], "patch"), 200);
     }
 }
 

@@ -17,6 +17,8 @@ use std::time::SystemTime;
 fn frontend(name: &str, id: u32, mode: model::Mode) -> Arc<Frontend> {
     Arc::new(Frontend {
         switch_places: Box::default(),
+        route_guard: None,
+        refuses_miscased_methods: false,
         cases: None,
         compression: None,
         filters: Box::default(),

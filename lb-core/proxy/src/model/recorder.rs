@@ -85,6 +85,8 @@ pub struct Recording {
     pub steps: Vec<Step>,
     /// The number of steps that were dropped because of [`Recorder::max_steps`].
     pub(crate) omitted_steps: usize,
+    /// The last normal form that has decided an ACL in a rehearsal.
+    pub(crate) normal_form: Option<String>,
     /// The request head as it arrived.
     pub(crate) request: Vec<String>,
     /// The request head that a rehearsal's server received.

@@ -6,7 +6,9 @@ use super::effect::{Effect, Refusal, effects, is_literal, tracked_table};
 use super::section::{Acls, Section, format_expressions, is_table_converter, table_argument, variables};
 use super::{Reads, value_expressions};
 use haproxy_cfg_parser::model::rule::Kind;
-use haproxy_cfg_parser::model::{AclTest, ActionArg, Arg, Call, Expr, FormatPart, Proxy, Rule, VarName};
+use haproxy_cfg_parser::model::{
+    AclTest, ActionArg, Arg, Call, Condition, Expr, FormatPart, Place, Proxy, Rule, Test, VarName,
+};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 /// The kind of value that a rule reads from a stick table.
@@ -38,6 +40,8 @@ pub(crate) struct Analysis {
     limits: HashMap<String, HashSet<Column>>,
     /// The sections in which a refusal depends on a field of the body.
     document_sections: HashSet<String>,
+    /// The rules and routes that judge other readings than the sent form, as found by the last pass.
+    guards: Vec<Place>,
 }
 
 impl Analysis {
@@ -58,16 +62,16 @@ impl Analysis {
         let mut analysis = Self::default();
         loop {
             let known = analysis.clone();
+            analysis.guards.clear();
             for (proxy, acls) in &sections {
                 let section = Section { name: &proxy.name, acls };
-                let mut pass = Pass { proxy, section, known: &known, found: &mut analysis };
+                let mut pass =
+                    Pass { proxy, section, known: &known, found: &mut analysis, acl_reads: HashMap::new() };
                 pass.follow_values();
                 pass.follow_refusals();
-                if Self::can_select(proxy, |name| {
-                    name.map_or(!refusing.is_empty(), |name| refusing.contains(name))
-                }) {
-                    pass.follow_routes();
-                }
+                let refuses =
+                    |name: Option<&str>| name.map_or(!refusing.is_empty(), |name| refusing.contains(name));
+                pass.follow_routes(Self::can_select(proxy, refuses));
             }
             if analysis == known {
                 return analysis;
@@ -82,6 +86,10 @@ impl Analysis {
             _ => None,
         });
         targets.any(&test) || proxy.default_backend.as_ref().is_some_and(|(name, _)| test(Some(name)))
+    }
+
+    pub(crate) fn into_guards(self) -> Vec<Place> {
+        self.guards
     }
 
     /// Returns whether a refusal by `proxy`, or by a backend that it can select, depends on a field of the body.
@@ -142,6 +150,8 @@ struct Pass<'a, 'b> {
     section: Section<'a, 'b>,
     known: &'b Analysis,
     found: &'b mut Analysis,
+    /// What each named ACL reads.
+    acl_reads: HashMap<&'a str, Reads>,
 }
 
 impl<'a> Pass<'a, '_> {
@@ -150,7 +160,7 @@ impl<'a> Pass<'a, '_> {
         for rule in self.proxy.rules() {
             match (rule.action.name, rule.action.args.first()) {
                 ("set-var" | "set-var-fmt" | "unset-var", Some(ActionArg::Var(name))) => {
-                    let reads = self.value_reads(rule) | self.condition_reads(rule);
+                    let reads = self.value_reads(rule) | self.condition_reads(rule.condition.as_ref());
                     let mut stored = reads & !(Reads::SPELLED | Reads::DOCUMENT);
                     if reads.has(Reads::SPELLED) {
                         stored |= Reads::VARIABLE;
@@ -178,12 +188,17 @@ impl<'a> Pass<'a, '_> {
             .fold(Reads::NOTHING, |all, expr| all | self.section.reads(expr, &|| self.known))
     }
 
-    fn condition_reads(&self, rule: &'a Rule) -> Reads {
+    fn condition_reads(&mut self, condition: Option<&'a Condition>) -> Reads {
         let mut reads = Reads::NOTHING;
-        if let Some(condition) = &rule.condition {
-            self.section.for_each_test(condition, true, &mut HashSet::new(), |test, _| {
-                reads |= self.section.reads_directly(&test.expr, &|| self.known);
-            });
+        for term in condition.iter().flat_map(|condition| &condition.any_of).flatten() {
+            let of_expr = |expr| self.section.reads(expr, &|| self.known);
+            reads |= match &term.test {
+                Test::Anonymous(test) => of_expr(&test.expr),
+                Test::Named(name) => *self.acl_reads.entry(name).or_insert_with(|| {
+                    let lines = self.section.acls.get(name.as_str()).into_iter().flatten();
+                    lines.fold(Reads::NOTHING, |all, line| all | of_expr(&line.test.expr))
+                }),
+            };
         }
         reads & (Reads::SPELLED | Reads::VARIABLE | Reads::STORED_PATH)
     }
@@ -196,6 +211,13 @@ impl<'a> Pass<'a, '_> {
             let rules = self.proxy.ruleset(kind);
             for (rule, effect) in rules.iter().zip(effects(rules, self.proxy, &|| known)) {
                 let Some(effect) = effect else { continue };
+                let mut reads = self.condition_reads(rule.condition.as_ref());
+                if effect != Effect::Refuses {
+                    reads |= self.value_reads(rule);
+                }
+                if reads.has(Reads::SPELLED | Reads::VARIABLE) {
+                    self.found.guards.push(rule.place.clone());
+                }
                 if matches!(effect, Effect::Sets(name) if !known.decides_refusal(name)) {
                     continue;
                 }
@@ -239,8 +261,22 @@ impl<'a> Pass<'a, '_> {
         }
     }
 
-    /// Records the variables that the section's `use_backend` lines read.
-    fn follow_routes(&mut self) {
+    /// Records the variables that the section's `use_backend` lines read, if they can select a refusing backend.
+    fn follow_routes(&mut self, can_refuse: bool) {
+        let judged =
+            if can_refuse { Reads::SPELLED | Reads::VARIABLE } else { Reads::PATH | Reads::STORED_PATH };
+        for rule in &self.proxy.use_backend {
+            let target =
+                format_expressions(&rule.target).map(|expr| self.section.reads(expr, &|| self.known));
+            let reads = target.fold(Reads::NOTHING, |all, reads| all | reads);
+            if (reads | self.condition_reads(rule.condition.as_ref())).has(judged) {
+                self.found.guards.push(rule.place.clone());
+            }
+        }
+        if !can_refuse {
+            return;
+        }
+
         let mut visited = HashSet::new();
         let mut add = |expr: &Expr| self.found.routing_variables.extend(calls(expr).flat_map(variables));
         let mut conditions = Vec::new();

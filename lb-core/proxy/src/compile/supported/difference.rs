@@ -1,7 +1,11 @@
 //! Cases in which lb accepts a configuration but behaves differently from HAProxy 3.2 and earlier.
 
+use crate::base::access::{Analysis, is_literal};
 use crate::compile::frontend::has_name_policy;
-use haproxy_cfg_parser::model::{ActionArg, Class, Config, InitState, Level, Mode, Place, Proxy, Rule, Word};
+use crate::compile::header_names::header_names;
+use haproxy_cfg_parser::model::{
+    ActionArg, Class, Config, InitState, KeyType, Level, Mode, Place, Proxy, Rule, StickTable, Word,
+};
 use haproxy_cfg_parser::setting;
 
 /// A behaviour in which lb differs from HAProxy 3.2.
@@ -54,7 +58,51 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         subject: "Rules",
-        text: "a regular expression that reaches PCRE2's limits fails the request; in HAProxy it does not match",
+        text: "this rule also judges the normal form of a path, query or host, such as /admin for //Admin, and a \
+               test of the path refuses '..' segments; to judge only the sent form, set 'option literal-rules'",
+        places: |config| Analysis::new(config.proxies.iter()).into_guards(),
+    },
+    Difference {
+        subject: "Rules",
+        text: "a refusing test sees a whole form or JSON body, and one above tune.bufsize.large gets 413; to test \
+               one buffer, set 'option literal-rules'",
+        places: |config| {
+            uses(config, |word| word.name.starts_with("req.body_param") || word.name == "json_query")
+        },
+    },
+    Difference {
+        subject: "Rules",
+        text: "JSON queries read exponents and the last of repeated keys, and write large numbers in full; for \
+               HAProxy's keys and notation, set 'option literal-rules'",
+        places: |config| uses(config, |word| word.class == Class::Converter && word.name.ends_with("_query")),
+    },
+    Difference {
+        subject: "Rules",
+        text: "a standard method in lower case gets 400; to forward it, set 'option literal-rules'",
+        places: |config| uses(config, |word| word.class == Class::Fetch && word.name == "method"),
+    },
+    Difference {
+        subject: "Rules",
+        text: "a semicolon ends a cookie even in quotes; to keep it in the value, set 'option literal-rules'",
+        places: |config| {
+            uses(config, |word| {
+                word.class == Class::Fetch && word.name.trim_start_matches("req.").starts_with("cook")
+            })
+        },
+    },
+    Difference {
+        subject: "Rules",
+        text: "samples are inserted verbatim; HAProxy decodes their backslashes",
+        places: |config| uses(config, |word| word.class == Class::Action && word.name.contains("replace-")),
+    },
+    Difference {
+        subject: "Rules",
+        text: "a path such as //a redirects to /.//a; HAProxy redirects to the host 'a'",
+        places: |config| uses(config, |word| word.name.ends_with("redirect") || word.name == "redir"),
+    },
+    Difference {
+        subject: "Rules",
+        text: "a regular expression whose search takes a second fails the request; in HAProxy it does not match",
         places: |config| {
             uses(config, |word| match word.class {
                 Class::Matcher => word.name == "reg",
@@ -81,48 +129,50 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         subject: "Rules",
-        text: "spaces and control characters in the new target are percent-encoded; HAProxy sends them as they are",
+        text: "spaces, control characters, a sample's '#' and a path's decoded '?' are percent-encoded in the new \
+               target, and a path cannot become a host; HAProxy sends them as they are",
         places: |config| {
             let is_part = |part: &str| matches!(part, "path" | "pathq" | "query" | "uri");
             uses(config, |word| {
                 word.class == Class::Action
-                    && word.name.rsplit_once("set-").is_some_and(|(_, part)| is_part(part))
+                    && word.name.rsplit_once('-').is_some_and(|(_, part)| is_part(part))
             })
         },
     },
     Difference {
         subject: "Rules",
-        text: "this rule also removes a client's other spellings of the name, such as X_User for X-User; to forward \
-               them as HAProxy does, set 'option http-restrict-req-hdr-names preserve'",
+        text: "a client's other spellings of the headers that this section uses, such as X_User for X-User, are \
+               dropped; to forward them, set 'option http-restrict-req-hdr-names preserve'",
         places: |config| {
-            let proxies = config.proxies.iter().filter(|proxy| !has_name_policy(proxy, config));
-            proxies
-                .flat_map(|proxy| &proxy.http_request)
-                .filter(|rule| matches!(rule.action.name, "set-header" | "del-header"))
-                .map(|rule| rule.place.clone())
-                .collect()
+            let guards_names = |proxy: &&Proxy| {
+                !has_name_policy(proxy, config)
+                    && !is_literal(proxy)
+                    && header_names(proxy).is_some_and(|names| names.lengths() != 0)
+            };
+            config.proxies.iter().filter(guards_names).map(|proxy| proxy.place.clone()).collect()
         },
     },
     Difference {
         subject: "Lua",
-        text: "an error in a fetch or converter fails the request; to get no value as in HAProxy, catch it with 'pcall'",
+        text: "an error in a request's action, a fetch or a converter fails the request; to continue as in HAProxy, \
+               use 'pcall' or 'option literal-rules'",
         places: |config| {
-            uses(config, |word| matches!(word.class, Class::Fetch | Class::Converter) && word.name == "lua")
+            uses(config, |word| {
+                word.name == "lua" || word.name.contains("request") && word.name.ends_with(" lua")
+            })
         },
+    },
+    Difference {
+        subject: "Stick tables",
+        text: "'type ip' also stores IPv6 clients, which HAProxy exempts from the table's limits; to exempt them, \
+               add 'if { src 0.0.0.0/0 }' to the rule",
+        places: |config| tables(config, |table| table.key == KeyType::Ip),
     },
     Difference {
         subject: "Stick tables",
         text: "while this table is full, a rule that reads a new client's counters fails the request; to admit such \
                clients as HAProxy does, test 'sc_tracked' first",
-        places: |config| {
-            let of_proxies = config.proxies.iter().filter_map(|proxy| proxy.stick_table.as_deref());
-            let of_peers = config.peers.iter().flat_map(|peers| &peers.stick_tables);
-            of_proxies
-                .chain(of_peers)
-                .filter(|table| table.nopurge)
-                .map(|table| table.place.clone())
-                .collect()
-        },
+        places: |config| tables(config, |table| table.nopurge),
     },
     Difference {
         subject: "TLS",
@@ -147,6 +197,30 @@ pub(super) const DIFFERENCES: &[Difference] = &[
             let multiplexed = binds.filter(|bind| bind.options.ssl || bind.options.has(setting::PROTO));
             multiplexed.map(|bind| bind.place.clone()).collect()
         },
+    },
+    Difference {
+        subject: "HTTP",
+        text: "'Host' still comes from an absolute target; HAProxy keeps another one",
+        places: |config| {
+            uses(config, |word| word.name.starts_with("option accept-") && word.name.ends_with("request"))
+        },
+    },
+    Difference {
+        subject: "TLS",
+        text: "a server's common name counts only if its certificate has no alternative names",
+        places: |config| {
+            uses(config, |word| word.class == Class::Server && matches!(word.name, "sni" | "verifyhost"))
+        },
+    },
+    Difference {
+        subject: "TLS",
+        text: "a session whose certificate error was ignored is not resumed",
+        places: |config| uses(config, |word| word.name.ends_with("-ignore-err")),
+    },
+    Difference {
+        subject: "Logging",
+        text: "a relayed message's line breaks become spaces",
+        places: |config| uses(config, |word| word.name == "log-forward"),
     },
     Difference {
         subject: "FastCGI",
@@ -199,6 +273,12 @@ pub(super) const DIFFERENCES: &[Difference] = &[
         },
     },
     Difference {
+        subject: "Cache",
+        text: "X-API-Key, Api-Key and X-Auth-Token count like Authorization; to share responses, delete the header \
+               before 'cache-use'",
+        places: |config| uses(config, |word| word.name.ends_with("cache-use")),
+    },
+    Difference {
         subject: "Runtime API",
         text: "map and ACL commands require 'level admin'; HAProxy 3.2 accepts them at any level, with a \
                warning",
@@ -214,6 +294,13 @@ pub(super) const DIFFERENCES: &[Difference] = &[
 fn backends(config: &Config, concerned: impl Fn(&Proxy) -> bool) -> Vec<Place> {
     let proxies = config.proxies.iter().filter(|proxy| !proxy.disabled && !proxy.servers.is_empty());
     proxies.filter(|proxy| concerned(proxy)).map(|proxy| proxy.place.clone()).collect()
+}
+
+/// Returns the locations of the stick tables that satisfy `concerned`.
+fn tables(config: &Config, concerned: impl Fn(&StickTable) -> bool) -> Vec<Place> {
+    let of_proxies = config.proxies.iter().filter_map(|proxy| proxy.stick_table.as_deref());
+    let of_peers = config.peers.iter().flat_map(|peers| &peers.stick_tables);
+    of_proxies.chain(of_peers).filter(|table| concerned(table)).map(|table| table.place.clone()).collect()
 }
 
 /// Returns the locations of the keywords that satisfy `concerned`.

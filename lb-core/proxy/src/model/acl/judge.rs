@@ -22,6 +22,7 @@ pub(crate) struct Bounds {
 }
 
 impl Bounds {
+    pub(crate) const NONE: Self = Self { highest: false, lowest: false };
     pub(crate) const HIGHEST: Self = Self { highest: true, lowest: false };
     pub(crate) const LOWEST: Self = Self { highest: false, lowest: true };
     pub(crate) const BOTH: Self = Self { highest: true, lowest: true };
@@ -110,6 +111,7 @@ impl Acl {
             Some(name) => recorded.insert(self.record(name, exchange)).matched,
             None => self.holds(exchange),
         });
+        forms.has_matched_path |= is_match && self.reads.has(Reads::PATH | Reads::STORED_PATH);
         let mut truth = Truth::certain(is_match);
         if can_wait && exchange.take_unsettled() && !is_match {
             truth = Truth { sent: Outcome::Open, highest: Outcome::Open, lowest: Outcome::Open };
@@ -123,6 +125,11 @@ impl Acl {
             (true, Bounds { lowest: true, .. }) => self.find_mismatch(forms, exchange),
             _ => None,
         };
+        if let Some(recorder) =
+            recorder.as_ref().filter(|recorder| recorder.is_rehearsal && deciding.is_some())
+        {
+            recorder.lock().normal_form.clone_from(&deciding);
+        }
         exchange.recorder = recorder;
         if can_wait {
             exchange.take_unsettled();

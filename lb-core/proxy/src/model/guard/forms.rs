@@ -53,6 +53,8 @@ pub(crate) struct Forms {
     built: Option<Box<Built>>,
     /// Set once a test has read a form or JSON body that is too long to see whole.
     pub(crate) has_read_cut_document: bool,
+    /// Set once a test of the path has matched as sent.
+    pub(crate) has_matched_path: bool,
 }
 
 struct Built {

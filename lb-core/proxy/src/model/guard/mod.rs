@@ -8,7 +8,8 @@ mod forms;
 mod route;
 
 pub(crate) use forms::{Forms, Reading};
-pub(crate) use route::{Detour, RouteGuard};
+pub(crate) use route::Detour;
+pub use route::RouteGuard;
 
 use crate::base::access::{self, Reads, value_expressions};
 use crate::base::http::error_reason::ErrorReason;

@@ -1,10 +1,11 @@
 //! Keeps another spelling from reaching a refusing backend's servers through an open backend.
 //!
 //! Routes follow the sent form. A second pass then judges each `use_backend` line that leads to such a backend like a
-//! refusing rule, and every other line like an exempting one.
+//! refusing rule, and every other line like an exempting one. A path with a `..` segment can leave any prefix, so it
+//! is refused if a line matches it.
 
 use super::{Forms, Inputs};
-use crate::base::access::{self, Analysis, Reads, Refusal};
+use crate::base::access::{self, Analysis, Reads, Refusal, normal_form};
 use crate::base::http::error_reason::ErrorReason;
 use crate::model::acl::selector::{self, Walk};
 use crate::model::acl::{Bounds, Outcome, Truth};
@@ -17,9 +18,15 @@ use lb_wire::net::ServerAddress;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// What the `use_backend` lines of a frontend read, if it can select a refusing backend.
+/// What the `use_backend` lines of a frontend read.
 #[derive(Debug)]
-pub(crate) struct RouteGuard(Inputs);
+pub struct RouteGuard {
+    inputs: Inputs,
+    /// Whether the frontend can select a refusing backend. Otherwise only ambiguous paths need the second pass.
+    has_refusing_backend: bool,
+    /// Whether a backend's name is computed from the path.
+    names_read_path: bool,
+}
 
 /// The result of the second pass.
 pub(crate) enum Detour {
@@ -44,13 +51,15 @@ impl RouteGuard {
             Some(name) => context.has_proxy(name, refuses),
             None => context.config.proxies.iter().any(refuses),
         };
-        if switching.is_empty() || access::is_literal(proxy) || !Analysis::can_select(proxy, may_refuse) {
+        if switching.is_empty() || access::is_literal(proxy) {
             return None;
         }
 
+        let has_refusing_backend = Analysis::can_select(proxy, may_refuse);
         let mut inputs = Inputs::default();
         for switch in switching {
             let bounds = match &switch.target {
+                _ if !has_refusing_backend => Bounds::NONE,
                 SwitchTarget::Fixed(_, name) if !may_refuse(Some(name)) => Bounds::LOWEST,
                 _ => Bounds::BOTH,
             };
@@ -58,23 +67,39 @@ impl RouteGuard {
                 condition.prepare(bounds, &mut inputs);
             }
         }
+        let mut names = Reads::NOTHING;
         for part in proxy.use_backend.iter().flat_map(|rule| &rule.target.parts) {
             if let FormatPart::Expr { expr, .. } = part {
-                inputs.reads |= context.reads(expr, false);
+                names |= context.reads(expr, false);
             }
         }
-        inputs.reads = inputs.reads & !Reads::DOCUMENT;
-        inputs.reads.has(Reads::CHECKED).then(|| Box::new(Self(inputs)))
+        let names_read_path = names.has(Reads::PATH | Reads::STORED_PATH);
+        inputs.reads |= names;
+        if inputs.reads.has(Reads::STORED_PATH) {
+            inputs.reads |= Reads::PATH;
+        }
+        inputs.reads = inputs.reads & if has_refusing_backend { !Reads::DOCUMENT } else { Reads::PATH };
+        inputs
+            .reads
+            .has(Reads::CHECKED)
+            .then(|| Box::new(Self { inputs, has_refusing_backend, names_read_path }))
     }
 
     /// Runs the second pass for a request whose sent form has `selected` a backend.
     #[inline]
     pub(crate) fn detour(&self, frontend: &Frontend, selected: &Backend, exchange: &mut Exchange) -> Detour {
         let mut forms = Forms::default();
-        if self.0.is_plain(&mut forms, exchange) {
+        let is_irrelevant = if self.has_refusing_backend {
+            self.inputs.is_plain(&mut forms, exchange)
+        } else {
+            let path = exchange.request.path();
+            normal_form::is_plain_path(path) || !normal_form::is_ambiguous(path)
+        };
+        if is_irrelevant {
             return Detour::None;
         }
-        Pass { frontend, selected, reads: self.0.reads, forms }.run(exchange)
+        Pass { frontend, selected, reads: self.inputs.reads, names_read_path: self.names_read_path, forms }
+            .run(exchange)
     }
 }
 
@@ -82,6 +107,7 @@ struct Pass<'a> {
     frontend: &'a Frontend,
     selected: &'a Backend,
     reads: Reads,
+    names_read_path: bool,
     forms: Forms,
 }
 
@@ -91,17 +117,8 @@ impl Pass<'_> {
         if self.selected.rules_for(self.frontend).refusal == Refusal::Always {
             return Detour::None;
         }
-        if self.forms.is_ambiguous(self.reads, exchange) {
-            let is_bypass =
-                match self.frontend.backends.get().filter(|_| self.frontend.has_computed_backend()) {
-                    Some(all) => all.load().iter().any(|backend| self.is_bypassed(backend)),
-                    None => self.frontend.fixed_backends().any(|backend| self.is_bypassed(backend)),
-                };
-            if let Some(place) = self.frontend.switch_places.first().filter(|_| is_bypass) {
-                exchange.refuse_unjudged(ErrorReason::AmbiguousPath, place);
-                return Detour::Ambiguous;
-            }
-        }
+        let is_ambiguous =
+            !self.forms.is_plain(self.reads, exchange) && self.forms.is_ambiguous(self.reads, exchange);
 
         // A trace shows this pass only if it decides.
         let recorded = exchange.recorder.as_ref().map_or(0, |recorder| recorder.lock().steps.len());
@@ -110,6 +127,14 @@ impl Pass<'_> {
             let mut recording = recorder.lock();
             let last = recording.steps.drain(recorded..).next_back();
             recording.steps.extend(last.filter(|step| found.is_some() && step.matched));
+        }
+
+        if is_ambiguous
+            && (self.forms.has_matched_path || self.bypasses_any())
+            && let Some(place) = self.frontend.switch_places.first()
+        {
+            exchange.refuse_unjudged(ErrorReason::AmbiguousPath, place);
+            return Detour::Ambiguous;
         }
 
         let Some((position, backend)) = found else { return Detour::None };
@@ -187,8 +212,17 @@ impl Pass<'_> {
 
         let find = |name: &Vec<u8>| self.frontend.backends.get()?.find(&String::from_utf8_lossy(name));
         // As in the first pass, an unknown name selects the default backend. The normal form only adds names.
-        let sent = names.first().and_then(find).or_else(|| self.frontend.default_backend.get().cloned());
+        let sent = names.first().and_then(find);
+        self.forms.has_matched_path |= sent.is_some() && self.names_read_path;
+        let sent = sent.or_else(|| self.frontend.default_backend.get().cloned());
         sent.into_iter().chain(names.iter().skip(1).filter_map(find)).collect()
+    }
+
+    fn bypasses_any(&self) -> bool {
+        match self.frontend.backends.get().filter(|_| self.frontend.has_computed_backend()) {
+            Some(all) => all.load().iter().any(|backend| self.is_bypassed(backend)),
+            None => self.frontend.fixed_backends().any(|backend| self.is_bypassed(backend)),
+        }
     }
 
     fn refuses(&self, backend: &Backend) -> bool {

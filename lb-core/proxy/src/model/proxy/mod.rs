@@ -85,7 +85,7 @@ thread_safe!(
         /// response or their timeout.
         pub keeps_idle: bool,
         /// Whether a method such as `delete` gets 400, because it would pass the rules that test the method.
-        pub(crate) refuses_miscased_methods: bool,
+        pub refuses_miscased_methods: bool,
         /// Whether clients may start with cleartext HTTP/2. Cleared by `option disable-h2-upgrade`.
         pub turns_to_h2: bool,
         /// TCP keep-alive settings for client connections, if enabled.
@@ -111,8 +111,8 @@ thread_safe!(
         /// Lookup index over the `use_backend` conditions, used to skip rules that cannot match. Only built for
         /// long rule lists.
         pub switch_selector: Option<Box<Selector>>,
-        /// Set if another reading of a request could select a refusing backend.
-        pub(crate) route_guard: Option<Box<RouteGuard>>,
+        /// Set if the `use_backend` rules test the path, or if another reading could select a refusing backend.
+        pub route_guard: Option<Box<RouteGuard>>,
         /// The file and line of each rule in `switching`, followed by those of `default_backend`.
         pub switch_places: Box<[model::Place]>,
         /// All backends by name, for dynamic `use_backend` rules. Set once the whole configuration is compiled.

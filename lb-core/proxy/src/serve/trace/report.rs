@@ -27,6 +27,9 @@ pub struct Trace {
     /// The four characters that logs show.
     pub termination: String,
     pub reason: String,
+    /// The last normal form that has decided an ACL. Only a rehearsal has it, also if its steps have no values.
+    #[serde(skip)]
+    pub normal_form: Option<String>,
 }
 
 impl Trace {
@@ -44,6 +47,7 @@ impl Trace {
             request: recording.request,
             steps: recording.steps,
             omitted_steps: recording.omitted_steps,
+            normal_form: recording.normal_form,
             backend: exchange.backend.as_ref().map(|backend| backend.name.clone()),
             server: server.map(|server| server.name.clone()),
             service: exchange.service.map(|name| name.trim_matches(['<', '>']).to_lowercase()),

@@ -228,7 +228,9 @@ impl<'a> Inspector<'a> {
         let line = &self.lines[tracker.rule];
         let takes_counter = |other: &&Tracker<'_>| {
             let first = &self.lines[other.rule];
-            if other.counter != tracker.counter || first.condition.is_some() {
+            // A table for IPv6 takes those clients from one of `type ip`.
+            let yields = other.table.key == KeyType::Ip && tracker.table.key == KeyType::Ipv6;
+            if other.counter != tracker.counter || first.condition.is_some() || yields {
                 return false;
             }
             let is_earlier = if first.proxy.place == line.proxy.place {
