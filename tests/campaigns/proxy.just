@@ -13,6 +13,10 @@ import "spellings/recipe.just"
 _list:
     @just --list proxy
 
+# Compare the matching of COUNT random regular expressions with PCRE2's interpreter.
+regexes COUNT="1000000":
+    LB_REGEX_COUNT={{COUNT}} tests/run --release -p lb-proxy --lib regex::tests::every_stage
+
 # Reports failed requests, p99 latency, memory and sockets. Takes minutes and needs an idle machine.
 # Run 100 reloads, and socket handovers, under 5,000 requests per second.
 reloads-under-load *ARGUMENTS:
