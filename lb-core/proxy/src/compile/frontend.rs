@@ -48,8 +48,9 @@ pub(super) fn frontend(
         .iter()
         .filter_map(|fail| condition(Some(fail), context, place).ok().flatten())
         .collect();
-    let switching: Vec<Switch> =
-        proxy.use_backend.iter().filter_map(|rule| compile_use_backend(rule, context)).collect();
+    let (switching, text_maps): (Vec<Switch>, _) = context.with_text_maps(|context| {
+        proxy.use_backend.iter().filter_map(|rule| compile_use_backend(rule, context)).collect()
+    });
 
     let unique_id = proxy.unique_id_format.as_ref().and_then(|(format, place)| {
         if references_unique_id(format) {
@@ -108,7 +109,7 @@ pub(super) fn frontend(
         asks_kernel: context.uses_tcp_info(),
         reads_http: std::mem::take(&mut context.reads_http),
         // The guard comes first, because it determines whether the selector ignores case.
-        route_guard: RouteGuard::new(proxy, &switching, context),
+        route_guard: RouteGuard::new(proxy, &switching, &text_maps, context),
         switch_selector: Selector::new(switching.iter().map(|rule| rule.condition.as_ref()), context),
         switching,
         backends: OnceLock::new(),

@@ -38,6 +38,24 @@ fn a_spelling_cannot_avoid_the_backend_that_guards_its_server() {
 }
 
 #[test]
+fn a_path_cannot_climb_out_of_its_route() {
+    check(&[
+        (
+            "use_backend api if { path_beg /api/ }
+             backend api
+                 server s OTHER",
+            "other /api/x \n 400 /api/../internal /api/%2e%2e/internal \n app /bucket/a/../b",
+        ),
+        (
+            "use_backend rest unless { path_beg /public/ }
+             backend rest
+                 server s OTHER",
+            "app /public/x \n 400 /public/..;/metrics \n other /bucket/a/../b",
+        ),
+    ]);
+}
+
+#[test]
 fn other_routes_follow_the_sent_form() {
     check(&[
         (

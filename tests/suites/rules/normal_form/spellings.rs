@@ -200,6 +200,11 @@ fn maps_count_only_the_entries_that_the_normal_form_adds() {
                 "http-request deny if { path,map_beg(closed.map) -m found }",
                 "403 //admin /ADMIN //Reports /reports \n app /x",
             ),
+            (
+                "http-request set-var(txn.answer) path,map_beg(closed.map)
+                 http-request deny if { var(txn.answer) -m str no }",
+                "403 //admin /Reports /reports /REPORTS/x \n app /x /X",
+            ),
             ("http-request deny if { path,map_beg(closed.map,yes) -m str no }", "403 /%61dmin \n app /X"),
             ("http-request deny unless { path,map_beg(open.map) -m found }", "app /Public/ \n 403 /public/"),
             (

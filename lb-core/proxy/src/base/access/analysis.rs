@@ -110,8 +110,8 @@ impl Analysis {
         self.decides_refusal(name) || self.routing_variables.contains(name)
     }
 
-    pub(super) fn stored_in(&self, name: VarName) -> Reads {
-        self.stored.get(&name).copied().unwrap_or_default()
+    pub(super) fn stored_in(&self, name: &VarName) -> Reads {
+        self.stored.get(name).copied().unwrap_or_default()
     }
 
     pub(super) fn has_normal_keys(&self, table: &str) -> bool {
@@ -131,8 +131,8 @@ impl Analysis {
     pub(super) fn tables_of<'a>(&'a self, proxy: &'a Proxy, slot: i64) -> impl Iterator<Item = &'a str> {
         let sections = self.tracked.get(&slot);
         let own = sections.and_then(|sections| sections.get(&proxy.name));
-        let others = sections.filter(|_| own.is_none()).into_iter().flat_map(HashMap::values);
-        own.into_iter().chain(others).flatten().map(String::as_str)
+        let others = if own.is_none() { sections } else { None };
+        own.into_iter().chain(others.into_iter().flat_map(HashMap::values)).flatten().map(String::as_str)
     }
 }
 

@@ -12,4 +12,4 @@ mod section;
 pub(crate) use analysis::Analysis;
 pub(crate) use effect::{Effect, Refusal, effects, is_literal};
 pub(crate) use reads::Reads;
-pub(crate) use section::{Section, value_expressions};
+pub(crate) use section::{Section, fetched, value_expressions};

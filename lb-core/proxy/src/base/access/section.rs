@@ -29,13 +29,9 @@ impl<'a> Section<'a, '_> {
 
     /// Like [`Self::reads`], without the ACLs of an `acl` fetch.
     pub(super) fn reads_directly<'c>(&self, expr: &Expr, analysis: &dyn Fn() -> &'c Analysis) -> Reads {
-        let through_variables = |call| {
-            let stored = variables(call).map(|name| analysis().stored_in(name));
-            stored.fold(Reads::NOTHING, |all, reads| all | reads)
-        };
-        let mut reads = fetched(&expr.fetch) | through_variables(&expr.fetch);
+        let mut reads = fetched(&expr.fetch, analysis);
         for converter in &expr.converters {
-            reads |= through_variables(converter);
+            reads |= stored(converter, analysis);
             if OPAQUE_CONVERTERS.contains(&converter.name) {
                 reads = reads & Reads::DOCUMENT;
             } else if converter.name == "json_query" && reads.has(Reads::BODY) {
@@ -93,7 +89,13 @@ impl<'a> Section<'a, '_> {
     }
 }
 
-fn fetched(fetch: &Call) -> Reads {
+/// Returns what `call` reads through variables.
+fn stored<'a>(call: &Call, analysis: &dyn Fn() -> &'a Analysis) -> Reads {
+    variables(call).fold(Reads::NOTHING, |all, name| all | analysis().stored_in(&name))
+}
+
+/// Returns what a fetch reads.
+pub(crate) fn fetched<'a>(fetch: &Call, analysis: &dyn Fn() -> &'a Analysis) -> Reads {
     let path = Reads::PATH | Reads::TEXT;
     match (fetch.name, fetch.args.first()) {
         ("path", _) => path,
@@ -108,7 +110,7 @@ fn fetched(fetch: &Call) -> Reads {
         }
         ("req.body", _) => Reads::BODY,
         ("req.body_param" | "req.body_param_val", _) => Reads::DOCUMENT,
-        _ => Reads::NOTHING,
+        _ => stored(fetch, analysis),
     }
 }
 

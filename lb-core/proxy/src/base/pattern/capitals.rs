@@ -1,4 +1,4 @@
-//! The patterns of an ACL that contain capital letters, indexed without case.
+//! The patterns of an ACL or map that contain capital letters, indexed without case.
 //!
 //! A path's normal form is lower case, so a refusing test needs them to match `/web-inf` with `/WEB-INF`.
 
@@ -17,9 +17,9 @@ pub(crate) struct Capitals {
     matcher: &'static str,
     lists: Vec<Arc<Reference>>,
     /// `None` until a pattern has a capital.
-    index: ArcSwapOption<Index<()>>,
+    index: ArcSwapOption<Index<Arc<str>>>,
     /// Set along with `index`. Several ACL lines share it, so that a rule has to check only one flag.
-    is_needed: Arc<AtomicBool>,
+    pub(super) is_needed: Arc<AtomicBool>,
     write_lock: Mutex<()>,
 }
 
@@ -29,6 +29,7 @@ impl Capitals {
         lists: &[Arc<Reference>],
         matcher: &'static str,
         is_needed: &Arc<AtomicBool>,
+        is_map: bool,
     ) -> Option<Arc<Self>> {
         if !matches!(matcher, "str" | "beg" | "end" | "sub" | "dir" | "dom") {
             return None;
@@ -42,7 +43,7 @@ impl Capitals {
         });
         capitals.rebuild();
         for list in lists {
-            list.attach(&capitals, false);
+            list.attach(&capitals, is_map);
         }
         Some(capitals)
     }
@@ -51,12 +52,14 @@ impl Capitals {
         self.index.load().is_none()
     }
 
-    pub(crate) fn matches(&self, sample: &Sample<'_>) -> bool {
-        self.is_needed.load(Relaxed)
-            && self.index.load().as_ref().is_some_and(|index| index.matches(sample) == Ok(true))
+    /// Returns the pattern that matches `sample`.
+    pub(crate) fn find(&self, sample: &Sample<'_>) -> Option<Arc<str>> {
+        let index = self.index.load();
+        let (_, pattern) = index.as_ref()?.find(sample).ok()??;
+        Some(Arc::clone(pattern))
     }
 
-    fn put(&self, index: &mut Option<Index<()>>, key: &Arc<str>, id: u64) {
+    fn put(&self, index: &mut Option<Index<Arc<str>>>, key: &Arc<str>, id: u64) {
         if !key.bytes().any(|byte| byte.is_ascii_uppercase()) {
             return;
         }
@@ -65,17 +68,17 @@ impl Capitals {
         }
         if let Some(index) = index {
             // Any text is a valid literal pattern.
-            let _ = index.put(key, id, ());
+            let _ = index.put(key, id, Arc::clone(key));
         }
     }
 
-    fn publish(&self, index: Option<Index<()>>) {
+    fn publish(&self, index: Option<Index<Arc<str>>>) {
         self.is_needed.fetch_or(index.is_some(), Relaxed);
         self.index.store(index.map(Arc::new));
     }
 }
 
-/// The ACL's own view validates and looks up patterns.
+/// The list's own view validates and looks up patterns.
 impl View for Capitals {
     fn check(&self, _: &str, _: Option<&str>) -> Result<(), String> {
         Ok(())

@@ -9,13 +9,13 @@ use super::cidr::{Hosts, Networks};
 use super::index::Index;
 use super::matcher::{self, Matcher};
 use super::versions::Edit;
-use super::{Map, MatchError, Reference};
+use super::{Capitals, Map, MatchError, Reference};
 use crate::base::sample::{Sample, Type};
 use arc_swap::{ArcSwap, Guard};
 use haproxy_cfg_parser::raw;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 use std::{fmt, thread};
 
@@ -59,6 +59,8 @@ pub struct MapView {
     configured: Mutex<Option<Arc<Map>>>,
     /// Whether `current` was left empty, because the plan is only validated.
     is_skipped: AtomicBool,
+    /// Set once an access rule looks up a path or host.
+    capitals: OnceLock<Option<Arc<Capitals>>>,
 }
 
 impl MapView {
@@ -100,6 +102,7 @@ impl MapView {
             current: ArcSwap::from_pointee(map),
             configured: Mutex::new(configured),
             is_skipped,
+            capitals: OnceLock::new(),
         });
         reference.attach(&view, true);
         Ok(view)
@@ -134,13 +137,36 @@ impl MapView {
         Ok(self.current.load().find(sample)?.map(Sample::into_owned))
     }
 
-    /// Returns whether `sample` finds an entry whose key does not match `other`.
-    pub(crate) fn finds_new_entry(
-        &self,
-        sample: &Sample<'_>,
-        other: &Sample<'_>,
-    ) -> Result<bool, MatchError> {
-        self.current.load().index.finds_new_entry(sample, other)
+    /// Indexes the keys that have capitals. Returns the flag that is set once there are any, unless the keys are not literal.
+    pub(crate) fn index_capitals(&self) -> Option<Arc<AtomicBool>> {
+        let lists = std::slice::from_ref(&self.reference);
+        let capitals =
+            self.capitals.get_or_init(|| Capitals::new(lists, self.matcher, &Arc::default(), true));
+        capitals.as_ref().map(|capitals| Arc::clone(&capitals.is_needed))
+    }
+
+    pub(crate) fn has_capitals(&self) -> bool {
+        self.capitals
+            .get()
+            .is_some_and(|capitals| capitals.as_ref().is_some_and(|capitals| !capitals.is_empty()))
+    }
+
+    /// Returns a text that finds an entry which matches `normal`, if need be without case, but does not match `sent`.
+    pub(crate) fn new_match<'a>(&self, normal: Sample<'a>, sent: &Sample<'_>) -> Option<Sample<'a>> {
+        let map = self.current.load();
+        // The caller's own lookup reports an error.
+        let is_new = |sample: &Sample<'_>| map.index.finds_new_entry(sample, sent).unwrap_or(true);
+        if is_new(&normal) {
+            return Some(normal);
+        }
+        let key = self.capitals.get()?.as_ref()?.find(&normal)?;
+        Some(Sample::owned(raw::bytes(&key).into_owned())).filter(is_new)
+    }
+}
+
+impl fmt::Debug for MapView {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("MapView").field(&self.matcher).finish()
     }
 }
 

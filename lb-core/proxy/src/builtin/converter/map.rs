@@ -10,6 +10,7 @@ use crate::model::plan::Context;
 use crate::model::sample::converter::{Built, ConverterSpec, Output, with};
 use crate::model::sample::fetch::Args;
 use haproxy_cfg_parser::raw;
+use std::sync::Arc;
 
 type Build = fn(&Args<'_>, &mut Context<'_>) -> Built;
 
@@ -81,6 +82,7 @@ fn build(args: &Args<'_>, context: &mut Context<'_>, matcher: &'static str, outp
         acl::file::locate(file, &reason, context, check).unwrap_or_else(|| format!("'{file}': {reason}"))
     })?;
 
+    context.text_maps.push(Arc::clone(&view));
     let default = match args.bytes(1) {
         Some(text) => Some(Map::read(text, output)?),
         None => args.int(1)?.map(Sample::Int),

@@ -145,7 +145,8 @@ pub(super) const DIFFERENCES: &[Difference] = &[
                dropped; to forward them, set 'option http-restrict-req-hdr-names preserve'",
         places: |config| {
             let guards_names = |proxy: &&Proxy| {
-                !has_name_policy(proxy, config)
+                proxy.mode == Mode::Http
+                    && !has_name_policy(proxy, config)
                     && !is_literal(proxy)
                     && header_names(proxy).is_some_and(|names| names.lengths() != 0)
             };

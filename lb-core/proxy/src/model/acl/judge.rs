@@ -83,7 +83,7 @@ impl Acl {
     pub(super) fn index_capitals(&self, is_needed: &Arc<AtomicBool>) -> bool {
         let index = || {
             let (Patterns::Listed(view) | Patterns::MixedCase(view, _)) = &self.patterns else { return None };
-            Capitals::new(view.references(), view.case_sensitive_matcher()?, is_needed)
+            Capitals::new(view.references(), view.case_sensitive_matcher()?, is_needed, false)
         };
         self.reads.has(Reads::TEXT) && self.capitals.get_or_init(index).is_some()
     }
@@ -147,13 +147,15 @@ impl Acl {
 
     /// Returns the value of a reading that matches, although the sent form does not.
     fn find_match(&self, forms: &mut Forms, exchange: &mut Exchange) -> Option<String> {
-        if self.has_capitals()
+        let mut readings = forms.readings(self.reads, exchange);
+        let ignores_case = self.has_capitals() || self.text_maps.iter().any(|map| map.has_capitals());
+        if ignores_case
+            && readings.iter().all(|reading| *reading == Reading::Bare)
             && !self.has_side_effects()
-            && let Some(value) = self.matching_value(Reading::Bare, exchange)
         {
-            return Some(value.to_ascii_lowercase());
+            readings.push(Reading::Spelled);
         }
-        for reading in forms.readings(self.reads, exchange) {
+        for reading in readings {
             let found =
                 forms.read(reading, self.reads, exchange, |exchange| self.matching_value(reading, exchange));
             if found.is_some() {
@@ -208,7 +210,7 @@ impl Acl {
                     return Ok(true);
                 }
             }
-            Ok(self.capitals().is_some_and(|capitals| capitals.matches(sample)))
+            Ok(self.capitals().is_some_and(|capitals| capitals.find(sample).is_some()))
         };
 
         let mut value = None;

@@ -25,7 +25,7 @@ pub(super) struct Lines {
     pub(super) is_indexable: bool,
     pub(super) reads: Reads,
     /// The result of [`Self::index_capitals`].
-    has_capitals: OnceLock<Option<Arc<AtomicBool>>>,
+    has_capitals: OnceLock<Vec<Arc<AtomicBool>>>,
     /// One line for each distinct sample expression. Set only for a long ACL whose result depends on nothing but the
     /// values of these expressions.
     pub(super) inputs: Option<Arc<[Arc<Acl>]>>,
@@ -70,15 +70,14 @@ impl Lines {
         lines
     }
 
-    /// Prepares the lines for a refusing test. Returns the flag that is set once one of their patterns has capitals, or
-    /// `None` if the case of their patterns does not matter.
-    pub(super) fn index_capitals(&self) -> Option<&Arc<AtomicBool>> {
-        let index = || {
+    /// Prepares the lines for a refusing test. Returns the flags of which one is set once a pattern or key has capitals.
+    pub(super) fn index_capitals(&self) -> &[Arc<AtomicBool>] {
+        self.has_capitals.get_or_init(|| {
             let flag = Arc::default();
             let indexed = self.all.iter().filter(|line| line.index_capitals(&flag)).count();
-            (indexed > 0).then_some(flag)
-        };
-        self.has_capitals.get_or_init(index).as_ref()
+            let maps = self.all.iter().flat_map(|line| &line.text_maps);
+            maps.filter_map(|map| map.index_capitals()).chain((indexed > 0).then_some(flag)).collect()
+        })
     }
 
     /// Returns a few lines that give the same result as the whole ACL: the first matching line, or `inputs` if none

@@ -10,7 +10,7 @@ use super::lines::Lines;
 use crate::base::access::Reads;
 use crate::base::pattern::lookup_key::{self, LookupKey};
 use crate::base::pattern::view::MAX_SMALL_SET;
-use crate::base::pattern::{AclView, Capitals, ListFile, Matcher, Reference, matcher};
+use crate::base::pattern::{AclView, Capitals, ListFile, MapView, Matcher, Reference, matcher};
 use crate::base::sample::{Place, Sample, Type};
 use crate::model::exchange::Exchange;
 use crate::model::plan::Context;
@@ -27,6 +27,8 @@ pub struct Acl {
     pub(super) patterns: Patterns,
     pub(super) place: model::Place,
     pub(super) reads: Reads,
+    /// The maps in which the expression looks up a path or host.
+    pub(super) text_maps: Vec<Arc<MapView>>,
     /// Set once a refusing test uses the ACL.
     pub(super) capitals: OnceLock<Option<Arc<Capitals>>>,
     /// In a long rule list, ACLs with the same key are evaluated together in one lookup. The key consists of
@@ -103,7 +105,9 @@ impl Acl {
     /// Compiles an ACL. `place` is where it is evaluated, such as in `http-response` rules. On failure,
     /// records the errors in `context` and returns `None`.
     pub(super) fn compile(test: &AclTest, context: &mut Context<'_>, place: Place) -> Option<Self> {
-        let expr = Expr::compile_lenient(&test.expr, context, place)?;
+        let (expr, text_maps) =
+            context.with_text_maps(|context| Expr::compile_lenient(&test.expr, context, place));
+        let expr = expr?;
         let Some(method) = match_method(test, expr.output()) else {
             context.error(
                 &test.expr.place,
@@ -141,6 +145,7 @@ impl Acl {
             patterns,
             place: test.expr.place.clone(),
             reads: context.reads(&test.expr, place.is_response()),
+            text_maps,
             capitals: OnceLock::new(),
             lookup_key: if has_few_patterns { LookupKey::of(test, method) } else { None },
             has_side_effects: lookup_key::has_side_effects(&test.expr),

@@ -146,10 +146,10 @@ impl Forms {
         evaluate: impl FnOnce(&mut Exchange) -> T,
     ) -> T {
         let is_respelled = self.spelling(reading, reads) != Spelling::SENT;
-        let Some(built) = self.built.as_deref_mut().filter(|_| is_respelled) else {
+        if !is_respelled {
             return exchange.with_values_of(reading, evaluate);
-        };
-        let request = built.request(reading, &exchange.request);
+        }
+        let request = self.built(&exchange.request).request(reading, &exchange.request);
         std::mem::swap(request, &mut exchange.request);
         let result = exchange.with_values_of(reading, evaluate);
         std::mem::swap(request, &mut exchange.request);

@@ -13,6 +13,7 @@ pub use route::RouteGuard;
 
 use crate::base::access::{self, Reads, value_expressions};
 use crate::base::http::error_reason::ErrorReason;
+use crate::base::pattern::MapView;
 use crate::model::acl::{Bounds, Condition, Outcome, Truth};
 use crate::model::exchange::Exchange;
 use crate::model::log::LEVEL_NOTICE;
@@ -41,14 +42,23 @@ enum Effect {
 #[derive(Debug, Default)]
 pub(crate) struct Inputs {
     pub(crate) reads: Reads,
-    /// For each refusing ACL, whether a pattern has capitals, which even a plain request must match without case.
+    /// For each refusing ACL and each map, whether a pattern has capitals, which even a plain request must match without case.
     pub(crate) capitals: SmallVec<[Arc<AtomicBool>; 1]>,
 }
 
 impl Inputs {
     #[inline]
     fn is_plain(&self, forms: &mut Forms, exchange: &Exchange) -> bool {
-        forms.is_plain(self.reads, exchange) && !self.capitals.iter().any(|flag| flag.load(Relaxed))
+        forms.is_plain(self.reads, exchange) && !self.has_capitals()
+    }
+
+    #[inline]
+    fn has_capitals(&self) -> bool {
+        self.capitals.iter().any(|flag| flag.load(Relaxed))
+    }
+
+    fn add_maps(&mut self, maps: &[Arc<MapView>]) {
+        self.capitals.extend(maps.iter().filter_map(|map| map.index_capitals()));
     }
 }
 
@@ -72,11 +82,13 @@ pub(crate) enum Step {
 }
 
 impl Guard {
-    /// Returns `None` if `rule` reads nothing that has another reading. `condition` is its compiled condition.
+    /// Returns `None` if `rule` reads nothing that has another reading. `condition` is its compiled condition, and
+    /// `text_maps` are the maps in which its action looks up a path or host.
     pub(crate) fn new(
         effect: access::Effect<'_>,
         rule: &model::Rule,
         condition: Option<&Condition>,
+        text_maps: &[Arc<MapView>],
         kind: Kind,
         context: &Context<'_>,
     ) -> Option<Box<Self>> {
@@ -100,6 +112,9 @@ impl Guard {
             }
         }
         let mut inputs = Inputs { reads: value, ..Inputs::default() };
+        if value.has(Reads::CHECKED) {
+            inputs.add_maps(text_maps);
+        }
         if let Some(condition) = condition {
             condition.prepare(effect.bounds(), &mut inputs);
         }
@@ -210,11 +225,14 @@ impl Guard {
         let mut values: Vec<(Reading, _)> = Vec::new();
         for reading in Reading::ALL {
             let spelling = forms.spelling(reading, self.value);
+            // The sent spelling finds other keys in a map if case is ignored.
+            let is_sent =
+                spelling == Spelling::SENT && (reading == Reading::Bare || !self.inputs.has_capitals());
             let is_like =
                 |other| !exchange.has_values_for(other) && forms.spelling(other, self.value) == spelling;
-            let known = match values.iter().find(|(other, _)| is_like(*other)) {
+            let known = match values.iter().skip(1).find(|(other, _)| is_like(*other)) {
                 _ if exchange.has_values_for(reading) => None,
-                _ if spelling == Spelling::SENT => Some(assigned.clone()),
+                _ if is_sent => Some(assigned.clone()),
                 earlier => earlier.map(|(_, value)| Option::clone(value)),
             };
             values

@@ -4,9 +4,10 @@
 //! refusing rule, and every other line like an exempting one. A path with a `..` segment can leave any prefix, so it
 //! is refused if a line matches it.
 
-use super::{Forms, Inputs};
+use super::{Forms, Inputs, Reading};
 use crate::base::access::{self, Analysis, Reads, Refusal, normal_form};
 use crate::base::http::error_reason::ErrorReason;
+use crate::base::pattern::MapView;
 use crate::model::acl::selector::{self, Walk};
 use crate::model::acl::{Bounds, Outcome, Truth};
 use crate::model::exchange::Exchange;
@@ -39,10 +40,12 @@ pub(crate) enum Detour {
 }
 
 impl RouteGuard {
-    /// `switching` holds the compiled `use_backend` lines of `proxy`.
+    /// `switching` holds the compiled `use_backend` lines of `proxy`, and `text_maps` the maps in which their names
+    /// look up a path or host.
     pub(crate) fn new(
         proxy: &model::Proxy,
         switching: &[Switch],
+        text_maps: &[Arc<MapView>],
         context: &Context<'_>,
     ) -> Option<Box<Self>> {
         let refuses =
@@ -66,6 +69,9 @@ impl RouteGuard {
             if let Some(condition) = &switch.condition {
                 condition.prepare(bounds, &mut inputs);
             }
+        }
+        if has_refusing_backend {
+            inputs.add_maps(text_maps);
         }
         let mut names = Reads::NOTHING;
         for part in proxy.use_backend.iter().flat_map(|rule| &rule.target.parts) {
@@ -203,7 +209,12 @@ impl Pass<'_> {
     fn computed_targets(&mut self, format: &Format, exchange: &mut Exchange) -> Vec<Arc<Backend>> {
         let name = |exchange: &mut Exchange| format.text(exchange);
         let mut names = vec![exchange.with_sent_values(name)];
-        for reading in self.forms.readings(self.reads, exchange) {
+        let mut readings = self.forms.readings(self.reads, exchange);
+        // A plain request is here because a map has keys with capitals.
+        if readings.is_empty() {
+            readings.push(Reading::Spelled);
+        }
+        for reading in readings {
             names.push(self.forms.read(reading, self.reads, exchange, name));
         }
         for doubt in exchange.doubts() {
@@ -219,9 +230,11 @@ impl Pass<'_> {
     }
 
     fn bypasses_any(&self) -> bool {
-        match self.frontend.backends.get().filter(|_| self.frontend.has_computed_backend()) {
-            Some(all) => all.load().iter().any(|backend| self.is_bypassed(backend)),
-            None => self.frontend.fixed_backends().any(|backend| self.is_bypassed(backend)),
+        match self.frontend.backends.get() {
+            Some(all) if self.frontend.has_computed_backend() => {
+                all.load().iter().any(|backend| self.is_bypassed(backend))
+            }
+            _ => self.frontend.fixed_backends().any(|backend| self.is_bypassed(backend)),
         }
     }
 

@@ -1,10 +1,10 @@
 //! The compilation context of a configuration section.
 
 use super::{Directory, Memo, Saved, States};
-use crate::base::access::{Analysis, Reads, Section};
+use crate::base::access::{self, Analysis, Reads, Section};
 use crate::base::http::case::Cases;
 use crate::base::log::ring::Ring;
-use crate::base::pattern::References;
+use crate::base::pattern::{MapView, References};
 use crate::base::sample::Place;
 use crate::base::table::Tables;
 use crate::model::acl::Acl;
@@ -39,6 +39,8 @@ pub struct Context<'a> {
     pub compiled_acls: HashMap<(String, Place), Vec<Arc<Acl>>>,
     /// Implicit rules that hash a password on another thread. The next request ruleset must include them.
     pub(crate) hash_rules: crate::model::auth::offload::HashRules,
+    /// The maps in which the expressions that were compiled last look up a path or host.
+    pub(crate) text_maps: Vec<Arc<MapView>>,
     /// Request capture slots of the section being compiled: the header name, if any, and the maximum
     /// length.
     pub(crate) request_captures: Vec<(Option<HeaderKey>, usize)>,
@@ -162,6 +164,7 @@ impl<'a> Context<'a> {
             hash_rules: Default::default(),
             read: None,
             diagnostics: Vec::new(),
+            text_maps: Vec::new(),
             memo: None,
             own_access: OnceLock::new(),
             is_validating: false,
@@ -198,6 +201,21 @@ impl<'a> Context<'a> {
         let section = Section { name: self.proxy.map_or("", |proxy| &proxy.name), acls: &self.acls };
         let reads = section.reads(expr, &|| self.access());
         if is_for_response { reads & !(Reads::SPELLED | Reads::DOCUMENT) } else { reads }
+    }
+
+    /// Returns whether the fetch of `expr` yields a path or host.
+    pub(crate) fn fetches_text(&self, expr: &model::Expr) -> bool {
+        access::fetched(&expr.fetch, &|| self.access()).has(Reads::TEXT)
+    }
+
+    /// Calls `compile`, and also returns the maps in which its expressions look up a path or host.
+    pub(crate) fn with_text_maps<T>(
+        &mut self,
+        compile: impl FnOnce(&mut Self) -> T,
+    ) -> (T, Vec<Arc<MapView>>) {
+        let earlier = std::mem::take(&mut self.text_maps);
+        let compiled = compile(self);
+        (compiled, std::mem::replace(&mut self.text_maps, earlier))
     }
 
     /// Calls `compile` for the expressions of a `server` line, which may name the selected server.

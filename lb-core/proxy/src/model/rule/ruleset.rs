@@ -252,11 +252,11 @@ impl Ruleset {
         let mut effects = effects.into_iter().flatten();
         for source in rules {
             let effect = effects.next().flatten();
-            let rule = compile(source, kind, context);
+            let (rule, maps) = context.with_text_maps(|context| compile(source, kind, context));
             let hash_rules = take_hash_rules(kind, context);
             let Some(mut rule) = rule else { continue };
-            rule.guard =
-                effect.and_then(|effect| Guard::new(effect, source, rule.condition.as_ref(), kind, context));
+            rule.guard = effect
+                .and_then(|effect| Guard::new(effect, source, rule.condition.as_ref(), &maps, kind, context));
 
             // The rules that hash passwords go before the rule that needs them.
             for mut hash_rule in hash_rules {

@@ -75,6 +75,7 @@ impl Expr {
         let needs = spec.needs;
         let mut output = spec.output;
         let mut converters = Vec::with_capacity(expr.converters.len());
+        let earlier_maps = context.text_maps.len();
         for call in &expr.converters {
             let name = call.name;
             let Some(spec) = converter::row(name) else {
@@ -106,6 +107,9 @@ impl Expr {
                 converter::Output::Same => output,
             };
         }
+        // Only the first map can receive the fetched text.
+        let receives_text = context.text_maps.len() > earlier_maps && context.fetches_text(expr);
+        context.text_maps.truncate(earlier_maps + usize::from(receives_text));
         Some(Self { fetch, converters: converters.into(), output, needs, text: expr.text.as_str().into() })
     }
 

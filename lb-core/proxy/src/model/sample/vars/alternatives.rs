@@ -174,8 +174,8 @@ impl Alternatives {
         let mut sent_lookups = self.sent_lookups.lock();
         match (self.evaluation, sent_lookups.iter().find(|(address, _)| *address == converter)) {
             (Evaluation::Sent, None) => sent_lookups.push((converter, input.clone().into_owned())),
-            (Evaluation::Normal, Some((_, sent))) if map.finds_new_entry(&input, sent) == Ok(false) => {
-                return sent.clone();
+            (Evaluation::Normal, Some((_, sent))) => {
+                return map.new_match(input, sent).unwrap_or_else(|| sent.clone());
             }
             _ => {}
         }
