@@ -118,26 +118,22 @@ fn cookies(
         Side::Response => (HeaderId::SetCookie, true),
     };
     let lines = side.headers(exchange).values_of(id).filter(move |line| line.len() >= min_header_len);
-    // Most applications end a cookie at every semicolon, and browsers send none in a value (RFC 6265 5.2).
-    let quotes_semicolons = attributes || exchange.is_in_literal_section();
     lines.flat_map(move |line| {
-        pairs(line, attributes, quotes_semicolons)
-            .filter(|(name, _)| !name.starts_with(b"$"))
-            .take(max_per_header)
+        pairs(line, attributes).filter(|(name, _)| !name.starts_with(b"$")).take(max_per_header)
     })
 }
 
-/// Iterates over the `name=value` pairs of a cookie header. Items without `=` are skipped. A `,` within the
-/// quotes of a value is not a separator, and with `quotes_semicolons` neither is a `;`.
+/// Iterates over the `name=value` pairs of a cookie header. Items without `=` are skipped, and a `;` or `,`
+/// within the quotes of a value is not a separator.
 ///
 /// Set `attributes` for a `Set-Cookie` header. Attributes such as `Path=/` are then skipped, up to the comma
 /// that starts the next cookie.
-fn pairs(line: &[u8], attributes: bool, quotes_semicolons: bool) -> impl Iterator<Item = (&[u8], &[u8])> {
+fn pairs(line: &[u8], attributes: bool) -> impl Iterator<Item = (&[u8], &[u8])> {
     let mut rest = line;
     let mut in_attributes = false;
     std::iter::from_fn(move || {
         while !rest.is_empty() {
-            let end = pair_end(rest, quotes_semicolons);
+            let end = pair_end(rest);
             let pair = rest.get(..end).unwrap_or_default();
             let ends_cookie = rest.get(end) == Some(&b',');
             rest = rest.get(end + 1..).unwrap_or_default();
@@ -153,7 +149,7 @@ fn pairs(line: &[u8], attributes: bool, quotes_semicolons: bool) -> impl Iterato
     })
 }
 
-fn pair_end(text: &[u8], quotes_semicolons: bool) -> usize {
+fn pair_end(text: &[u8]) -> usize {
     let first = memchr::memchr3(b';', b',', b'"', text).unwrap_or(text.len());
     if text.get(first) != Some(&b'"') {
         return first;
@@ -165,7 +161,6 @@ fn pair_end(text: &[u8], quotes_semicolons: bool) -> usize {
     let mut escaped = false;
     for (index, byte) in text.iter().enumerate().skip(name_len) {
         match byte {
-            b';' if !quotes_semicolons => return index,
             _ if escaped => escaped = false,
             b'\\' if quoted => escaped = true,
             b'"' => quoted = !quoted,

@@ -83,15 +83,6 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         subject: "Rules",
-        text: "a semicolon ends a cookie even in quotes; to keep it in the value, set 'option literal-rules'",
-        places: |config| {
-            uses(config, |word| {
-                word.class == Class::Fetch && word.name.trim_start_matches("req.").starts_with("cook")
-            })
-        },
-    },
-    Difference {
-        subject: "Rules",
         text: "samples are inserted verbatim; HAProxy decodes their backslashes",
         places: |config| uses(config, |word| word.class == Class::Action && word.name.contains("replace-")),
     },
