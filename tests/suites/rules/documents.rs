@@ -157,3 +157,54 @@ fn a_field_is_tested_as_applications_read_it() {
     assert_eq!(post(&site, false, FORM, "user_role=user&user_role=admin"), 403);
     assert_eq!(post(&site, false, FORM, "user_role=100%&about=admin&x%26user_role=admin"), 200);
 }
+
+#[test]
+fn only_a_result_that_depends_on_a_long_document_gives_413() {
+    let origin = echo();
+    let closed = "backend closed\n http-request deny";
+    for (rules, other_sections, expected) in [
+        (format!("{DENY_ADMIN} {{ path /login }}"), "", [200, 200]),
+        ("use_backend closed if { req.body_param(role) -m str admin }".to_owned(), closed, [403, 413]),
+        (
+            "http-request set-var(txn.role) req.body_param(role)
+             http-request deny if { var(txn.role) -m str admin }"
+                .to_owned(),
+            "",
+            [403, 413],
+        ),
+    ] {
+        let site = Site::running(&format!(
+            "global
+                 tune.bufsize.large 200k
+             listen f
+                 bind <0>
+                 option http-buffer-request
+                 {rules}
+                 server s {}
+             {other_sections}",
+            origin.address
+        ));
+        assert_eq!(
+            [100_000, 300_000].map(|size| post(&site, false, FORM, &form(size, "admin"))),
+            expected,
+            "{rules}"
+        );
+    }
+}
+
+#[test]
+fn a_logged_copy_of_a_long_document_fails_no_request() {
+    let origin = echo();
+    let site = Site::running(&format!(
+        "global
+             tune.vars.txn-max-size 65536
+         listen f
+             bind <0>
+             option http-buffer-request
+             {DENY_ADMIN}
+             http-request set-var(txn.body) req.body
+             server s {}",
+        origin.address
+    ));
+    assert_eq!(post(&site, false, FORM, &form(100_000, "user")), 200);
+}

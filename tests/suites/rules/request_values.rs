@@ -35,11 +35,10 @@ fn a_standard_method_must_be_in_upper_case() {
          frontend literal
              bind <1>
              option literal-rules
-             http-request return",
-    );
-    let without_tests = Site::running(
-        "frontend web
-             bind <0>
+             http-request deny if METH_TRACE
+             http-request return
+         frontend without_tests
+             bind <2>
              http-request return",
     );
     for is_http2 in [false, true] {
@@ -50,7 +49,7 @@ fn a_standard_method_must_be_in_upper_case() {
         let statuses = ["DELETE", "delete", "Patch", "purge"].map(|method| status(site.at[0], method));
         assert_eq!(statuses, [200, 400, 400, 200]);
         assert_eq!(status(site.at[1], "delete"), 200);
-        assert_eq!(status(without_tests.at[0], "patch"), 200);
+        assert_eq!(status(site.at[2], "patch"), 200);
     }
 }
 
@@ -66,6 +65,7 @@ fn other_spellings_of_a_used_header_are_dropped() {
 
     for (frontend, backend, expected) in [
         (vec![], "", "own own own"),
+        (vec!["http-request capture req.hdr(x-key) len 9"], "", "own own own"),
         (vec![TEST], "", "- - own"),
         (vec![], TEST, "- - own"),
         (vec!["option forwardfor header X-Key"], "", "- - own"),

@@ -2,7 +2,7 @@
 
 use super::page::page;
 use super::{Options, condition, registry};
-use crate::base::access::{self, Refusal};
+use crate::base::access::{self, Analysis, Refusal};
 use crate::base::http::compression::Compression;
 use crate::base::log::builtin::Builtin;
 use crate::base::sample::Place;
@@ -13,6 +13,7 @@ use crate::model::log::{Format, Identity, Logger, Steps, Style, resolve};
 use crate::model::plan::Context;
 use crate::model::proxy::{ForwardFor, Frontend, Listener, Logging, Rules, Switch, SwitchTarget};
 use crate::model::rule::{Kind, Replies, Ruleset};
+use crate::model::sample::scan;
 use haproxy_cfg_parser::model::{self, FormatPart, Mode};
 use haproxy_cfg_parser::{may_serve_http, setting};
 use lb_wire::http::HeaderKey;
@@ -93,7 +94,7 @@ pub(super) fn frontend(
             ..proxy.timeouts
         },
         keeps_idle: proxy.options.has(setting::OPTION_IDLE_CLOSE_ON_RESPONSE),
-        refuses_miscased_methods: !access::is_literal(proxy) && context.uses(|name| name == "method"),
+        refuses_miscased_methods: !access::is_literal(proxy) && tests_method(proxy, context),
         turns_to_h2: !proxy.options.has(setting::OPTION_DISABLE_H2_UPGRADE),
         // `tcpka` and `h1_case_adjust` are pairs of the client-side and the server-side setting.
         probes: proxy.options.tcpka.0.then(|| Probes::new(&proxy.client_probes)),
@@ -195,6 +196,7 @@ pub(super) fn rules(proxy: &model::Proxy, context: &mut Context<'_>) -> Rules {
         is_literal: access::is_literal(proxy),
         tests_documents: tests_documents(proxy, context),
         refusal: Refusal::of(proxy),
+        can_stop: access::can_stop(proxy),
         redirect: {
             context.hash_rules.pending = routing_hash_rules;
             Ruleset::compile(if_serves_http(&proxy.redirects), Kind::HttpRequest, context)
@@ -212,6 +214,24 @@ pub(super) fn rules(proxy: &model::Proxy, context: &mut Context<'_>) -> Rules {
 pub(crate) fn tests_documents(proxy: &model::Proxy, context: &Context<'_>) -> bool {
     let has_rules = proxy.rules().next().is_some() || proxy.kind.is_frontend();
     has_rules && context.uses_fetch_prefix("req.body") && context.access().tests_documents(proxy)
+}
+
+/// Returns whether the frontend, or a backend that it can select, reads the request's method.
+fn tests_method(frontend: &model::Proxy, context: &Context<'_>) -> bool {
+    let reads_method = |proxy: &model::Proxy| {
+        let of_rules = proxy.rules().filter_map(|rule| rule.condition.as_ref());
+        let conditions = of_rules.chain(proxy.use_backend.iter().filter_map(|rule| rule.condition.as_ref()));
+        let mut terms = conditions.flat_map(|condition| condition.any_of.iter().flatten());
+        terms.any(|term| matches!(&term.test, model::Test::Named(name) if name.starts_with("METH_")))
+            || scan::expressions(proxy).iter().any(|expr| expr.fetch.name == "method")
+    };
+    let is_reading_backend = |proxy: &model::Proxy| proxy.kind.is_backend() && reads_method(proxy);
+    context.uses(|name| name == "method")
+        && (reads_method(frontend)
+            || Analysis::can_select(frontend, |name| match name {
+                Some(name) => context.has_proxy(name, is_reading_backend),
+                None => context.config.proxies.iter().any(is_reading_backend),
+            }))
 }
 
 /// Compiles a `use_backend` rule. The backend name is resolved after all backends are compiled.

@@ -28,6 +28,9 @@ pub(super) fn header_names(proxy: &Proxy) -> Option<Arc<HeaderNames>> {
     for name in proxy.request_slots.iter().filter_map(|slot| slot.name.as_ref()) {
         names.mention(name);
     }
+    for name in scan::expressions(proxy).into_iter().filter_map(fetched_name) {
+        names.mention(name);
+    }
 
     if names.is_empty() { None } else { Some(Arc::new(names)) }
 }
@@ -35,6 +38,11 @@ pub(super) fn header_names(proxy: &Proxy) -> Option<Arc<HeaderNames>> {
 /// Returns the headers that rules, persistence and balancing read.
 fn read_names(proxy: &Proxy) -> Vec<&[u8]> {
     let mut expressions = scan::expressions(proxy);
+    // A capture only records the header.
+    let captures = proxy.rules().filter(|rule| rule.action.name == "capture");
+    let captured: Vec<&Expr> =
+        captures.flat_map(|rule| &rule.action.args).flat_map(scan::in_argument).collect();
+    expressions.retain(|expr| !captured.iter().any(|other| std::ptr::eq(*other, *expr)));
     expressions.extend(proxy.stick.iter().map(|rule| &rule.key));
     expressions.extend(proxy.balance.iter().filter_map(|balance| balance.expr.as_ref()));
     let mut names: Vec<&[u8]> = expressions.into_iter().filter_map(fetched_name).collect();

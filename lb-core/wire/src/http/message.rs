@@ -279,7 +279,7 @@ impl Request {
 
     /// Replaces the target with its normalised form, including in the request line that is logged.
     #[inline]
-    pub(super) fn set_normalised_target(&mut self, target: &[u8]) {
+    pub fn set_normalised_target(&mut self, target: &[u8]) {
         let line = self.original_line();
         let version_at = memchr::memrchr(b' ', line).unwrap_or(line.len());
         let parts = [self.method_text(), b" ", target, &line[version_at..]].concat();

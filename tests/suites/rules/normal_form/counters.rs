@@ -61,3 +61,34 @@ fn only_a_limit_is_keyed_by_the_normal_form() {
         assert!(table.contains(key) && table.matches("key=").count() == 1, "{rules}\n{table}");
     }
 }
+
+#[test]
+fn another_spelling_does_not_escape_a_later_limit() {
+    check(&[(
+        "http-request track-sc0 src table loose if { path_beg /static/ }
+         http-request track-sc0 src table tight
+         http-request deny deny_status 429 if { sc_http_req_cnt(0,tight) gt 1 } || { sc_http_req_cnt(0,loose) gt 99 }
+         backend loose
+             stick-table type ip size 10 store http_req_cnt
+         backend tight
+             stick-table type ip size 10 store http_req_cnt",
+        "app /static/a /static/a /STATIC/a \n 429 /STATIC/a",
+    )]);
+}
+
+#[test]
+fn an_operators_key_and_a_headers_count_keep_working() {
+    let site = crate::support::site::Site::running(
+        "frontend web
+             bind <0>
+             stick-table type string size 10 store gpc0,http_req_cnt
+             http-request track-sc0 path
+             http-request deny if { sc_get_gpc0(0) gt 0 } || { sc_http_req_cnt(0) gt 9 }
+             http-request return hdr x-count %[path,table_http_req_cnt]",
+    );
+    site.cli("set table web key /Files/Leak.pdf data.gpc0 1");
+    super::expect(&site, "403 /Files/Leak.pdf");
+    for (target, count) in [("/Page/", "1"), ("/PAGE", "2")] {
+        assert_eq!(super::send(site.at[0], "site.test", target).unwrap().header("x-count"), Some(count));
+    }
+}

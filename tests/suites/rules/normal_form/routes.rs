@@ -38,6 +38,23 @@ fn a_spelling_cannot_avoid_the_backend_that_guards_its_server() {
 }
 
 #[test]
+fn another_spelling_does_not_leave_a_backend_that_can_stop_it() {
+    for (rule, status) in [("http-request redirect location /login", 302), ("http-response deny", 502)] {
+        let rules = format!(
+            "use_backend weak if {{ path_beg /public }}
+             use_backend strong if TRUE
+             backend weak
+                 http-request deny if METH_TRACE
+                 server s APP
+             backend strong
+                 {rule}
+                 server s APP"
+        );
+        check(&[(&rules, &format!("app /public/a \n {status} /PUBLIC/a /other"))]);
+    }
+}
+
+#[test]
 fn a_path_cannot_climb_out_of_its_route() {
     check(&[
         (

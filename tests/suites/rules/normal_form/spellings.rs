@@ -269,3 +269,25 @@ fn literal_rules_apply_to_their_own_section() {
         ),
     ]);
 }
+
+#[test]
+fn a_dot_segment_matters_only_where_the_result_depends_on_the_path() {
+    check(&[
+        (
+            "http-request deny if { path_beg /admin } { hdr(host) www.test }",
+            "400 www.test|/a/../b \n app s3.test|/a/../b",
+        ),
+        ("http-request deny if { path_beg /admin } !{ src 127.0.0.0/8 }", "app /a/../b"),
+    ]);
+}
+
+#[test]
+fn encoded_patterns_and_the_captured_target_are_judged() {
+    check(&[
+        (
+            "http-request deny if { path_beg /café '/my files' }",
+            "403 /caf%C3%A9 /CAF%c3%a9/x /my%20files \n app /cafe",
+        ),
+        ("http-request deny if { capture.req.uri -m beg /admin }", "403 //admin /Admin?x \n app /Page"),
+    ]);
+}

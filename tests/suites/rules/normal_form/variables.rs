@@ -99,3 +99,19 @@ fn formats_see_the_sent_form_of_a_tested_variable() {
     );
     assert_eq!(send(site.at[0], "A.test.", "//X;y/%41").unwrap().text(), "//X;y/%41 //X;y/%41 A.test.");
 }
+
+#[test]
+fn a_fallback_does_not_erase_the_normal_forms_value() {
+    let mut site = crate::support::site::Site::new();
+    site.write("exact.map", "/admin closed\n");
+    site.write("prefix.map", "/ open\n");
+    super::check_in(
+        &mut site,
+        &[(
+            "http-request set-var(txn.match) path,map(exact.map)
+             http-request set-var(txn.match) path,map_beg(prefix.map) if !{ var(txn.match) -m found }
+             http-request deny if { var(txn.match) -m str closed }",
+            "403 /admin /%61dmin //admin /admin;x \n app /page /Page/",
+        )],
+    );
+}

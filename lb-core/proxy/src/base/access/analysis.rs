@@ -38,7 +38,7 @@ pub(crate) struct Analysis {
     routing_variables: HashSet<VarName>,
     /// The columns of each table in which a higher value leads to a refusal.
     limits: HashMap<String, HashSet<Column>>,
-    /// The sections in which a refusal depends on a field of the body.
+    /// The sections in which a refusal, or the route to one, depends on a field of the body.
     document_sections: HashSet<String>,
     /// The rules and routes that judge other readings than the sent form, as found by the last pass.
     guards: Vec<Place>,
@@ -101,13 +101,8 @@ impl Analysis {
             })
     }
 
-    /// Returns whether a refusal depends on the variable, and not only a route.
-    pub(crate) fn decides_refusal(&self, name: &VarName) -> bool {
-        self.refusing_variables.contains(name)
-    }
-
     pub(super) fn is_tested(&self, name: &VarName) -> bool {
-        self.decides_refusal(name) || self.routing_variables.contains(name)
+        self.refusing_variables.contains(name) || self.routing_variables.contains(name)
     }
 
     pub(super) fn stored_in(&self, name: &VarName) -> Reads {
@@ -161,14 +156,7 @@ impl<'a> Pass<'a, '_> {
             match (rule.action.name, rule.action.args.first()) {
                 ("set-var" | "set-var-fmt" | "unset-var", Some(ActionArg::Var(name))) => {
                     let reads = self.value_reads(rule) | self.condition_reads(rule.condition.as_ref());
-                    let mut stored = reads & !(Reads::SPELLED | Reads::DOCUMENT);
-                    if reads.has(Reads::SPELLED) {
-                        stored |= Reads::VARIABLE;
-                    }
-                    if reads.has(Reads::PATH) {
-                        stored |= Reads::STORED_PATH;
-                    }
-                    *self.found.stored.entry(name.clone()).or_default() |= stored;
+                    *self.found.stored.entry(name.clone()).or_default() |= reads.stored();
                 }
                 ("track-sc", Some(ActionArg::Int(slot))) => {
                     let table = tracked_table(rule, self.proxy);
@@ -200,7 +188,7 @@ impl<'a> Pass<'a, '_> {
                 }),
             };
         }
-        reads & (Reads::SPELLED | Reads::VARIABLE | Reads::STORED_PATH)
+        reads & !(Reads::TEXT | Reads::BODY | Reads::COUNTER)
     }
 
     /// Records the variables and counters that the section's rules read on the way to a refusal.
@@ -218,7 +206,7 @@ impl<'a> Pass<'a, '_> {
                 if reads.has(Reads::SPELLED | Reads::VARIABLE) {
                     self.found.guards.push(rule.place.clone());
                 }
-                if matches!(effect, Effect::Sets(name) if !known.decides_refusal(name)) {
+                if matches!(effect, Effect::Sets(name) if !known.refusing_variables.contains(name)) {
                     continue;
                 }
                 if effect != Effect::Refuses {
@@ -269,7 +257,8 @@ impl<'a> Pass<'a, '_> {
             let target =
                 format_expressions(&rule.target).map(|expr| self.section.reads(expr, &|| self.known));
             let reads = target.fold(Reads::NOTHING, |all, reads| all | reads);
-            if (reads | self.condition_reads(rule.condition.as_ref())).has(judged) {
+            let tested = self.condition_reads(rule.condition.as_ref());
+            if (reads | tested).has(judged) {
                 self.found.guards.push(rule.place.clone());
             }
         }
@@ -278,7 +267,12 @@ impl<'a> Pass<'a, '_> {
         }
 
         let mut visited = HashSet::new();
-        let mut add = |expr: &Expr| self.found.routing_variables.extend(calls(expr).flat_map(variables));
+        let mut add = |expr: &Expr| {
+            self.found.routing_variables.extend(calls(expr).flat_map(variables));
+            if self.section.reads_directly(expr, &|| self.known).has(Reads::DOCUMENT) {
+                self.found.document_sections.insert(self.proxy.name.clone());
+            }
+        };
         let mut conditions = Vec::new();
         for rule in &self.proxy.use_backend {
             conditions.extend(&rule.condition);

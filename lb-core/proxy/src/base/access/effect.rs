@@ -53,6 +53,12 @@ pub(crate) fn is_literal(proxy: &Proxy) -> bool {
     proxy.options.has(setting::OPTION_LITERAL_RULES)
 }
 
+/// Returns whether a rule of the section does more than edit or record a message.
+pub(crate) fn can_stop(proxy: &Proxy) -> bool {
+    const EDITS: [&str; 7] = ["add-", "capture", "del-", "normalize-uri", "replace-", "set-", "unset-"];
+    proxy.rules().any(|rule| !EDITS.iter().any(|prefix| rule.action.name.starts_with(prefix)))
+}
+
 fn refuses(rule: &Rule) -> bool {
     match rule.action.name {
         "auth" | "deny" | "forward-auth" | "jwt-auth" | "reject" | "silent-drop" | "tarpit" => true,

@@ -10,6 +10,6 @@ mod reads;
 mod section;
 
 pub(crate) use analysis::Analysis;
-pub(crate) use effect::{Effect, Refusal, effects, is_literal};
+pub(crate) use effect::{Effect, Refusal, can_stop, effects, is_literal};
 pub(crate) use reads::Reads;
 pub(crate) use section::{Section, fetched, value_expressions};

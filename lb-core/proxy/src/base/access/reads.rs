@@ -13,7 +13,7 @@ impl Reads {
     pub(crate) const HOST: Self = Self(1 << 2);
     /// The scheme and authority of an absolute target.
     pub(crate) const AUTHORITY: Self = Self(1 << 3);
-    /// A variable that depends on one of the parts above.
+    /// A variable that depends on one of the parts above, or on a document.
     pub(crate) const VARIABLE: Self = Self(1 << 4);
     /// A field of a form or JSON body.
     pub(crate) const DOCUMENT: Self = Self(1 << 5);
@@ -21,6 +21,8 @@ impl Reads {
     pub(crate) const BODY: Self = Self(1 << 6);
     /// A variable that depends on the path.
     pub(crate) const STORED_PATH: Self = Self(1 << 7);
+    /// A variable that depends on a [`Self::DOCUMENT`].
+    pub(crate) const STORED_DOCUMENT: Self = Self(1 << 10);
     /// The value is still the text of the path or host, and not the result of a lookup.
     pub(crate) const TEXT: Self = Self(1 << 8);
     /// The value comes from a stick table whose keys are normal forms.
@@ -30,6 +32,21 @@ impl Reads {
     pub(crate) const SPELLED: Self = Self::PATH.or(Self::QUERY).or(Self::HOST).or(Self::AUTHORITY);
     /// The parts that a rule cannot always take as they are.
     pub(crate) const CHECKED: Self = Self::SPELLED.or(Self::VARIABLE).or(Self::DOCUMENT);
+
+    /// Returns what a test reads through a variable that is computed from these parts.
+    pub(crate) fn stored(self) -> Self {
+        let mut stored = self & !(Self::SPELLED | Self::DOCUMENT);
+        for (part, fact) in [
+            (Self::SPELLED | Self::DOCUMENT, Self::VARIABLE),
+            (Self::PATH, Self::STORED_PATH),
+            (Self::DOCUMENT, Self::STORED_DOCUMENT),
+        ] {
+            if self.has(part) {
+                stored |= fact;
+            }
+        }
+        stored
+    }
 
     const fn or(self, other: Self) -> Self {
         Self(self.0 | other.0)

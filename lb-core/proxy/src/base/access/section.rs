@@ -99,7 +99,7 @@ pub(crate) fn fetched<'a>(fetch: &Call, analysis: &dyn Fn() -> &'a Analysis) -> 
     let path = Reads::PATH | Reads::TEXT;
     match (fetch.name, fetch.args.first()) {
         ("path", _) => path,
-        ("pathq", _) => path | Reads::QUERY,
+        ("pathq" | "capture.req.uri", _) => path | Reads::QUERY,
         ("url", _) => path | Reads::QUERY | Reads::AUTHORITY,
         ("base" | "base32" | "base32+src", _) => path | Reads::HOST,
         ("baseq" | "url32" | "url32+src", _) => path | Reads::HOST | Reads::QUERY,

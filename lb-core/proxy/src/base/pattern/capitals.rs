@@ -1,6 +1,7 @@
-//! The patterns of an ACL or map that contain capital letters, indexed without case.
+//! The patterns of an ACL or map that are not in normal form, indexed without case.
 //!
-//! A path's normal form is lower case, so a refusing test needs them to match `/web-inf` with `/WEB-INF`.
+//! A path's normal form is lower case, so a refusing test needs them to match `/web-inf` with `/WEB-INF`. Likewise,
+//! `/café` must match the `/caf%C3%A9` that clients send.
 
 use super::Reference;
 use super::index::Index;
@@ -8,7 +9,9 @@ use super::versions::Edit;
 use super::view::{View, combined_id};
 use crate::base::sample::Sample;
 use arc_swap::ArcSwapOption;
+use haproxy_cfg_parser::raw;
 use parking_lot::Mutex;
+use percent_encoding::{AsciiSet, percent_encode};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -60,15 +63,13 @@ impl Capitals {
     }
 
     fn put(&self, index: &mut Option<Index<Arc<str>>>, key: &Arc<str>, id: u64) {
-        if !key.bytes().any(|byte| byte.is_ascii_uppercase()) {
-            return;
-        }
+        let Some(encoded) = encoded(key) else { return };
         if index.is_none() {
             *index = Index::new(self.matcher, true);
         }
         if let Some(index) = index {
             // Any text is a valid literal pattern.
-            let _ = index.put(key, id, Arc::clone(key));
+            let _ = index.put(&encoded, id, Arc::clone(key));
         }
     }
 
@@ -76,6 +77,13 @@ impl Capitals {
         self.is_needed.fetch_or(index.is_some(), Relaxed);
         self.index.store(index.map(Arc::new));
     }
+}
+
+/// Returns `pattern` as clients send it. Returns `None` if that is also its normal form.
+fn encoded(pattern: &str) -> Option<Arc<str>> {
+    const ENCODED: &AsciiSet = &AsciiSet::EMPTY.add(b' ');
+    let is_special = |byte: u8| byte.is_ascii_uppercase() || byte == b' ' || !byte.is_ascii();
+    pattern.bytes().any(is_special).then(|| percent_encode(&raw::bytes(pattern), ENCODED).to_string().into())
 }
 
 /// The list's own view validates and looks up patterns.
@@ -92,7 +100,9 @@ impl View for Capitals {
                 match (edit, &mut index) {
                     (Edit::Put(entry), index) => self.put(index, &entry.key, combined_id(position, entry.id)),
                     (Edit::Remove(entry), Some(index)) => {
-                        index.remove(&entry.key, combined_id(position, entry.id))
+                        if let Some(encoded) = encoded(&entry.key) {
+                            index.remove(&encoded, combined_id(position, entry.id));
+                        }
                     }
                     (Edit::Remove(_), None) => {}
                 }

@@ -157,6 +157,8 @@ pub struct Tracked(SmallVec<[Slot; 2]>);
 #[derive(Debug)]
 enum Slot {
     Tracking(Tracker),
+    /// A key is tracked until a later rule uses the counter.
+    Provisional(Tracker),
     /// No key is tracked, possibly because a full table has refused it.
     Vacant(Option<Box<RefusedKey>>),
 }
@@ -173,7 +175,7 @@ impl Tracked {
     #[inline]
     pub(crate) fn get(&self, number: usize) -> Option<&Tracker> {
         match self.0.get(number)? {
-            Slot::Tracking(tracker) => Some(tracker),
+            Slot::Tracking(tracker) | Slot::Provisional(tracker) => Some(tracker),
             Slot::Vacant(_) => None,
         }
     }
@@ -200,15 +202,28 @@ impl Tracked {
         if self.0.len() <= number {
             self.0.resize_with(number + 1, || Slot::Vacant(None));
         }
-        if let Some(slot @ Slot::Vacant(_)) = self.0.get_mut(number) {
+        if let Some(slot @ (Slot::Vacant(_) | Slot::Provisional(_))) = self.0.get_mut(number) {
             *slot = new;
         }
+    }
+
+    /// Lets a later rule replace the tracker of a sticky counter.
+    pub(crate) fn make_provisional(&mut self, number: usize) {
+        let Some(slot) = self.0.get_mut(number) else { return };
+        *slot = match std::mem::replace(slot, Slot::Vacant(None)) {
+            Slot::Tracking(tracker) => Slot::Provisional(tracker),
+            other => other,
+        };
+    }
+
+    pub(crate) fn is_provisional(&self, number: usize) -> bool {
+        matches!(self.0.get(number), Some(Slot::Provisional(_)))
     }
 
     /// Stops tracking the sticky counters whose numbers are not in `kept`.
     pub(crate) fn retain(&mut self, kept: &[usize]) {
         for (number, slot) in self.0.iter_mut().enumerate() {
-            if !kept.contains(&number) && matches!(slot, Slot::Tracking(_)) {
+            if !kept.contains(&number) && !matches!(slot, Slot::Vacant(_)) {
                 *slot = Slot::Vacant(None);
             }
         }
@@ -230,7 +245,7 @@ impl Tracked {
     /// Returns counters that track copies of the entries, so that changes do not reach the tables.
     pub(crate) fn detached_copy(&self) -> Self {
         let copy = |slot: &Slot| match slot {
-            Slot::Tracking(Tracker { table, entry }) => {
+            Slot::Tracking(Tracker { table, entry }) | Slot::Provisional(Tracker { table, entry }) => {
                 Slot::Tracking(Tracker { table: Arc::clone(table), entry: Arc::new(entry.detached_copy()) })
             }
             Slot::Vacant(refused) => Slot::Vacant(refused.clone()),

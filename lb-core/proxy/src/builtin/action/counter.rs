@@ -2,14 +2,14 @@
 //! tracked entries.
 
 use super::ALL;
-use crate::base::sample::Sample;
-use crate::base::table::{Data, Event, Table, Tracker, of_sample, sample_type};
+use crate::base::table::{Data, Event, Tracker, sample_type};
 use crate::model::exchange::Exchange;
-use crate::model::rule::action::{Action, ActionBuilder, ActionSpec, BuildResult, Error, act, action};
+use crate::model::rule::action::{
+    Action, ActionBuilder, ActionSpec, BuildResult, Error, Tracking, act, action,
+};
 use crate::model::rule::{Kind, Verdict};
 use crate::model::sample::Expr;
 use haproxy_cfg_parser::model::ActionArg;
-use std::sync::Arc;
 
 const TRACKING: &[Kind] =
     &[Kind::TcpConnection, Kind::TcpSession, Kind::TcpContent, Kind::HttpRequest, Kind::HttpResponse];
@@ -138,33 +138,31 @@ fn track(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
         return Err(Error::Reported);
     }
 
-    Ok(Box::new(Track { counter, expr, table, kind: build.kind }))
+    Ok(Box::new(Track { tracking: Tracking { counter, expr, table }, kind: build.kind }))
 }
 
 struct Track {
-    counter: usize,
-    expr: Expr,
-    table: Arc<Table>,
+    tracking: Tracking,
     kind: Kind,
 }
 
 impl Action for Track {
     fn run(&self, exchange: &mut Exchange) -> Verdict {
-        start_tracking(self.counter, &self.expr, &self.table, self.kind, exchange);
+        start_tracking(&self.tracking, self.kind, exchange);
         Verdict::Continue
     }
 
-    fn key(&self) -> Option<&Expr> {
-        Some(&self.expr)
+    fn tracking(&self) -> Option<&Tracking> {
+        Some(&self.tracking)
     }
 }
 
 /// Starts tracking the key that the expression yields, unless the sticky counter is already in use.
-fn start_tracking(counter: usize, expr: &Expr, table: &Arc<Table>, kind: Kind, exchange: &mut Exchange) {
-    if exchange.tracker(counter).is_some_and(|tracker| !tracker.yields_to(table)) {
+fn start_tracking(tracking: &Tracking, kind: Kind, exchange: &mut Exchange) {
+    if !tracking.is_available(exchange) {
         return;
     }
-    let key = expr.eval(exchange).map(Sample::into_owned).and_then(|sample| of_sample(&table.spec, sample));
+    let key = tracking.key(exchange);
     if exchange.take_unsettled() {
         // Part of the key has not been received yet. If more request data can arrive, the rule runs again.
         let will_run_again = exchange.unsettle();
@@ -183,15 +181,15 @@ fn start_tracking(counter: usize, expr: &Expr, table: &Arc<Table>, kind: Kind, e
         _ => &[],
     };
 
-    let tracker = Tracker::start(table, &key, events, exchange.session.is_resumed);
+    let tracker = Tracker::start(&tracking.table, &key, events, exchange.session.is_resumed);
     let tracked = match kind {
         Kind::TcpConnection | Kind::TcpSession => exchange.session.tracked_mut(),
         _ => Some(&mut exchange.tracked),
     };
     let Some(tracked) = tracked else { return };
     match tracker {
-        Some(tracker) => tracked.set(counter, tracker),
+        Some(tracker) => tracked.set(tracking.counter, tracker),
         // The request continues, because a rule may handle a full table with `sc_tracked`.
-        None => tracked.set_refused(counter, table, key),
+        None => tracked.set_refused(tracking.counter, &tracking.table, key),
     }
 }

@@ -14,12 +14,12 @@ pub(super) const ROWS: &[ActionSpec] = &[
         let expr = build.expr(1)?;
         let defers = defers_failure(key, expr.text());
         act((key, expr, conditions(build, key)?, defers), |(key, expr, conditions, defers), exchange| {
-            let value =
-                evaluate(*key, *defers, exchange, |exchange| expr.eval(exchange).map(Sample::into_owned));
-            // If the expression yields no value, the variable is left unchanged.
-            if let Some(value) = value {
-                set(*key, value, conditions, exchange);
-            }
+            assign(*key, *defers, exchange, |exchange| {
+                // If the expression yields no value, the variable is left unchanged.
+                if let Some(value) = expr.eval(exchange).map(Sample::into_owned) {
+                    set(*key, value, conditions, exchange);
+                }
+            });
             Verdict::Continue
         })
     }),
@@ -29,9 +29,10 @@ pub(super) const ROWS: &[ActionSpec] = &[
         let defers =
             matches!(build.args.get(1), Some(ActionArg::Format(source)) if defers_failure(key, &source.text));
         act((key, format, conditions(build, key)?, defers), |(key, format, conditions, defers), exchange| {
-            if let Some(text) = evaluate(*key, *defers, exchange, |exchange| Some(format.text(exchange))) {
-                set(*key, Sample::owned(text), conditions, exchange);
-            }
+            assign(*key, *defers, exchange, |exchange| {
+                let value = Sample::owned(format.text(exchange));
+                set(*key, value, conditions, exchange);
+            });
             Verdict::Continue
         })
     }),
@@ -49,19 +50,9 @@ fn defers_failure(key: VarKey, text: &str) -> bool {
     !key.is_process() && !key.is_session() && !text.contains("set-var(")
 }
 
-/// Computes the value of the variable `key`.
-fn evaluate<T>(
-    key: VarKey,
-    defers: bool,
-    exchange: &mut Exchange,
-    compute: impl FnOnce(&Exchange) -> Option<T>,
-) -> Option<T> {
-    if !defers {
-        return compute(exchange);
-    }
-    let mut value = None;
-    exchange.deferring_failure(key, |exchange| value = compute(exchange));
-    value
+/// Calls `store`, which writes the variable `key`.
+fn assign(key: VarKey, defers: bool, exchange: &mut Exchange, store: impl FnOnce(&mut Exchange)) {
+    if defers { exchange.deferring_failure(key, store) } else { store(exchange) }
 }
 
 fn conditions(build: &ActionBuilder<'_, '_>, key: VarKey) -> Result<Conditions, Error> {

@@ -4,6 +4,7 @@
 use crate::base::sample::{Sample, Type};
 use crate::base::table::{Data, Entry, Table, of_sample};
 use crate::builtin::fetch::counter::{EntryOp, element, table};
+use crate::model::exchange::Exchange;
 use crate::model::plan::Context;
 use crate::model::sample::converter::{Built, ConverterSpec, Output, with};
 use crate::model::sample::fetch::Args;
@@ -64,8 +65,8 @@ pub(super) const ARRAYS: &[ConverterSpec] = arrays![
 
 pub(super) const OTHERS: &[ConverterSpec] = &[
     row("in_table", Type::Bool, |args, context| {
-        with(table_argument(args, 0, context)?, |table, input, _| {
-            Some(Sample::Bool(find(table, input).is_some()))
+        with(table_argument(args, 0, context)?, |table, input, exchange| {
+            Some(Sample::Bool(find(table, input, exchange).is_some()))
         })
     }),
     row("table_expire", Type::Int, |args, context| time(args, context, |table, entry| table.left(entry))),
@@ -92,8 +93,8 @@ fn table_argument(args: &Args<'_>, index: usize, context: &Context<'_>) -> Resul
         .ok_or_else(|| "no table is named and this section has no 'stick-table'".to_owned())
 }
 
-fn find(table: &Table, input: Sample<'_>) -> Option<Arc<Entry>> {
-    table.find(&of_sample(&table.spec, input)?)
+fn find(table: &Arc<Table>, input: Sample<'_>, exchange: &Exchange) -> Option<Arc<Entry>> {
+    table.find(&exchange.counter_key(table, of_sample(&table.spec, input)?))
 }
 
 fn counter_converter(
@@ -108,7 +109,7 @@ fn counter_converter(
     with(data, |(table, index, operation, place), input, exchange| {
         // If the input cannot be cast to the table's key type, the converter yields 0, as it does for an
         // unknown key.
-        let key = of_sample(&table.spec, input);
+        let key = of_sample(&table.spec, input).map(|key| exchange.counter_key(table, key));
         operation.apply_to_key(table, key.as_ref(), *index, place, exchange).map(Sample::Int)
     })
 }
@@ -118,8 +119,8 @@ fn counter_converter(
 /// optional second argument.
 fn time(args: &Args<'_>, context: &mut Context<'_>, read: fn(&Table, &Entry) -> Option<u64>) -> Built {
     let table = table_argument(args, 0, context)?;
-    with((table, args.int(1)?, read), |(table, default, read), input, _| {
-        let value = match find(table, input) {
+    with((table, args.int(1)?, read), |(table, default, read), input, exchange| {
+        let value = match find(table, input, exchange) {
             Some(entry) => i64::try_from(read(table, &entry).unwrap_or(0)).ok(),
             None => *default,
         };

@@ -1,7 +1,8 @@
 //! Evaluates a condition in all readings of a request, for its [guard](crate::model::guard).
 //!
 //! A test *may* match if it does so in any reading, and *must* match if it does so as sent and without `;` parameters.
-//! A refusal takes the first result and an exemption the second, so a negation swaps them.
+//! A refusal takes the first result and an exemption the second, so a negation swaps them. A test of something unknown, such as
+//! a path with a `..` segment, may match and need not.
 
 use super::Outcome;
 use super::test::{Acl, Patterns};
@@ -105,7 +106,6 @@ impl Acl {
         forms: &mut Forms,
         exchange: &mut Exchange,
     ) -> (Truth, Option<AclStep>) {
-        forms.has_read_cut_document |= self.reads.has(Reads::DOCUMENT) && exchange.is_document_cut();
         let mut recorded = None;
         let is_match = exchange.with_sent_values(|exchange| match name {
             Some(name) => recorded.insert(self.record(name, exchange)).matched,
@@ -115,6 +115,12 @@ impl Acl {
         let mut truth = Truth::certain(is_match);
         if can_wait && exchange.take_unsettled() && !is_match {
             truth = Truth { sent: Outcome::Open, highest: Outcome::Open, lowest: Outcome::Open };
+        }
+
+        let unknown = forms.unknown(self.reads, exchange);
+        if unknown != Reads::NOTHING {
+            forms.read_unknown |= unknown;
+            return (Truth { highest: Outcome::Holds, lowest: Outcome::Fails, ..truth }, recorded);
         }
 
         // The nested conditions of an `acl` fetch have been recorded once.

@@ -221,8 +221,8 @@ impl Selector {
         forms: &mut Forms,
         exchange: &mut Exchange,
     ) -> SmallVec<[u32; 16]> {
-        // Any guard that tests such a path refuses it.
-        if forms.is_ambiguous(reads, exchange) {
+        // Any test of such a path may match.
+        if forms.unknown(reads, exchange) != Reads::NOTHING {
             return (0..self.rule_count).collect();
         }
         let mut candidates = self.find(exchange);

@@ -51,8 +51,8 @@ pub(crate) struct Forms {
     /// The parts that are known to need no other reading.
     plain: Reads,
     built: Option<Box<Built>>,
-    /// Set once a test has read a form or JSON body that is too long to see whole.
-    pub(crate) has_read_cut_document: bool,
+    /// The parts that tests have read, but that cannot be judged.
+    pub(crate) read_unknown: Reads,
     /// Set once a test of the path has matched as sent.
     pub(crate) has_matched_path: bool,
 }
@@ -109,10 +109,20 @@ impl Forms {
         self.built.get_or_insert_with(|| Built::new(request))
     }
 
-    /// Returns whether a test that `reads` these parts depends on a path with a `..` segment or a NUL.
-    pub(crate) fn is_ambiguous(&mut self, reads: Reads, exchange: &Exchange) -> bool {
-        (reads.has(Reads::PATH) && self.built.as_ref().is_some_and(|built| built.is_ambiguous))
-            || (reads.has(Reads::STORED_PATH) && exchange.has_stored_ambiguous_path())
+    /// Returns the parts among `reads` that cannot be judged: a path with a `..` segment or a NUL, a form or JSON body
+    /// that is too long to see whole, and variables that depend on either.
+    pub(crate) fn unknown(&mut self, reads: Reads, exchange: &Exchange) -> Reads {
+        if self.is_plain(reads, exchange) {
+            return Reads::NOTHING;
+        }
+        let mut unknown = exchange.stored_unknown();
+        if self.built.as_ref().is_some_and(|built| built.is_ambiguous) {
+            unknown |= Reads::PATH;
+        }
+        if exchange.is_document_cut() {
+            unknown |= Reads::DOCUMENT;
+        }
+        unknown & reads
     }
 
     /// Returns how `reading` spells the parts in `reads`, for which [`Self::is_plain`] must have been called.
@@ -247,7 +257,10 @@ impl Texts {
             request.set_path_and_query(&target);
             return request;
         }
-        if has_path(sent) {
+        if has_path(sent) && sent.original_line().split(|byte| *byte == b' ').nth(1) == Some(sent.target()) {
+            // `capture.req.uri` reads the request line, which no rule has made obsolete.
+            request.set_normalised_target(&target);
+        } else if has_path(sent) {
             request.set_target(&target);
         }
         if self.host(reading) != host(sent) {

@@ -18,7 +18,7 @@ use crate::model::acl::{Bounds, Condition, Outcome, Truth};
 use crate::model::exchange::Exchange;
 use crate::model::log::LEVEL_NOTICE;
 use crate::model::plan::Context;
-use crate::model::rule::action::Action;
+use crate::model::rule::action::{Action, Tracking};
 use crate::model::rule::{Kind, Reply, Verdict, error_reply};
 use crate::model::sample::VarKey;
 use forms::Spelling;
@@ -92,23 +92,17 @@ impl Guard {
         kind: Kind,
         context: &Context<'_>,
     ) -> Option<Box<Self>> {
-        let mut relevant = !Reads::NOTHING;
         let effect = match effect {
             access::Effect::Refuses => Effect::Refuses,
             access::Effect::Exempts => Effect::Exempts,
             access::Effect::Counts => Effect::Counts,
-            access::Effect::Sets(name) => {
-                if !context.access().decides_refusal(name) {
-                    relevant = !Reads::DOCUMENT;
-                }
-                Effect::Sets(VarKey::new(name))
-            }
+            access::Effect::Sets(name) => Effect::Sets(VarKey::new(name)),
         };
 
         let mut value = Reads::NOTHING;
         if effect != Effect::Refuses {
             for expr in value_expressions(rule) {
-                value |= context.reads(expr, kind.is_response()) & relevant;
+                value |= context.reads(expr, kind.is_response());
             }
         }
         let mut inputs = Inputs { reads: value, ..Inputs::default() };
@@ -118,7 +112,6 @@ impl Guard {
         if let Some(condition) = condition {
             condition.prepare(effect.bounds(), &mut inputs);
         }
-        inputs.reads = inputs.reads & relevant;
         // Writing a constant must still discard the variable's other values.
         if matches!(effect, Effect::Sets(_)) {
             inputs.reads |= Reads::VARIABLE;
@@ -156,23 +149,30 @@ impl Guard {
         forms: &mut Forms,
         exchange: &mut Exchange,
     ) -> Step {
-        if forms.is_ambiguous(self.inputs.reads, exchange) {
-            match self.effect {
-                Effect::Sets(_) => exchange.store_ambiguous_path(),
-                Effect::Prepares => return Step::Skipped,
-                _ => return self.refuse(ErrorReason::AmbiguousPath, 400, exchange),
-            }
-        }
-
         let bounds = self.effect.bounds();
         let truth =
             condition.map_or(Truth::HOLDS, |condition| condition.judge(bounds, can_wait, forms, exchange));
-        let outcome = if self.effect == Effect::Exempts { truth.lowest } else { truth.highest };
-        let reads_cut_document = std::mem::take(&mut forms.has_read_cut_document)
-            || (outcome == Outcome::Holds && self.value.has(Reads::DOCUMENT) && exchange.is_document_cut());
-        if reads_cut_document && self.inputs.reads.has(Reads::DOCUMENT) {
-            return self.refuse(ErrorReason::DocumentTooLarge, 413, exchange);
+
+        // Something unknown matters only if the rule's result depends on it.
+        let mut unknown = std::mem::take(&mut forms.read_unknown);
+        if truth.highest == truth.lowest {
+            unknown = Reads::NOTHING;
         }
+        if truth.highest == Outcome::Holds {
+            unknown |= forms.unknown(self.value, exchange);
+        }
+        match self.effect {
+            _ if unknown == Reads::NOTHING => {}
+            Effect::Sets(_) => exchange.store_unknown(unknown),
+            Effect::Prepares => {}
+            _ if exchange.has_no_request() => {
+                exchange.refuse_unknown(unknown, self.kind, &self.place);
+                return Step::Ran(Verdict::Reject);
+            }
+            _ => return Step::Ran(Verdict::Reply(exchange.refuse_unknown(unknown, self.kind, &self.place))),
+        }
+
+        let outcome = if self.effect == Effect::Exempts { truth.lowest } else { truth.highest };
         match outcome {
             _ if exchange.has_failure() => return Step::Skipped,
             Outcome::Open => return Step::Open,
@@ -186,12 +186,10 @@ impl Guard {
 
         Step::Ran(match self.effect {
             Effect::Sets(key) => self.set_variable(key, truth, action, run, forms, exchange),
-            Effect::Counts => {
-                if let Some(key) = action.key() {
-                    exchange.with_sent_values(|exchange| drop(key.eval(exchange)));
-                }
-                forms.read(Reading::Canonical, self.value, exchange, run)
-            }
+            Effect::Counts => match action.tracking() {
+                Some(tracking) => self.track(tracking, truth, run, forms, exchange),
+                None => run(exchange),
+            },
             Effect::Refuses if truth.sent != Outcome::Holds => {
                 let verdict = run(exchange);
                 if !matches!(verdict, Verdict::Continue | Verdict::Wait(_)) {
@@ -202,6 +200,41 @@ impl Guard {
             }
             Effect::Refuses | Effect::Exempts | Effect::Prepares => run(exchange),
         })
+    }
+
+    /// Runs a `track-sc` rule, whose key is the normal form.
+    fn track(
+        &self,
+        tracking: &Tracking,
+        truth: Truth,
+        run: &dyn Fn(&mut Exchange) -> Verdict,
+        forms: &mut Forms,
+        exchange: &mut Exchange,
+    ) -> Verdict {
+        if !tracking.is_available(exchange) {
+            return run(exchange);
+        }
+        let sent = exchange.with_sent_values(|exchange| tracking.key(exchange));
+        // Requests create no entry for another spelling, so an existing one is an operator's, such as a ban.
+        let normal = match &sent {
+            Some(sent) if tracking.table.find(sent).is_some() => None,
+            _ => forms.read(Reading::Canonical, self.value, exchange, |exchange| tracking.key(exchange)),
+        };
+
+        let verdict = match normal {
+            Some(normal) if sent.as_ref() != Some(&normal) => {
+                if let Some(sent) = sent {
+                    exchange.set_counter_key(&tracking.table, sent, normal);
+                }
+                forms.read(Reading::Canonical, self.value, exchange, run)
+            }
+            _ => run(exchange),
+        };
+        // The request must not escape the later rule that its sent form reaches.
+        if truth.sent != Outcome::Holds {
+            exchange.tracked.make_provisional(tracking.counter);
+        }
+        verdict
     }
 
     /// Runs a `set-var` or `unset-var` rule in every reading, and keeps the results that differ as alternatives.
@@ -251,6 +284,7 @@ impl Guard {
         }
         if !is_certain {
             doubts.push(exchange.stored_value(key));
+            doubts.extend(exchange.alternative_values(key));
         }
 
         if truth.sent == Outcome::Holds {
@@ -258,15 +292,6 @@ impl Guard {
         }
         exchange.set_alternatives(key, values, doubts);
         Verdict::Continue
-    }
-
-    /// Refuses a request that the rule cannot judge.
-    fn refuse(&self, reason: ErrorReason, status: u16, exchange: &mut Exchange) -> Step {
-        exchange.refuse_unjudged(reason, &self.place);
-        if exchange.has_no_request() {
-            return Step::Ran(Verdict::Reject);
-        }
-        Step::Ran(Verdict::Reply(Reply::denied(error_reply(exchange, status), self.kind)))
     }
 
     fn report(&self, cause: &str, action: &str, exchange: &Exchange) {
@@ -288,9 +313,15 @@ impl Effect {
 }
 
 impl Exchange {
-    /// Records and logs that the request is refused, because the line at `place` cannot judge it.
-    fn refuse_unjudged(&mut self, reason: ErrorReason, place: &Place) {
+    /// Logs that the line at `place` cannot judge the `unknown` parts of the request, and returns the refusal.
+    fn refuse_unknown(&mut self, unknown: Reads, kind: Kind, place: &Place) -> Reply {
+        let (reason, status) = if unknown.has(Reads::PATH | Reads::STORED_PATH) {
+            (ErrorReason::AmbiguousPath, 400)
+        } else {
+            (ErrorReason::DocumentTooLarge, 413)
+        };
         self.error_reason = Some(reason);
         self.report(LEVEL_NOTICE, format_args!("refused a request at {place}. {reason}"));
+        Reply::denied(error_reply(self, status), kind)
     }
 }

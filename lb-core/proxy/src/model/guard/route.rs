@@ -6,7 +6,6 @@
 
 use super::{Forms, Inputs, Reading};
 use crate::base::access::{self, Analysis, Reads, Refusal, normal_form};
-use crate::base::http::error_reason::ErrorReason;
 use crate::base::pattern::MapView;
 use crate::model::acl::selector::{self, Walk};
 use crate::model::acl::{Bounds, Outcome, Truth};
@@ -14,6 +13,7 @@ use crate::model::exchange::Exchange;
 use crate::model::log::{Format, LEVEL_NOTICE};
 use crate::model::plan::Context;
 use crate::model::proxy::{Backend, Frontend, Switch, SwitchTarget};
+use crate::model::rule::{Kind, Reply};
 use haproxy_cfg_parser::model::{self, FormatPart};
 use lb_wire::net::ServerAddress;
 use std::collections::HashSet;
@@ -33,8 +33,8 @@ pub struct RouteGuard {
 pub(crate) enum Detour {
     /// The request keeps the backend of its sent form.
     None,
-    /// The request must be refused, because its path could select any backend. The reason has been recorded.
-    Ambiguous,
+    /// The request is refused, because its route depends on something that cannot be judged.
+    Refused(Reply),
     /// The normal form selects this backend.
     Backend(Arc<Backend>),
 }
@@ -80,11 +80,13 @@ impl RouteGuard {
             }
         }
         let names_read_path = names.has(Reads::PATH | Reads::STORED_PATH);
-        inputs.reads |= names;
+        inputs.reads |= names & !Reads::DOCUMENT;
         if inputs.reads.has(Reads::STORED_PATH) {
             inputs.reads |= Reads::PATH;
         }
-        inputs.reads = inputs.reads & if has_refusing_backend { !Reads::DOCUMENT } else { Reads::PATH };
+        if !has_refusing_backend {
+            inputs.reads = inputs.reads & Reads::PATH;
+        }
         inputs
             .reads
             .has(Reads::CHECKED)
@@ -104,8 +106,15 @@ impl RouteGuard {
         if is_irrelevant {
             return Detour::None;
         }
-        Pass { frontend, selected, reads: self.inputs.reads, names_read_path: self.names_read_path, forms }
-            .run(exchange)
+        Pass {
+            frontend,
+            selected,
+            reads: self.inputs.reads,
+            names_read_path: self.names_read_path,
+            is_routed_by_path: false,
+            forms,
+        }
+        .run(exchange)
     }
 }
 
@@ -114,6 +123,8 @@ struct Pass<'a> {
     selected: &'a Backend,
     reads: Reads,
     names_read_path: bool,
+    /// Whether a match of the path has had a part in the route.
+    is_routed_by_path: bool,
     forms: Forms,
 }
 
@@ -123,8 +134,6 @@ impl Pass<'_> {
         if self.selected.rules_for(self.frontend).refusal == Refusal::Always {
             return Detour::None;
         }
-        let is_ambiguous =
-            !self.forms.is_plain(self.reads, exchange) && self.forms.is_ambiguous(self.reads, exchange);
 
         // A trace shows this pass only if it decides.
         let recorded = exchange.recorder.as_ref().map_or(0, |recorder| recorder.lock().steps.len());
@@ -135,12 +144,15 @@ impl Pass<'_> {
             recording.steps.extend(last.filter(|step| found.is_some() && step.matched));
         }
 
-        if is_ambiguous
-            && (self.forms.has_matched_path || self.bypasses_any())
-            && let Some(place) = self.frontend.switch_places.first()
+        let unknown = self.forms.read_unknown;
+        let has_left_route =
+            self.is_routed_by_path && self.forms.unknown(self.reads, exchange).has(Reads::PATH);
+        if (has_left_route || (found.is_some() && unknown != Reads::NOTHING))
+            && let Some(place) =
+                self.frontend.switch_places.get(found.as_ref().map_or(0, |(position, _)| *position))
         {
-            exchange.refuse_unjudged(ErrorReason::AmbiguousPath, place);
-            return Detour::Ambiguous;
+            let unknown = if has_left_route { Reads::PATH } else { unknown };
+            return Detour::Refused(exchange.refuse_unknown(unknown, Kind::HttpRequest, place));
         }
 
         let Some((position, backend)) = found else { return Detour::None };
@@ -183,9 +195,11 @@ impl Pass<'_> {
                 }
                 None => Truth::HOLDS,
             };
+            let has_matched_path = std::mem::take(&mut self.forms.has_matched_path);
             if truth.highest != Outcome::Holds {
                 continue;
             }
+            self.is_routed_by_path |= has_matched_path;
 
             let mut targets = match &switch.target {
                 SwitchTarget::Fixed(backend, _) => backend.get().cloned().into_iter().collect(),
@@ -221,21 +235,18 @@ impl Pass<'_> {
             names.push(exchange.with_doubt(doubt, name));
         }
 
-        let find = |name: &Vec<u8>| self.frontend.backends.get()?.find(&String::from_utf8_lossy(name));
+        let frontend = self.frontend;
+        let find = |name: &Vec<u8>| frontend.backends.get()?.find(&String::from_utf8_lossy(name));
         // As in the first pass, an unknown name selects the default backend. The normal form only adds names.
         let sent = names.first().and_then(find);
-        self.forms.has_matched_path |= sent.is_some() && self.names_read_path;
+        if self.names_read_path && self.forms.unknown(self.reads, exchange).has(Reads::PATH) {
+            let is_bypassed = |backend: &Arc<Backend>| self.is_bypassed(backend);
+            let bypasses_any =
+                self.frontend.backends.get().is_some_and(|all| all.load().iter().any(is_bypassed));
+            self.is_routed_by_path |= sent.is_some() || bypasses_any;
+        }
         let sent = sent.or_else(|| self.frontend.default_backend.get().cloned());
         sent.into_iter().chain(names.iter().skip(1).filter_map(find)).collect()
-    }
-
-    fn bypasses_any(&self) -> bool {
-        match self.frontend.backends.get() {
-            Some(all) if self.frontend.has_computed_backend() => {
-                all.load().iter().any(|backend| self.is_bypassed(backend))
-            }
-            _ => self.frontend.fixed_backends().any(|backend| self.is_bypassed(backend)),
-        }
     }
 
     fn refuses(&self, backend: &Backend) -> bool {

@@ -271,6 +271,11 @@ impl Backend {
         }
     }
 
+    /// Returns whether the backend forwards every request of `frontend`.
+    pub(crate) fn is_open_to(&self, frontend: &Frontend) -> bool {
+        !self.rules_for(frontend).can_stop && self.filters.is_empty() && self.page.is_none()
+    }
+
     /// Returns whether rules may select this backend (see `unpublish backend`).
     #[inline]
     pub fn is_published(&self) -> bool {
@@ -346,6 +351,8 @@ pub struct Rules {
     pub(crate) tests_documents: bool,
     /// Whether the request rules refuse.
     pub(crate) refusal: Refusal,
+    /// Whether a rule may stop a request or its response, as a redirect or a script can.
+    pub(crate) can_stop: bool,
     pub redirect: Ruleset,
     pub http_response: Ruleset,
     pub http_after_response: Ruleset,

@@ -4,7 +4,6 @@ use super::buffer_pool;
 use super::flow::Flow;
 use super::inspect::Inspected;
 use super::relay::{Relay, RelayTimeouts};
-use crate::base::access::Refusal;
 use crate::base::peeked::Peeked;
 use crate::model::exchange::{Cause, Exchange, Meter, Phase, Session, Times};
 use crate::model::filter;
@@ -198,14 +197,15 @@ impl TcpSession {
         self.exchange.fire(&[Event::SwitchingRulesRequest]);
         let mut backend = frontend.switch(&self.exchange);
         let mut is_refused = false;
-        if let (Some(guard), Some(selected)) = (&frontend.route_guard, &mut backend) {
+        if let (Some(guard), Some(selected)) = (&frontend.route_guard, &mut backend)
+            // After an upgrade to HTTP, the exchange applies the guard.
+            && selected.mode != Mode::Http
+        {
             match guard.detour(&frontend, selected, &mut self.exchange) {
                 Detour::None => {}
-                Detour::Backend(other) if selected.rules_for(&frontend).refusal == Refusal::Never => {
-                    *selected = other
-                }
+                Detour::Backend(other) if selected.is_open_to(&frontend) => *selected = other,
                 // A session cannot pass the rules of two backends.
-                Detour::Backend(_) | Detour::Ambiguous => is_refused = true,
+                Detour::Backend(_) | Detour::Refused(_) => is_refused = true,
             }
         }
         if self.exchange.take_failure(None) || is_refused {

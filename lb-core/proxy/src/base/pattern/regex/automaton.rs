@@ -5,17 +5,30 @@
 
 use super::Groups;
 use super::syntax::{Alternatives, Greed, Node, class_of};
-use regex_automata::{Input, meta};
+use regex_automata::Input;
+use regex_automata::hybrid::dfa::{self, DFA};
+use regex_automata::nfa::thompson::{self, pikevm::PikeVM};
+use regex_automata::util::pool::Pool;
 use regex_syntax::hir::{Capture, Class, Hir, Look, Repetition};
 
-/// The size of an automaton's states, and of the cache that each thread keeps for it, in bytes.
-const MAX_SIZE: usize = 512 << 10;
-/// The product of an automaton's size and a text's length, both in bytes. The slowest such search takes about a second.
-const MAX_WORK: usize = 1 << 33;
+/// The size of an automaton's states, in bytes.
+const MAX_SIZE: usize = 4 << 20;
+/// The size of the deterministic states that each thread computes and keeps for an automaton, in bytes.
+const CACHE_SIZE: usize = 1 << 20;
+/// How often one search may fill that cache. This bounds its work, apart from one step per byte.
+const MAX_CACHE_FILLS: usize = 16;
+/// The product of the states and the text's length up to which groups are searched. That takes a second at most.
+const MAX_GROUP_WORK: usize = 1 << 26;
+
+type CachePool = Pool<dfa::Cache, Box<dyn Fn() -> dfa::Cache + Send + Sync>>;
 
 #[derive(Debug)]
 pub(super) struct Automaton {
-    regex: meta::Regex,
+    /// Finds the end of a match quickly.
+    deterministic: DFA,
+    caches: CachePool,
+    /// Finds the start and the groups of a match.
+    simulation: PikeVM,
     differences: Differences,
     /// The number of capture groups, including group 0.
     group_count: u32,
@@ -44,35 +57,64 @@ impl Automaton {
     pub(super) fn new(expression: &Alternatives, group_count: u32) -> Option<Self> {
         let mut differences = Differences::default();
         let hir = differences.translate_alternatives(expression);
-        let config = meta::Config::new()
-            .utf8_empty(false)
-            .auto_prefilter(false)
-            .nfa_size_limit(Some(MAX_SIZE))
-            .hybrid_cache_capacity(MAX_SIZE);
-        let regex = meta::Builder::new().configure(config).build_from_hir(&hir).ok()?;
-        Some(Self { regex, differences, group_count })
+        let limits = thompson::Config::new().utf8(false).nfa_size_limit(Some(MAX_SIZE));
+        let states = thompson::Compiler::new().configure(limits).build_from_hir(&hir).ok()?;
+
+        let limits = dfa::Config::new()
+            .cache_capacity(CACHE_SIZE)
+            .skip_cache_capacity_check(true)
+            .minimum_cache_clear_count(Some(MAX_CACHE_FILLS));
+        let deterministic = dfa::Builder::new().configure(limits).build_from_nfa(states.clone()).ok()?;
+        let copy = deterministic.clone();
+        let caches: CachePool = Pool::new(Box::new(move || copy.create_cache()));
+        Some(Self {
+            deterministic,
+            caches,
+            simulation: PikeVM::new_from_nfa(states).ok()?,
+            differences,
+            group_count,
+        })
     }
 
     /// Finds the first match at or after `start`. Without `needs_groups`, the groups of a match are unspecified.
     pub(super) fn search(&self, text: &[u8], start: usize, needs_groups: bool) -> Finding {
-        if self.regex.memory_usage().saturating_mul(text.len()) > MAX_WORK {
+        let Differences { matches_more, ends_at_any_line, has_other_groups } = self.differences;
+        let is_exact = !matches_more
+            && !(ends_at_any_line && text.contains(&b'\n'))
+            && !(has_other_groups && needs_groups);
+
+        let mut input = Input::new(text).range(start..);
+        let mut cache = self.caches.get();
+        if cache.clear_count() > 0 {
+            cache.reset(&self.deterministic);
+        }
+        match self
+            .deterministic
+            .try_search_fwd(&mut cache, &input.clone().earliest(is_exact && !needs_groups))
+        {
+            Ok(None) => return Finding::NoMatch,
+            Ok(Some(_)) if is_exact && !needs_groups => {
+                return Finding::Match(Groups::new(std::iter::empty(), 0));
+            }
+            Ok(Some(found)) => input.set_end(found.offset()),
+            // The cache has filled too often.
+            Err(_) => {}
+        }
+
+        if self.simulation.get_nfa().states().len().saturating_mul(input.get_span().len()) > MAX_GROUP_WORK {
             return Finding::Undecided(start);
         }
-        let Some(found) = self.regex.search(&Input::new(text).range(start..)) else {
-            return Finding::NoMatch;
-        };
-
-        let Differences { matches_more, ends_at_any_line, has_other_groups } = self.differences;
-        if matches_more || (ends_at_any_line && text.contains(&b'\n')) || (has_other_groups && needs_groups) {
-            return Finding::Undecided(found.start());
+        let mut captures = self.simulation.create_captures();
+        self.simulation.search(&mut self.simulation.create_cache(), &input, &mut captures);
+        match captures.get_match() {
+            None => Finding::NoMatch,
+            Some(found) if !is_exact => Finding::Undecided(found.start()),
+            Some(_) => {
+                let spans =
+                    captures.iter().map(|span| span.map_or(Groups::UNSET, |span| [span.start, span.end]));
+                Finding::Match(Groups::new(spans, self.group_count))
+            }
         }
-
-        let mut captures = self.regex.create_captures();
-        if needs_groups {
-            self.regex.search_captures(&Input::new(text).range(found.range()), &mut captures);
-        }
-        let spans = captures.iter().map(|span| span.map_or(Groups::UNSET, |span| [span.start, span.end]));
-        Finding::Match(Groups::new(spans, self.group_count))
     }
 }
 

@@ -186,9 +186,10 @@ impl<'a> Parser<'a> {
             b'r' => return Some(Member::Byte(b'\r')),
             b't' => return Some(Member::Byte(b'\t')),
             b'x' => {
+                let has_braces = self.skip(b"{");
                 let mut byte = [0];
                 hex::decode_to_slice(self.rest.split_off(..2)?, &mut byte).ok()?;
-                return Some(Member::Byte(byte[0]));
+                return (!has_braces || self.skip(b"}")).then_some(Member::Byte(byte[0]));
             }
             _ => return (!letter.is_ascii_alphanumeric()).then_some(Member::Byte(letter)),
         };

@@ -60,6 +60,16 @@ fn nested_repetitions_are_decided() {
 }
 
 #[test]
+fn a_large_expression_decides_on_a_long_document() {
+    let random = &mut Rng::with_seed(1);
+    let mut word = || (0..8).map(|_| format!(r"{}[\s'\x22]*", random.lowercase())).collect::<String>();
+    let pattern = format!(r"(?i)\b(?:{}|drop\s+table)\b", Vec::from_iter((0..100).map(|_| word())).join("|"));
+    let text = "Hello world, ".repeat(25_000);
+    assert_eq!(is_match(&pattern, &text), Ok(false));
+    assert_eq!(is_match(&pattern, &(text + "DROP TABLE")), Ok(true));
+}
+
+#[test]
 fn runaway_backtracking_is_an_error() {
     assert_eq!(is_match(r"^(a+)+\1$", &format!("{}!", "a".repeat(50))), Err(MatchError));
     // No single attempt is long.
@@ -122,7 +132,7 @@ impl Oracle {
     }
 }
 
-const ATOMS: &str = r"a a a b b b A ab ba /a 1 / . . \. \d \D \w \W \s \S \h \V \n \x61 \xe9 é [ab] [^a] [a-c] [A-b] []a]
+const ATOMS: &str = r"a a a b b b A ab ba /a 1 / . . \. \d \D \w \W \s \S \h \V \n \x61 \x{62} \xe9 é [ab] [^a] [a-c] [A-b] []a]
     [a-] [^\W1] [\d/] [[:alpha:]] [^[:upper:]] [[:punct:]] [[a] - ] }";
 const POSITIONS: &str = r"^ $ $ \b \B \A \z \Z (?i) (?-i) (?s) (?<=a) (?<!b/) (?<=a|bb?)";
 const OPENINGS: &str = "( ( ( (?: (?: (?i: (?-i: (?<name> (?= (?!";

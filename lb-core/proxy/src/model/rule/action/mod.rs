@@ -5,6 +5,7 @@ mod payload;
 
 use super::{Kind, Verdict};
 use crate::base::sample::Place;
+use crate::base::table::{Key, Table, of_sample};
 use crate::model::exchange::Exchange;
 use crate::model::log::{Format, Style};
 use crate::model::plan::Context;
@@ -14,6 +15,7 @@ use haproxy_cfg_parser::model::{self, ActionArg};
 pub(crate) use location::LocationStart;
 pub(crate) use payload::Payload;
 use std::cell::Cell;
+use std::sync::Arc;
 
 /// A compiled action.
 pub trait Action: Send + Sync {
@@ -26,10 +28,32 @@ pub trait Action: Send + Sync {
         None
     }
 
-    /// Returns the expression of the stick table key that the action tracks, if any.
+    /// Returns what the action tracks, if it is `track-sc`.
     #[doc(hidden)]
-    fn key(&self) -> Option<&Expr> {
+    fn tracking(&self) -> Option<&Tracking> {
         None
+    }
+}
+
+/// The arguments of a `track-sc` rule.
+pub struct Tracking {
+    pub(crate) counter: usize,
+    pub(crate) expr: Expr,
+    pub(crate) table: Arc<Table>,
+}
+
+impl Tracking {
+    /// Returns whether no earlier rule has taken the sticky counter for good.
+    #[inline]
+    pub(crate) fn is_available(&self, exchange: &Exchange) -> bool {
+        exchange.tracker(self.counter).is_none_or(|tracker| {
+            tracker.yields_to(&self.table) || exchange.tracked.is_provisional(self.counter)
+        })
+    }
+
+    #[inline]
+    pub(crate) fn key(&self, exchange: &Exchange) -> Option<Key> {
+        of_sample(&self.table.spec, self.expr.eval(exchange)?.into_owned())
     }
 }
 

@@ -2,12 +2,15 @@
 //! them, so headers, logs and scripts see the sent form.
 
 use super::{Value, VarKey};
+use crate::base::access::Reads;
 use crate::base::pattern::MapView;
 use crate::base::sample::Sample;
+use crate::base::table::{Key, Table};
 use crate::model::exchange::Exchange;
 use crate::model::guard::Reading;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
+use std::sync::Arc;
 
 /// Limit on a request's doubts. One is added for each rule whose condition depends on the reading.
 const MAX_DOUBTS: usize = 256;
@@ -20,11 +23,20 @@ pub(super) struct Alternatives {
     /// The values that differ from the sent form's.
     values: Vec<(VarKey, Reading, Value)>,
     doubts: Vec<Doubt>,
-    /// Whether a variable has been computed from a path with a `..` segment or a NUL.
-    has_ambiguous_path: bool,
+    /// The stored parts that cannot be judged, such as a path with a `..` segment.
+    unknown: Reads,
+    /// The counters whose key is a normal form.
+    counter_keys: Vec<CounterKey>,
     evaluation: Evaluation,
     /// The inputs of the current expression's maps in the sent form, by the address of their converter.
     sent_lookups: Mutex<Vec<(usize, Sample<'static>)>>,
+}
+
+#[derive(Debug)]
+struct CounterKey {
+    table: Arc<Table>,
+    sent: Key,
+    normal: Key,
 }
 
 /// The reading in which a guard is evaluating an expression.
@@ -43,7 +55,7 @@ impl Clone for Alternatives {
         Self {
             values: self.values.clone(),
             doubts: self.doubts.clone(),
-            has_ambiguous_path: self.has_ambiguous_path,
+            unknown: self.unknown,
             ..Self::default()
         }
     }
@@ -57,19 +69,41 @@ impl Exchange {
     #[inline]
     pub(crate) fn has_alternative_values(&self) -> bool {
         let Some(all) = &self.vars.alternatives else { return false };
-        !all.values.is_empty() || !all.doubts.is_empty() || all.has_ambiguous_path
+        !all.values.is_empty() || !all.doubts.is_empty() || all.unknown != Reads::NOTHING
     }
 
     pub(crate) fn has_values_for(&self, reading: Reading) -> bool {
         self.vars.alternatives.as_ref().is_some_and(|all| all.values.iter().any(|value| value.1 == reading))
     }
 
-    pub(crate) fn has_stored_ambiguous_path(&self) -> bool {
-        self.vars.alternatives.as_ref().is_some_and(|all| all.has_ambiguous_path)
+    /// Returns the stored parts that cannot be judged.
+    pub(crate) fn stored_unknown(&self) -> Reads {
+        self.vars.alternatives.as_ref().map_or(Reads::NOTHING, |all| all.unknown)
     }
 
-    pub(crate) fn store_ambiguous_path(&mut self) {
-        self.alternatives().has_ambiguous_path = true;
+    /// Records that a variable has been computed from `parts`, which cannot be judged.
+    pub(crate) fn store_unknown(&mut self, parts: Reads) {
+        self.alternatives().unknown |= parts.stored() & (Reads::STORED_PATH | Reads::STORED_DOCUMENT);
+    }
+
+    /// Records that `table` counts the request under the key `normal` instead of `sent`.
+    pub(crate) fn set_counter_key(&mut self, table: &Arc<Table>, sent: Key, normal: Key) {
+        self.alternatives().counter_keys.push(CounterKey { table: Arc::clone(table), sent, normal });
+    }
+
+    /// Returns the key under which `table` counts `key`, so that a header or log shows the count that rules test.
+    #[inline]
+    pub(crate) fn counter_key(&self, table: &Arc<Table>, key: Key) -> Key {
+        let Some(all) = &self.vars.alternatives else { return key };
+        let found =
+            all.counter_keys.iter().find(|known| Arc::ptr_eq(&known.table, table) && known.sent == key);
+        found.map_or(key, |known| known.normal.clone())
+    }
+
+    /// Returns the values that the variable `key` has in other readings.
+    pub(crate) fn alternative_values(&self, key: VarKey) -> Vec<Value> {
+        let values = self.vars.alternatives.iter().flat_map(|all| &all.values);
+        values.filter(|(other, ..)| *other == key).map(|(.., value)| value.clone()).collect()
     }
 
     pub(crate) fn doubts(&self) -> Vec<Doubt> {

@@ -1,10 +1,9 @@
 //! Applies the backend that a request's normal form selects, if the sent form would bypass it.
 
 use super::Target;
-use crate::base::access::Refusal;
 use crate::model::guard::Detour;
 use crate::model::proxy::Backend;
-use crate::model::rule::{Kind, Reply, Verdict, error_reply};
+use crate::model::rule::Verdict;
 use crate::serve::http::exchange::Run;
 use std::sync::Arc;
 
@@ -17,14 +16,9 @@ impl Run<'_> {
     ) -> Result<Arc<Backend>, Target> {
         match detour {
             Detour::None => Ok(selected),
-            Detour::Ambiguous => {
-                let reply = Reply::denied(error_reply(&self.exchange, 400), Kind::HttpRequest);
-                Err(self.reply(reply).into())
-            }
-            Detour::Backend(other) if selected.rules_for(self.frontend).refusal == Refusal::Never => {
-                Ok(other)
-            }
-            // Leaving the selected backend would bypass its own refusals, so the request must pass both.
+            Detour::Refused(reply) => Err(self.reply(reply).into()),
+            Detour::Backend(other) if selected.is_open_to(self.frontend) => Ok(other),
+            // Leaving the selected backend could bypass its own checks, so the request must pass both.
             Detour::Backend(other) => {
                 self.pass_rules_of(other).await?;
                 Ok(selected)
