@@ -3,6 +3,7 @@ import re
 
 from framework import Difference, Facts, Key
 
+from . import spellings
 from .case import CLEAR_PORT, DEAD_SERVER, NOTE_LAYER, Exchange, Site
 
 # The directives that write a part of a message without naming it.
@@ -21,6 +22,7 @@ def of_message(site: Site, key: Key, expected: Facts, servers: Difference | None
         f"status={expected.get(Key('client', key.place, 'status'))}",
         f"servers={expected.get(Key('server', key.place, 'servers'))}",
         str(site.exchanges[int(key.place)]),
+        *spellings.labels(site.lines, site.exchanges[int(key.place)]),
         f"first={expected.get(Key(NOTE_LAYER, key.place, 'first'))}",
     ]
     if follows_overlooked_write(site, int(key.place)):

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from framework import Admission, Difference, Facts, Key
 
-from . import choices, context, sizes
+from . import choices, context, sizes, spellings
 from .case import NOTE_LAYER, Site
 from .play import RUNS
 
@@ -30,6 +30,9 @@ def primary(site: Site, differences: list[Difference], expected: Facts) -> list[
             text = context.of_route(site, key, expected)
         else:
             text = " ".join([context.of_record(key, expected), *sizes.labels(difference, expected)])
+        if (key.layer, key.name) == ("table", "keys"):
+            labels = {label for exchange in site.exchanges for label in spellings.labels(site.lines, exchange)}
+            text = " ".join([text, *sorted(labels)])
         found.append(replace(difference, context=text, admission=admission(key, by_key, expected)))
 
         # From here on, the programs are in different states. `remainder` lets the comparison continue.
@@ -61,6 +64,9 @@ def admission(key: Key, differing: dict[Key, Difference], expected: Facts) -> Ad
 
 def remainder(site: Site, explained: list[Difference]) -> Site:
     """Removes the settings that cause the differences, or else the exchanges that differ."""
+    if any(label in one.context for one in explained for label in spellings.LABELS):
+        return replace(site, lines=spellings.with_literal_rules(site.lines))
+
     text = "\n".join(site.lines)
     if any("leastconn-tie" in one.context for one in explained):
         text = text.replace("balance leastconn", "balance roundrobin")

@@ -4,6 +4,7 @@ from pathlib import Path
 from lab import certificates
 
 from .case import CLEAR_PORT, DEAD_SERVER, TLS_PORT
+from .spellings import LITERAL_RULES
 
 PREAMBLE = """\
 global
@@ -62,7 +63,8 @@ def render(lines: list[str], variant: str = "") -> str:
     """Returns the whole configuration for the lines of a case."""
     config = PREAMBLE.format(threads=4 if variant == "threads" else 1).splitlines()
     for line in lines:
-        config.append(line)
+        # Only lb has this option, and that feature.
+        config += [" .if feature(CLUSTER)", line, " .endif"] if line == LITERAL_RULES else [line]
         if line in ("defaults", "defaults base"):
             config += DEFAULTS.splitlines()
         elif line.startswith(("frontend", "listen")):

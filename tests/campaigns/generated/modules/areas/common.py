@@ -20,6 +20,8 @@ DEFAULTS = ["defaults", *DEFAULT_SETTINGS]
 FRONTEND_SETTINGS = ["  bind 127.0.0.1:8080", "  default_backend be"]
 FRONTEND = ["frontend fe", *FRONTEND_SETTINGS]
 BACKEND = ["backend be", "  balance roundrobin", "  server s1 127.0.0.1:9000"]
+# HAProxy skips these lines.
+LITERAL_RULES = ["  .if feature(CLUSTER)", "  option literal-rules", "  .endif"]
 
 METHOD = "«GET¦GET¦GET¦POST¦POST¦HEAD¦PUT¦DELETE¦OPTIONS»"
 VERSION = "«1.1¦1.1¦1.1¦1.1¦2¦2¦2¦1.0»"

@@ -6,10 +6,10 @@ from dataclasses import dataclass, field
 
 from ..case import CONFIG, OPTIONAL, SCRIPT, Command, Connection, Site, Step
 from ..dice import Dice
-from .common import BACKEND, DEFAULTS, FRONTEND, GLOBAL, exchange
+from .common import BACKEND, DEFAULTS, FRONTEND, GLOBAL, LITERAL_RULES, exchange
 
 # By default, an error in an action fails lb's request, which would hide the rest of the comparison.
-CONTINUES_AFTER_ERRORS = ["  .if feature(CLUSTER)", "  option literal-rules", "  .endif"]
+CONTINUES_AFTER_ERRORS = LITERAL_RULES
 
 
 @dataclass
