@@ -179,7 +179,7 @@ impl<T: Clone> Index<T> {
         let (IndexKind::Regex(keys), Some(text)) = (&self.0, text(sample)) else {
             return self.matches(sample);
         };
-        Ok(keys.find(&text, |pattern, _| Ok(test(pattern, &text)?.then_some(())))?.is_some())
+        Ok(keys.find(&text, |pattern, value| Ok(test(pattern, &text)?.then_some(value)))?.is_some())
     }
 
     /// Returns whether any pattern matches the sample.
