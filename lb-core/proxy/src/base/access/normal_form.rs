@@ -50,6 +50,9 @@ pub(crate) fn after_authority(path: &[u8]) -> Option<&[u8]> {
 /// Returns whether `path` has a `..` segment in any spelling, or a NUL. Servers resolve such a path in too many ways
 /// for a rule to test them all.
 pub(crate) fn is_ambiguous(path: &[u8]) -> bool {
+    if !path.contains(&b'%') && !path.windows(2).any(|pair| pair == b"..") {
+        return path.contains(&0);
+    }
     let decoded: std::borrow::Cow<'_, [u8]> = percent_encoding::percent_decode(path).into();
     decoded.contains(&0)
         || decoded

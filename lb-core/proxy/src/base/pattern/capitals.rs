@@ -52,11 +52,14 @@ impl Capitals {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.index.load().is_none()
+        !self.is_needed.load(Relaxed) || self.index.load().is_none()
     }
 
     /// Returns the pattern that matches `sample`.
     pub(crate) fn find(&self, sample: &Sample<'_>) -> Option<Arc<str>> {
+        if !self.is_needed.load(Relaxed) {
+            return None;
+        }
         let index = self.index.load();
         let (_, pattern) = index.as_ref()?.find(sample).ok()??;
         Some(Arc::clone(pattern))

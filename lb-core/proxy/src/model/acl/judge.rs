@@ -7,7 +7,7 @@
 use super::Outcome;
 use super::test::{Acl, Patterns};
 use crate::base::access::Reads;
-use crate::base::pattern::{Capitals, MatchError, Pattern};
+use crate::base::pattern::{AclView, Capitals, MatchError, Pattern};
 use crate::base::sample::Sample;
 use crate::model::exchange::Exchange;
 use crate::model::guard::{Forms, Reading};
@@ -107,10 +107,11 @@ impl Acl {
         exchange: &mut Exchange,
     ) -> (Truth, Option<AclStep>) {
         let mut recorded = None;
-        let is_match = exchange.with_sent_values(|exchange| match name {
+        let mut evaluate = |exchange: &mut Exchange| match name {
             Some(name) => recorded.insert(self.record(name, exchange)).matched,
             None => self.holds(exchange),
-        });
+        };
+        let is_match = if self.is_path { evaluate(exchange) } else { exchange.with_sent_values(evaluate) };
         forms.has_matched_path |= is_match && self.reads.has(Reads::PATH | Reads::STORED_PATH);
         let mut truth = Truth::certain(is_match);
         if can_wait && exchange.take_unsettled() && !is_match {
@@ -162,8 +163,15 @@ impl Acl {
             readings.push(Reading::Spelled);
         }
         for reading in readings {
-            let found =
-                forms.read(reading, self.reads, exchange, |exchange| self.matching_value(reading, exchange));
+            let found = match &self.patterns {
+                Patterns::Listed(_) if self.is_path => self.value_if_matching(
+                    &Sample::str(forms.path(reading, &exchange.request)),
+                    reading,
+                    exchange,
+                ),
+                _ => forms
+                    .read(reading, self.reads, exchange, |exchange| self.matching_value(reading, exchange)),
+            };
             if found.is_some() {
                 return found;
             }
@@ -205,27 +213,38 @@ impl Acl {
 
     /// Returns the value that matches in `reading`, in which the exchange is.
     fn matching_value(&self, reading: Reading, exchange: &Exchange) -> Option<String> {
-        let views = match &self.patterns {
-            Patterns::Listed(view) if self.reads.has(Reads::TEXT) => [Some(view), None],
-            Patterns::MixedCase(first, second) if self.reads.has(Reads::TEXT) => [Some(first), Some(second)],
-            _ => return self.value_if(true, exchange),
-        };
-        let matches = |sample: &Sample<'_>| -> Result<bool, MatchError> {
-            for view in views.into_iter().flatten() {
-                if view.patterns().matches_with(sample, |regex, text| regex_matches(regex, text, reading))? {
-                    return Ok(true);
-                }
-            }
-            Ok(self.capitals().is_some_and(|capitals| capitals.find(sample).is_some()))
-        };
-
+        if !self.reads.has(Reads::TEXT) || matches!(self.patterns, Patterns::Fixed { .. }) {
+            return self.value_if(true, exchange);
+        }
         let mut value = None;
-        self.for_each_sample(exchange, &mut |sample| match matches(&sample) {
-            Ok(true) => value = Some(sample_text(&sample)),
-            Ok(false) => {}
-            Err(error) => exchange.record_failure(Some(&self.place), error),
+        self.for_each_sample(exchange, &mut |sample| {
+            value = value.take().or_else(|| self.value_if_matching(&sample, reading, exchange));
         });
         value
+    }
+
+    /// Returns the text of `sample`, which is a path or host in `reading`, if a pattern matches it.
+    fn value_if_matching(
+        &self,
+        sample: &Sample<'_>,
+        reading: Reading,
+        exchange: &Exchange,
+    ) -> Option<String> {
+        let matches = |view: &AclView| {
+            let result =
+                view.patterns().matches_with(sample, |regex, text| regex_matches(regex, text, reading));
+            result.unwrap_or_else(|error| {
+                exchange.record_failure(Some(&self.place), error);
+                false
+            })
+        };
+        let is_match = match &self.patterns {
+            Patterns::Listed(view) => matches(view),
+            Patterns::MixedCase(first, second) => matches(first) || matches(second),
+            Patterns::Fixed { .. } => false,
+        };
+        (is_match || self.capitals().is_some_and(|capitals| capitals.find(sample).is_some()))
+            .then(|| sample_text(sample))
     }
 }
 

@@ -27,6 +27,8 @@ pub struct Acl {
     pub(super) patterns: Patterns,
     pub(super) place: model::Place,
     pub(super) reads: Reads,
+    /// Whether the expression is just `path`, in a section that parses every request.
+    pub(super) is_path: bool,
     /// The maps in which the expression looks up a path or host.
     pub(super) text_maps: Vec<Arc<MapView>>,
     /// Set once a refusing test uses the ACL.
@@ -145,6 +147,9 @@ impl Acl {
             patterns,
             place: test.expr.place.clone(),
             reads: context.reads(&test.expr, place.is_response()),
+            is_path: test.expr.fetch.name == "path"
+                && test.expr.converters.is_empty()
+                && context.proxy.is_some_and(|proxy| proxy.mode == model::Mode::Http),
             text_maps,
             capitals: OnceLock::new(),
             lookup_key: if has_few_patterns { LookupKey::of(test, method) } else { None },

@@ -94,9 +94,10 @@ impl Forms {
             && (!reads.has(Reads::QUERY) || request.query().is_none_or(normal_form::is_plain_query))
             && (!reads.has(Reads::HOST) || normal_form::is_plain_host(host(request)))
             && (!reads.has(Reads::AUTHORITY) || request.target().starts_with(b"/"));
-        let is_plain = (is_spelled_plainly || !self.built(request).differing.has(reads))
-            && !(reads.has(Reads::VARIABLE) && exchange.has_alternative_values())
-            && !(reads.has(Reads::DOCUMENT) && exchange.is_document_cut());
+        let has_other_spelling = !is_spelled_plainly && self.built(request).differing.has(reads);
+        let has_other_values = reads.has(Reads::VARIABLE) && exchange.has_alternative_values();
+        let is_cut = reads.has(Reads::DOCUMENT) && exchange.is_document_cut();
+        let is_plain = !has_other_spelling && !has_other_values && !is_cut;
         if is_plain {
             // Setting a variable does not change the request, so that result cannot be kept.
             self.plain |= reads & !Reads::VARIABLE;
@@ -145,6 +146,11 @@ impl Forms {
             seen[reading as usize] = spelling;
         }
         readings
+    }
+
+    /// Returns the path in `reading`. A test of nothing else needs no copy of the request.
+    pub(crate) fn path<'a>(&'a self, reading: Reading, sent: &'a Request) -> &'a [u8] {
+        self.built.as_ref().map_or(sent.path(), |built| built.texts.path(reading))
     }
 
     /// Calls `evaluate` while the exchange's request and variables are those of `reading`.

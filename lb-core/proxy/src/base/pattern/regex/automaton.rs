@@ -79,9 +79,9 @@ impl Automaton {
     /// Finds the first match at or after `start`. Without `needs_groups`, the groups of a match are unspecified.
     pub(super) fn search(&self, text: &[u8], start: usize, needs_groups: bool) -> Finding {
         let Differences { matches_more, ends_at_any_line, has_other_groups } = self.differences;
-        let is_exact = !matches_more
-            && !(ends_at_any_line && text.contains(&b'\n'))
-            && !(has_other_groups && needs_groups);
+        let may_match_more = matches_more || (ends_at_any_line && text.contains(&b'\n'));
+        let may_have_other_groups = has_other_groups && needs_groups;
+        let is_exact = !may_match_more && !may_have_other_groups;
 
         let mut input = Input::new(text).range(start..);
         let mut cache = self.caches.get();

@@ -9,7 +9,6 @@ use crate::base::table::{Key, Table};
 use crate::model::exchange::Exchange;
 use crate::model::guard::Reading;
 use parking_lot::Mutex;
-use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// Limit on a request's doubts. One is added for each rule whose condition depends on the reading.
@@ -150,7 +149,7 @@ impl Exchange {
     /// Calls `evaluate` for the sent form of an expression, which must precede its other readings.
     pub(crate) fn with_sent_values<T>(&mut self, evaluate: impl FnOnce(&mut Self) -> T) -> T {
         self.alternatives().sent_lookups.get_mut().clear();
-        self.with_values(Evaluation::Sent, SmallVec::new(), evaluate)
+        self.with_values(Evaluation::Sent, Vec::new(), evaluate)
     }
 
     pub(crate) fn with_values_of<T>(&mut self, reading: Reading, evaluate: impl FnOnce(&mut Self) -> T) -> T {
@@ -161,14 +160,14 @@ impl Exchange {
     }
 
     pub(crate) fn with_doubt<T>(&mut self, doubt: Doubt, evaluate: impl FnOnce(&mut Self) -> T) -> T {
-        self.with_values(Evaluation::Other, SmallVec::from_iter([doubt]), evaluate)
+        self.with_values(Evaluation::Other, vec![doubt], evaluate)
     }
 
     /// The other streams of a connection cannot see a session variable meanwhile, because they run on the same thread.
     fn with_values<T>(
         &mut self,
         evaluation: Evaluation,
-        mut values: SmallVec<[Doubt; 2]>,
+        mut values: Vec<Doubt>,
         evaluate: impl FnOnce(&mut Self) -> T,
     ) -> T {
         for (key, value) in &mut values {

@@ -346,7 +346,9 @@ impl Vars {
     /// Removes all variables.
     pub(crate) fn clear(&mut self) {
         self.values.clear();
-        self.alternatives = None;
+        if self.alternatives.is_some() {
+            self.alternatives = None;
+        }
         *self.is_authenticated.get_mut() = false;
         *self.has_verified_password.get_mut() = false;
         if self.locked.get().is_some() {
