@@ -143,3 +143,34 @@ fn computed_and_indexed_routes_are_guarded_too() {
         check_in(&mut site, &[(format!("{routes}\n{STAFF}").as_str(), table)]);
     }
 }
+
+#[test]
+fn a_bypassed_backend_tests_the_body_and_leaves_it_whole() {
+    use crate::support::client::Connection;
+    let origin = crate::support::origin::Origin::start(|request| super::response(200, "", &request.text()));
+    let site = crate::support::site::Site::running(&format!(
+        "frontend web
+             bind <0>
+             use_backend forms if {{ path_beg /forms }}
+             default_backend app
+         backend forms
+             option http-buffer-request
+             http-request deny if {{ req.body_param(role) -m str admin }}
+             server s {0}
+         backend app
+             http-request deny if METH_TRACE
+             server s {0}",
+        origin.address
+    ));
+    for is_http2 in [false, true] {
+        for padding in [10, 40_000] {
+            let post = |body: &str| {
+                let mut client = Connection::open(site.at[0], is_http2, None).unwrap();
+                client.send("POST", "/Forms", &[], body).unwrap()
+            };
+            let form = |role: &str| format!("a={}&role={role}", "x".repeat(padding));
+            assert_eq!(post(&form("admin")).status, 403);
+            assert_eq!(post(&form("user")).text(), form("user"));
+        }
+    }
+}
