@@ -15,25 +15,50 @@ use percent_encoding::{AsciiSet, percent_encode};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+/// A flag that stays set, and that sets its followers. A rule thus checks one flag, however many lists it has.
+#[derive(Debug, Default)]
+pub(crate) struct Flag {
+    is_set: AtomicBool,
+    followers: Mutex<Vec<Arc<Self>>>,
+}
+
+impl Flag {
+    #[inline]
+    pub(crate) fn is_set(&self) -> bool {
+        self.is_set.load(Relaxed)
+    }
+
+    pub(crate) fn add_follower(&self, follower: &Arc<Self>) {
+        let mut followers = self.followers.lock();
+        followers.push(Arc::clone(follower));
+        if self.is_set() {
+            follower.set();
+        }
+    }
+
+    fn set(&self) {
+        let followers = self.followers.lock();
+        self.is_set.store(true, Relaxed);
+        for follower in followers.iter() {
+            follower.set();
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Capitals {
     matcher: &'static str,
     lists: Vec<Arc<Reference>>,
     /// `None` until a pattern has a capital.
     index: ArcSwapOption<Index<Arc<str>>>,
-    /// Set along with `index`. Several ACL lines share it, so that a rule has to check only one flag.
-    pub(super) is_needed: Arc<AtomicBool>,
+    /// Set once there is an `index`.
+    pub(crate) is_needed: Flag,
     write_lock: Mutex<()>,
 }
 
 impl Capitals {
     /// Returns `None` unless `matcher` compares literal text.
-    pub(crate) fn new(
-        lists: &[Arc<Reference>],
-        matcher: &'static str,
-        is_needed: &Arc<AtomicBool>,
-        is_map: bool,
-    ) -> Option<Arc<Self>> {
+    pub(crate) fn new(lists: &[Arc<Reference>], matcher: &'static str, is_map: bool) -> Option<Arc<Self>> {
         if !matches!(matcher, "str" | "beg" | "end" | "sub" | "dir" | "dom") {
             return None;
         }
@@ -41,7 +66,7 @@ impl Capitals {
             matcher,
             lists: lists.to_vec(),
             index: ArcSwapOption::empty(),
-            is_needed: Arc::clone(is_needed),
+            is_needed: Flag::default(),
             write_lock: Mutex::new(()),
         });
         capitals.rebuild();
@@ -52,12 +77,12 @@ impl Capitals {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        !self.is_needed.load(Relaxed) || self.index.load().is_none()
+        !self.is_needed.is_set() || self.index.load().is_none()
     }
 
     /// Returns the pattern that matches `sample`.
     pub(crate) fn find(&self, sample: &Sample<'_>) -> Option<Arc<str>> {
-        if !self.is_needed.load(Relaxed) {
+        if !self.is_needed.is_set() {
             return None;
         }
         let index = self.index.load();
@@ -77,8 +102,11 @@ impl Capitals {
     }
 
     fn publish(&self, index: Option<Index<Arc<str>>>) {
-        self.is_needed.fetch_or(index.is_some(), Relaxed);
+        let has_patterns = index.is_some();
         self.index.store(index.map(Arc::new));
+        if has_patterns {
+            self.is_needed.set();
+        }
     }
 }
 

@@ -21,7 +21,7 @@ pub(crate) mod view;
 mod words;
 
 pub use cache::ListCache;
-pub(crate) use capitals::Capitals;
+pub(crate) use capitals::{Capitals, Flag};
 pub use cidr::OFFLINE_RESOLVER;
 pub(crate) use cidr::embedded_ipv4;
 pub(crate) use content_hash::ContentHash;

@@ -9,7 +9,7 @@ use super::cidr::{Hosts, Networks};
 use super::index::Index;
 use super::matcher::{self, Matcher};
 use super::versions::Edit;
-use super::{Capitals, Map, MatchError, Reference};
+use super::{Capitals, Flag, Map, MatchError, Reference};
 use crate::base::sample::{Sample, Type};
 use arc_swap::{ArcSwap, Guard};
 use haproxy_cfg_parser::raw;
@@ -137,12 +137,12 @@ impl MapView {
         Ok(self.current.load().find(sample)?.map(Sample::into_owned))
     }
 
-    /// Indexes the keys that have capitals. Returns the flag that is set once there are any, unless the keys are not literal.
-    pub(crate) fn index_capitals(&self) -> Option<Arc<AtomicBool>> {
+    /// Indexes the literal keys that have capitals, and sets `flag` once there are any.
+    pub(crate) fn index_capitals(&self, flag: &Arc<Flag>) {
         let lists = std::slice::from_ref(&self.reference);
-        let capitals =
-            self.capitals.get_or_init(|| Capitals::new(lists, self.matcher, &Arc::default(), true));
-        capitals.as_ref().map(|capitals| Arc::clone(&capitals.is_needed))
+        if let Some(capitals) = self.capitals.get_or_init(|| Capitals::new(lists, self.matcher, true)) {
+            capitals.is_needed.add_follower(flag);
+        }
     }
 
     pub(crate) fn has_capitals(&self) -> bool {

@@ -159,7 +159,7 @@ impl Condition {
         for term in self.any_of.iter().flatten() {
             inputs.reads |= term.lines.reads;
             if bounds.negated(term.negated == self.result_on_match).highest {
-                inputs.capitals.extend(term.lines.index_capitals().iter().cloned());
+                term.lines.index_capitals().add_follower(&inputs.has_capitals);
             }
         }
     }

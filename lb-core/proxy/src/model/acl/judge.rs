@@ -7,13 +7,12 @@
 use super::Outcome;
 use super::test::{Acl, Patterns};
 use crate::base::access::Reads;
-use crate::base::pattern::{AclView, Capitals, MatchError, Pattern};
+use crate::base::pattern::{AclView, Capitals, Flag, MatchError, Pattern};
 use crate::base::sample::Sample;
 use crate::model::exchange::Exchange;
 use crate::model::guard::{Forms, Reading};
 use crate::model::recorder::{AclStep, sample_text};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 /// The results of a condition that its rule needs, besides that of the sent form.
 #[derive(Clone, Copy, Debug)]
@@ -80,13 +79,20 @@ impl Truth {
 }
 
 impl Acl {
-    /// Indexes the patterns that have capitals, if the ACL compares a path or host with case. Returns whether it does.
-    pub(super) fn index_capitals(&self, is_needed: &Arc<AtomicBool>) -> bool {
+    /// Indexes the patterns and map keys with capitals that a path or host is compared with. Sets `flag` once there are any.
+    pub(super) fn index_capitals(&self, flag: &Arc<Flag>) {
         let index = || {
             let (Patterns::Listed(view) | Patterns::MixedCase(view, _)) = &self.patterns else { return None };
-            Capitals::new(view.references(), view.case_sensitive_matcher()?, is_needed, false)
+            Capitals::new(view.references(), view.case_sensitive_matcher()?, false)
         };
-        self.reads.has(Reads::TEXT) && self.capitals.get_or_init(index).is_some()
+        if self.reads.has(Reads::TEXT)
+            && let Some(capitals) = self.capitals.get_or_init(index)
+        {
+            capitals.is_needed.add_follower(flag);
+        }
+        for map in &self.text_maps {
+            map.index_capitals(flag);
+        }
     }
 
     pub(super) fn has_capitals(&self) -> bool {

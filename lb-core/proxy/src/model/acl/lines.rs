@@ -6,10 +6,10 @@
 
 use super::test::Acl;
 use crate::base::access::Reads;
+use crate::base::pattern::Flag;
 use crate::model::exchange::Exchange;
 use crate::model::recorder::{Recorder, sample_text};
 use std::collections::HashSet;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// Number of lines above which a rehearsal reuses an ACL's result.
@@ -25,7 +25,7 @@ pub(super) struct Lines {
     pub(super) is_indexable: bool,
     pub(super) reads: Reads,
     /// The result of [`Self::index_capitals`].
-    has_capitals: OnceLock<Vec<Arc<AtomicBool>>>,
+    has_capitals: OnceLock<Arc<Flag>>,
     /// One line for each distinct sample expression. Set only for a long ACL whose result depends on nothing but the
     /// values of these expressions.
     pub(super) inputs: Option<Arc<[Arc<Acl>]>>,
@@ -70,13 +70,14 @@ impl Lines {
         lines
     }
 
-    /// Prepares the lines for a refusing test. Returns the flags of which one is set once a pattern or key has capitals.
-    pub(super) fn index_capitals(&self) -> &[Arc<AtomicBool>] {
+    /// Prepares the lines for a refusing test. Returns the flag that is set once a pattern or key has capitals.
+    pub(super) fn index_capitals(&self) -> &Flag {
         self.has_capitals.get_or_init(|| {
             let flag = Arc::default();
-            let indexed = self.all.iter().filter(|line| line.index_capitals(&flag)).count();
-            let maps = self.all.iter().flat_map(|line| &line.text_maps);
-            maps.filter_map(|map| map.index_capitals()).chain((indexed > 0).then_some(flag)).collect()
+            for line in self.all.iter() {
+                line.index_capitals(&flag);
+            }
+            flag
         })
     }
 

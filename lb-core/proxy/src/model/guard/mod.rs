@@ -13,7 +13,7 @@ pub use route::RouteGuard;
 
 use crate::base::access::{self, Reads, value_expressions};
 use crate::base::http::error_reason::ErrorReason;
-use crate::base::pattern::MapView;
+use crate::base::pattern::{Flag, MapView};
 use crate::model::acl::{Bounds, Condition, Outcome, Truth};
 use crate::model::exchange::Exchange;
 use crate::model::log::LEVEL_NOTICE;
@@ -23,9 +23,7 @@ use crate::model::rule::{Kind, Reply, Verdict, error_reply};
 use crate::model::sample::VarKey;
 use forms::Spelling;
 use haproxy_cfg_parser::model::{self, Place};
-use smallvec::SmallVec;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// The compiled form of [`access::Effect`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,23 +40,20 @@ enum Effect {
 #[derive(Debug, Default)]
 pub(crate) struct Inputs {
     pub(crate) reads: Reads,
-    /// For each refusing ACL and each map, whether a pattern has capitals, which even a plain request must match without case.
-    pub(crate) capitals: SmallVec<[Arc<AtomicBool>; 1]>,
+    /// Set if a refusing ACL or a map has a pattern with capitals, which even a plain request must match without case.
+    pub(crate) has_capitals: Arc<Flag>,
 }
 
 impl Inputs {
     #[inline]
     fn is_plain(&self, forms: &mut Forms, exchange: &Exchange) -> bool {
-        forms.is_plain(self.reads, exchange) && !self.has_capitals()
+        forms.is_plain(self.reads, exchange) && !self.has_capitals.is_set()
     }
 
-    #[inline]
-    fn has_capitals(&self) -> bool {
-        self.capitals.iter().any(|flag| flag.load(Relaxed))
-    }
-
-    fn add_maps(&mut self, maps: &[Arc<MapView>]) {
-        self.capitals.extend(maps.iter().filter_map(|map| map.index_capitals()));
+    fn add_maps(&self, maps: &[Arc<MapView>]) {
+        for map in maps {
+            map.index_capitals(&self.has_capitals);
+        }
     }
 }
 
@@ -259,8 +254,8 @@ impl Guard {
         for reading in Reading::ALL {
             let spelling = forms.spelling(reading, self.value);
             // The sent spelling finds other keys in a map if case is ignored.
-            let is_sent =
-                spelling == Spelling::SENT && (reading == Reading::Bare || !self.inputs.has_capitals());
+            let is_sent = spelling == Spelling::SENT
+                && (reading == Reading::Bare || !self.inputs.has_capitals.is_set());
             let is_like =
                 |other| !exchange.has_values_for(other) && forms.spelling(other, self.value) == spelling;
             let known = match values.iter().skip(1).find(|(other, _)| is_like(*other)) {
