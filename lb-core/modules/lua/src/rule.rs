@@ -237,6 +237,15 @@ impl Action {
             };
 
             let decided = run.effects.verdict.take();
+            // The file has limited the wait with `inspect-delay`. As after an agent's timeout, the next rule runs.
+            let has_timed_out = waker.is_some() && !can_wait;
+            let fail = |reason: &Failure, decided: Option<Verdict>, exchange: &mut Exchange| {
+                if has_timed_out {
+                    function.report(reason, exchange);
+                    return decided.unwrap_or(Verdict::Continue);
+                }
+                self.fail(reason, decided, exchange)
+            };
             let verdict = match results.as_ref().map(code) {
                 Ok(Some(YIELD)) if can_wait && decided.is_none() => {
                     let delay =
@@ -244,12 +253,12 @@ impl Action {
                     *progress = Progress::Yielded(Box::pin(tokio::time::sleep(delay)), input_state(exchange));
                     continue;
                 }
-                Ok(Some(YIELD)) => self.fail(&Failure::new("yield not allowed", None), decided, exchange),
+                Ok(Some(YIELD)) => fail(&Failure::new("yield not allowed", None), decided, exchange),
                 Ok(code) => {
                     function.callback.results.record_success();
                     decided.unwrap_or_else(|| verdict_of(code, self.kind, exchange))
                 }
-                Err(reason) => self.fail(reason, decided, exchange),
+                Err(reason) => fail(reason, decided, exchange),
             };
             return Poll::Ready(verdict);
         }

@@ -98,9 +98,7 @@ fn the_inspect_delay_ends_every_kind_of_wait() {
     on_both(|mut site| {
         for action in ["yield", "sleep", "queue"] {
             let rules = |side| format!("tcp-{side} inspect-delay 50ms\n tcp-{side} content lua.{action}");
-            // By default, lb rejects a client whose request action has not finished.
-            let option = if site.is_lb() { "option literal-rules" } else { "" };
-            let request = format!("{option}\n {}", rules("request"));
+            let request = rules("request");
             let response = rules("response");
             let proxies = format!(
                 "listen t

@@ -11,7 +11,6 @@ const SCRIPT: &str = r#"
     local function broken() error("broken") end
     core.register_action("broken", { "tcp-req", "http-req", "http-res" }, broken)
     core.register_action("late", { "tcp-req", "http-req" }, function() core.msleep(1) broken() end)
-    core.register_action("stalled", { "tcp-req" }, function() core.sleep(3600) end)
     core.register_fetches("broken", broken)
     core.register_converters("broken", broken)"#;
 
@@ -43,10 +42,9 @@ fn an_error_in_a_request_action_fails_the_request_and_names_the_rule() {
         ("http-request lua.late", Some(500)),
         ("tcp-request content lua.broken", None),
         ("tcp-request content lua.late", None),
-        ("tcp-request content lua.stalled", None),
     ] {
         let rules = format!(
-            "tcp-request inspect-delay 50ms
+            "tcp-request inspect-delay 1h
              {rule}
              http-request allow"
         );
