@@ -36,8 +36,8 @@ fn normalise_authority_form(request: &mut Request, lenience: &mut Lenience) -> R
     }
 
     let is_default = matches!(port, b"80" | b"443");
-    let is_conflicting = request.headers.first_of(HeaderId::Host).is_some_and(|header| {
-        let (header_host, header_port) = split_port(header);
+    let header = request.headers.first_of(HeaderId::Host).map(split_port);
+    let is_conflicting = header.is_some_and(|(header_host, header_port)| {
         let same_port = header_port == port || (header_port.is_empty() && is_default);
         !header_host.eq_ignore_ascii_case(host) || !same_port
     });
@@ -45,6 +45,10 @@ fn normalise_authority_form(request: &mut Request, lenience: &mut Lenience) -> R
         return Err(Defect::ConflictingHost);
     }
 
+    // As in HAProxy, a matching `Host` keeps an empty port.
+    if !is_conflicting && header.is_some_and(|(_, header_port)| header_port.is_empty()) {
+        return Ok(());
+    }
     let authority = if is_default { host.to_vec() } else { target.to_vec() };
     set_host(request, &authority);
     Ok(())

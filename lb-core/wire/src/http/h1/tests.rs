@@ -64,6 +64,7 @@ fn heads_are_normalised() {
         ("GET http://a/x HTTP/1.1\r\nHost: a:80\r\n\r\n", "GET http://a/x HTTP/1.1\r\nhost: a\r\n\r\n"),
         ("GET http://u@a:81/x HTTP/1.0\r\n\r\n", "GET http://u@a:81/x HTTP/1.0\r\nhost: a:81\r\n\r\n"),
         ("GET / HTTP/1.1\r\nHost: [fe80::1%25a]\r\n\r\n", "GET / HTTP/1.1\r\nhost: [fe80::1%25a]\r\n\r\n"),
+        ("CONNECT a:80 HTTP/1.1\r\nHost: a:\r\n\r\n", "CONNECT a:80 HTTP/1.1\r\nhost: a:\r\n\r\n"),
         ("CONNECT a:81 HTTP/1.1\r\n\r\n", "CONNECT a:81 HTTP/1.1\r\nhost: a:81\r\n\r\n"),
         ("CONNECT a:443 HTTP/1.1\r\n\r\n", "CONNECT a:443 HTTP/1.1\r\nhost: a\r\n\r\n"),
     ] {
