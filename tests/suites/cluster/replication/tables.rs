@@ -274,9 +274,11 @@ fn bans_just_before_a_stop_reach_the_other_nodes() {
     const BANS: usize = 20;
     let mut trio = Trio::start_with(|_| COUNT_LIMIT_RULES.to_owned());
     for signal in [Signal::SIGTERM, Signal::SIGUSR1] {
+        // The rules track a path in lower case.
+        let name = signal.as_str().to_lowercase();
         // A node that stops waits only for the peers from which it has received a message.
         for index in members() {
-            let key = format!("/b/{signal}-from-{index}");
+            let key = format!("/b/{name}-from-{index}");
             assert_eq!(trio.command(index, &format!("set table b key {key}")), "\n");
             for receiver in members() {
                 trio.wait_for_output(receiver, "show table b", &format!("key={key} "));
@@ -287,16 +289,14 @@ fn bans_just_before_a_stop_reach_the_other_nodes() {
         let stopped =
             members().find(|index| !trio.command(*index, "show cluster").contains(", leader, ")).unwrap();
         for ban in 0..BANS {
-            assert_eq!(burst(&trio, stopped, &format!("/b/{signal}/{ban}"), 1), 1);
+            assert_eq!(burst(&trio, stopped, &format!("/b/{name}/{ban}"), 1), 1);
         }
         trio.signal(stopped, signal);
         trio.reap(stopped);
 
         for index in members().filter(|index| *index != stopped) {
             let bans = || {
-                trio.command(index, "show table b data.gpc0 eq 1")
-                    .matches(&format!("key=/b/{signal}/"))
-                    .count()
+                trio.command(index, "show table b data.gpc0 eq 1").matches(&format!("key=/b/{name}/")).count()
             };
             wait::for_value(BANS, bans);
         }
