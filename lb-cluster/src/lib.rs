@@ -26,7 +26,7 @@
 //!   scripts, certificates and the commands of a node that serves without a quorum. Replaying the compacted journal has the same result as applying every change.
 //! - The changes of one request are one log entry (`Decision::Batch`), if its size and the members' versions allow.
 //!   Several entries of the journal can therefore have the same log index.
-//! - After a reload, a node applies only the stored changes whose setting was not inherited (`Change::is_inherited`).
+//! - After a reload, a node applies only the stored changes whose setting was not inherited (`is_inherited`).
 //! - A pushed version of a pattern file overrides the runtime edits of the keys that it changes.
 //!   `replication::commands::ended_keys` records them, so that a restart has the same result. A node that has missed a
 //!   version copies that record from a peer. Before a version writes a list, the node stores what a start needs to

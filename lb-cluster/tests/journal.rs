@@ -4,9 +4,9 @@
 use haproxy_cfg_parser::{Source, SystemWorld, parse};
 use lb_consensus::state::{Entry, Journal, NodeId, Outcome, Proposal, RequestId, is_gone};
 use lb_engine::compile::compile;
-use lb_proxy::change::{Change, PatternEdit, Requester, VERSION_CONFLICT};
+use lb_proxy::change::{CheckChange, SettleChange};
 use lb_proxy::compile::{Options, Plan};
-use lb_proxy::model::server::ServerState;
+use lb_wire::change::{Change, PatternEdit, Requester, ServerState, VERSION_CONFLICT};
 use proptest::prelude::*;
 use std::fmt::Write;
 use std::path::Path;
@@ -109,7 +109,7 @@ fn server_change() -> impl Strategy<Value = Change> {
 }
 
 fn change(map: String) -> impl Strategy<Value = Change> {
-    use lb_proxy::base::lease::FrontendState;
+    use lb_wire::change::FrontendState;
     let frontend = any::<bool>().prop_map(|open| Change::Frontend {
         frontend: "f".to_owned(),
         entrance: if open { FrontendState::Open } else { FrontendState::Paused },

@@ -8,7 +8,7 @@ use crate::transport::{Credentials, Identity};
 use lb_cluster::raft::{Prepared, Settings};
 use lb_consensus::raft::{Error, Node, Role, Status};
 use lb_harness::wait;
-use lb_proxy::change::{Change, Requester};
+use lb_wire::change::{Change, Requester};
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

@@ -6,8 +6,8 @@
 use super::protocol::Message;
 use crate::sys::reason;
 use crate::sys::signals::{Signals, wait};
-use lb_proxy::base::operation;
 use lb_wire::channel::{self, Channel};
+use lb_wire::operation;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::io;

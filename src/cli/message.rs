@@ -3,7 +3,7 @@
 use super::transcript::Transcript;
 use super::version;
 use haproxy_cfg_parser::{Diagnostic, DiagnosticKind, Severity, raw};
-use lb_proxy::base::operation;
+use lb_wire::operation;
 use nix::sys::stat::fstat;
 use std::fs::File;
 use std::io::{Seek, Write};

@@ -2,7 +2,7 @@
 //! line per request.
 
 use lb_engine::stats::json_text;
-use lb_proxy::base::operation::{Operation, Recorder};
+use lb_wire::operation::{Operation, Recorder};
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tracing::field::{Field, Visit};

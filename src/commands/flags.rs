@@ -61,7 +61,7 @@ fn load_and_run(options: &Arc<Options>, master: Option<&str>, messages: &Arc<Mes
     let debug_trace = (options.debug || options.verbose).then_some(Trace::ALL);
     match options.trace.or(debug_trace) {
         Some(trace) => trace.start(),
-        None => lb_proxy::base::operation::track(),
+        None => lb_wire::operation::track(),
     }
 
     // For `show startup-logs`.

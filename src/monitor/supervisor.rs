@@ -15,8 +15,8 @@ use crate::sys::signals::Signals;
 use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model::Config;
 use lb_engine::listen;
-use lb_proxy::base::operation;
 use lb_proxy::base::privileged::Broker;
+use lb_wire::operation;
 use std::ops::ControlFlow;
 
 pub(crate) struct Supervisor {

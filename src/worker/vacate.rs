@@ -12,7 +12,7 @@ use crate::channel::VIP_DRAIN_TIMEOUT;
 use crate::sys::signals::{Signals, wait};
 use lb_cluster::Cluster;
 use lb_engine::engine::Engine;
-use lb_proxy::base::lease::{ListenLease, ListenLeases};
+use lb_wire::lease::{ListenLease, ListenLeases};
 use lb_wire::thread::GRACE_PERIOD;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};

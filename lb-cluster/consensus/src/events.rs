@@ -1,9 +1,8 @@
 //! The history of the cluster events that this node has logged, and the list of its unresolved problems.
 
 use crate::runtime::time_of_day;
-use lb_proxy::base::problems::{Problem, codes};
-use lb_proxy::base::{operation, timeline};
 use lb_wire::process::{self, Severity};
+use lb_wire::{operation, timeline};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -26,10 +25,12 @@ pub struct Event {
 }
 
 /// A fault that lasts until it is resolved.
-#[derive(Debug)]
-struct OpenProblem {
-    text: String,
-    raised_at: SystemTime,
+#[derive(Clone, Debug)]
+pub struct OpenProblem {
+    /// The name of one of lb-proxy's `problems::codes`.
+    pub code: &'static str,
+    pub text: String,
+    pub raised_at: SystemTime,
 }
 
 /// The current problems, by code and subject.
@@ -105,7 +106,7 @@ impl Events {
         if let Some(problem) = problems.get_mut(&key) {
             problem.text = text;
         } else if problems.len() < MAX_PROBLEMS {
-            problems.insert(key, OpenProblem { text: text.clone(), raised_at: time_of_day() });
+            problems.insert(key, OpenProblem { code, text: text.clone(), raised_at: time_of_day() });
             drop(problems);
             self.record(severity, text);
         }
@@ -121,15 +122,9 @@ impl Events {
         problems.remove(&(code, subject.to_owned())).is_some()
     }
 
-    /// Returns the current problems for a status report, labelled with the name `node`.
-    pub fn problems_of(&self, node: &str) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        for ((code, _), OpenProblem { text, raised_at }) in self.problems.lock().iter() {
-            let since = raised_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
-            let code = codes::find(code).unwrap_or(codes::NODE_UNHEALTHY);
-            problems.push(Problem::warning(code, node, format!("{node}: {text}")).since(since));
-        }
-        problems
+    /// Returns the current problems, ordered by code and subject.
+    pub fn open_problems(&self) -> Vec<OpenProblem> {
+        self.problems.lock().values().cloned().collect()
     }
 
     /// Returns the retained events, oldest first.
@@ -148,10 +143,10 @@ mod tests {
         events.raise("disk", "a", "full".into());
         events.raise("disk", "a", "still full".into());
         assert_eq!(events.list().len(), 1);
-        let problems = events.problems_of("lb1");
-        assert!(problems.len() == 1 && format!("{problems:?}").contains("lb1: still full"), "{problems:?}");
+        let problems = events.open_problems();
+        assert!(problems.len() == 1 && problems[0].text == "still full", "{problems:?}");
         assert_eq!([events.resolve("disk", "b"), events.resolve("disk", "a")], [false, true]);
-        assert!(events.problems_of("lb1").is_empty());
+        assert!(events.open_problems().is_empty());
     }
 
     #[test]

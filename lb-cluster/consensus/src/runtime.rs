@@ -180,7 +180,7 @@ static ORIGIN: OnceLock<Instant> = OnceLock::new();
 /// Builds the single-threaded runtime of the cluster thread.
 pub fn build() -> io::Result<Runtime> {
     ORIGIN.get_or_init(Instant::now);
-    lb_proxy::base::task::runtime_builder().on_thread_unpark(coarse_timer::fire_due).build()
+    lb_wire::task::runtime_builder().on_thread_unpark(coarse_timer::fire_due).build()
 }
 
 /// Converts `instant` to an offset from an origin shared by all threads of the process.
@@ -196,7 +196,7 @@ pub async fn run_blocking<T: Default + Send + 'static>(work: impl FnOnce() -> T 
     if simulation::current().is_some() {
         return work();
     }
-    lb_proxy::base::task::run_blocking(work).await.unwrap_or_default()
+    lb_wire::task::run_blocking(work).await.unwrap_or_default()
 }
 
 impl Tasks {

@@ -111,7 +111,7 @@ impl History {
     pub(super) fn roll_back(&mut self, number: u64, reason: &str) {
         if let Some(entry) = self.0.iter_mut().find(|entry| entry.revision.version == number) {
             entry.revision.state = RevisionState::RolledBack;
-            entry.revision.reason = Some(lb_proxy::base::timeline::summary(reason));
+            entry.revision.reason = Some(lb_wire::timeline::summary(reason));
         }
         self.trim();
     }

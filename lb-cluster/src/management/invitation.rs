@@ -15,7 +15,7 @@ use crate::state::{Member, Pinned, Record};
 use crate::status::membership::{self, replaces_lost_peer};
 use crate::transport::join::{Application, Token, Welcome, is_node_name};
 use crate::transport::trust::{Directory, Invitation, Secret};
-use lb_proxy::change::deploy::{ConfigStore, Selection};
+use lb_proxy::change::deploy::{ConfigStore, Selection, Stored};
 use lb_proxy::change::peers::QueryError;
 use lb_wire::process::Severity;
 use std::fmt::Write;
@@ -167,7 +167,7 @@ impl Management {
     pub(super) async fn redeem(
         &self,
         Application { secret, address, key }: Application,
-    ) -> Result<Welcome, ManagementError> {
+    ) -> Result<Welcome<Stored>, ManagementError> {
         let pins = self.pins()?;
         self.follow_log(pins).await;
 

@@ -20,6 +20,7 @@ use async_trait::async_trait;
 use error::ManagementError;
 use futures_util::future::join_all;
 use haproxy_cfg_parser::model::Level;
+use lb_consensus::events::OpenProblem;
 use lb_consensus::raft::{self, ManagerLink, Node, Rank};
 use lb_engine::admin::management;
 use lb_engine::admin::remote::{Query, decode, encode};
@@ -31,7 +32,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// Time after which a node counts as not answering.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(800);
@@ -170,7 +171,9 @@ impl Management {
     }
 
     fn findings(&self) -> Findings {
-        let problems = self.observer.events.problems_of(&self.observer.about.me.name);
+        let name = &self.observer.about.me.name;
+        let open_problems = self.observer.events.open_problems();
+        let problems = open_problems.iter().map(|problem| status_problem(problem, name)).collect();
         let defects = self.node().map(|node| node.eligibility().own_report().defects);
         Findings {
             problems,
@@ -248,6 +251,13 @@ impl Management {
     }
 }
 
+/// Converts a problem of the node `node` for a status report.
+fn status_problem(problem: &OpenProblem, node: &str) -> Problem {
+    let since = problem.raised_at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let code = codes::find(problem.code).unwrap_or(codes::NODE_UNHEALTHY);
+    Problem::warning(code, node, format!("{node}: {}", problem.text)).since(since)
+}
+
 async fn query_description(link: &mut ManagerLink) -> Result<Description, NoAnswer> {
     let answer = call::<Description>(link, &Message::Describe, ANSWER_TIMEOUT).await;
     answer.map_err(|error| match error {
@@ -263,8 +273,12 @@ async fn call<T: DeserializeOwned>(
     limit: Duration,
 ) -> Result<T, QueryError> {
     let request = encode(message).map_err(QueryError::Failed)?;
-    let response = link.call(request, limit).await?;
-    decode(&response).map_err(QueryError::Failed)
+    let response = link.call(request, limit).await;
+    match response {
+        Ok(response) => decode(&response).map_err(QueryError::Failed),
+        Err(_) if link.is_peer_too_old() => Err(QueryError::TooOld),
+        Err(cause) => Err(QueryError::Failed(cause)),
+    }
 }
 
 #[async_trait]

@@ -9,8 +9,7 @@ use crate::messages::tables::TableUpdatesWithAck;
 use crate::replication::tables::TableReplicator;
 use async_trait::async_trait;
 use lb_consensus::raft::Services;
-use lb_proxy::compile::Plan;
-use std::sync::Arc;
+use lb_proxy::model::module::CommandSpec;
 
 pub(super) struct Handlers {
     pub(super) health: Health,
@@ -44,7 +43,11 @@ impl Services for Handlers {
         }
     }
 
-    fn plan(&self) -> Option<Arc<Plan>> {
-        self.tables.plan()
+    async fn run_broadcast(&self, words: &[String]) -> Result<(), String> {
+        match self.tables.plan() {
+            Some(plan) => CommandSpec::run_broadcast(&plan, words).await,
+            // A witness, or a node that is still starting, has no proxy and so no state to change.
+            None => Ok(()),
+        }
     }
 }

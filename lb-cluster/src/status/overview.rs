@@ -11,7 +11,7 @@ use lb_consensus::runtime::wall_millis;
 use lb_engine::status;
 use lb_proxy::base::problems::{Problem, codes};
 use lb_proxy::base::table::MOST_NODES;
-use lb_proxy::base::timeline::summary;
+use lb_wire::timeline::summary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;

@@ -7,11 +7,11 @@ use super::world::MS;
 use super::{Sim, base, executor, machine, pause, rule, with};
 use crate::raft::Role;
 use lb_consensus::raft::Defects;
-use lb_proxy::base::lease::ListenLease;
 use lb_vip::kernel::{Connection, VipLocation};
 use lb_vip::pair::Prober;
 use lb_vip::track::policy::GroupPolicy;
 use lb_vip::{DefaultVipBackend, Lease, VipBackend, VipStatus};
+use lb_wire::lease::ListenLease;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 

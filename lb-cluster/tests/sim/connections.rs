@@ -3,8 +3,8 @@
 use super::executor::Time;
 use super::with;
 use crate::runtime::{now, since};
-use lb_proxy::base::lease::ListenLease;
 use lb_vip::MAX_PAUSE;
+use lb_wire::lease::ListenLease;
 use std::time::Instant;
 
 /// Observer of one process's listen lease. The proxy resets its connections exactly when a term of that lease ends.

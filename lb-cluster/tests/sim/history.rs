@@ -9,7 +9,7 @@ use super::{operator, with};
 use crate::raft::{Node, Undecided};
 use crate::runtime::{now, sleep};
 use crate::state::{Decision, NodeId, Outcome, Proposal, RequestId};
-use lb_proxy::change::{Change, Requester};
+use lb_wire::change::{Change, Requester};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

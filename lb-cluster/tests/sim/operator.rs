@@ -7,7 +7,7 @@ use super::with;
 use crate::control::DriverCommand;
 use crate::raft::Node;
 use crate::state::{Decision, NodeId, Outcome, Proposal, RequestId};
-use lb_proxy::change::{Change, Requester};
+use lb_wire::change::{Change, Requester};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::oneshot;

@@ -142,7 +142,7 @@ impl World {
 /// Creates a simulation with no machines yet.
 pub(super) fn new_sim(options: RunOptions) -> Sim {
     // The trace shows the terms of the logged events.
-    lb_proxy::base::operation::track();
+    lb_wire::operation::track();
     let random = fastrand::Rng::with_seed(options.seed);
     let world = World {
         options,

@@ -18,7 +18,7 @@ use crate::runtime::now;
 use crate::track::Watch;
 use crate::track::policy::GroupPolicy;
 use lb_consensus::raft::Defects;
-use lb_proxy::base::lease::ListenLease;
+use lb_wire::lease::ListenLease;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -4,7 +4,7 @@ use crate::kernel::{Connection, InterfaceAddress, Unanswered, VipLocation};
 use crate::pair::Prober;
 use crate::track::policy::GroupPolicy;
 use lb_consensus::raft::Defects;
-use lb_proxy::base::lease::ListenLease;
+use lb_wire::lease::ListenLease;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};

@@ -191,7 +191,7 @@ fn audit(call: &Call, route: &Route, status: u16) {
     let logged = describe(&logged_path(path), &details.logged);
     lb_engine::admin::audit::record_request(&call.plan(), &public, &logged);
     if status < 400 {
-        lb_proxy::base::timeline::record_change(&public);
+        lb_wire::timeline::record_change(&public);
     }
 }
 

@@ -42,11 +42,8 @@ impl OcspUpdater {
             return;
         }
         let logger = process_logger(plan);
-        let next = lb_proxy::base::task::spawn_local(run_updates(
-            Arc::downgrade(&plan.store),
-            logger,
-            Rc::clone(install),
-        ));
+        let next =
+            lb_wire::task::spawn_local(run_updates(Arc::downgrade(&plan.store), logger, Rc::clone(install)));
         if let Some(before) = self.running.replace(next) {
             before.abort();
         }

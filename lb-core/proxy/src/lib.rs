@@ -13,7 +13,7 @@
 //! | `builtin` | Fetches, converters, actions and log aliases, registered at link time like a module's. |
 //! | `upstream` | Server selection, persistence, connections, pools, check scripts and `http_client`. |
 //! | `model` | Types that refer to each other: exchanges, the plan, proxies, servers, samples, rules, guards, logs and filters. |
-//! | `base` | The analysis of access rules, pattern indexes, stick tables, hashes, listen leases, and file access through the monitor. |
+//! | `base` | The analysis of access rules, pattern indexes, stick tables, hashes, and file access through the monitor. |
 //!
 //! A *plan* is a compiled configuration. An *exchange* is one HTTP request with its response. A *rehearsal* simulates a
 //! request, as `lb explain` does, and a *tap* traces live requests.

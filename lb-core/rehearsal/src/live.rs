@@ -16,9 +16,10 @@ use crate::stand_in::{
 use crate::{Request, Subject};
 use haproxy_cfg_parser::model::Proxy;
 use haproxy_cfg_parser::setting;
-use lb_proxy::change::Change;
+use lb_proxy::change::ApplyChange;
 use lb_proxy::model::server::Operational;
 use lb_proxy::serve::trace::Trace;
+use lb_wire::change::Change;
 use std::sync::Arc;
 
 /// Returns the backend whose health the fetch `key` reads, and the server if it reads only one.

@@ -92,7 +92,7 @@ pub use session_info::SessionInfo;
 pub use store::FormerChains;
 pub use store::decode;
 pub use store::hosts;
-pub use store::{Content, Edit, FileCopy, Kind, Secret, Store};
+pub use store::{Content, FileCopy, Store};
 pub use sys::set_allocator;
 pub use tickets::{Seeds, secret};
 pub use updates::{OUTCOMES, Update};

@@ -1,6 +1,7 @@
 //! Low-level building blocks of lb-core: connections, HTTP messages and related protocols.
 //!
-//! This crate has no notion of rules, proxies or servers.
+//! This crate has no code for rules, proxies or servers. It also has what lb-proxy shares with lb-consensus and lb-vip,
+//! which must not depend on lb-proxy.
 //!
 //! # Code map
 //!
@@ -18,6 +19,10 @@
 //! | `file`, `process::child` | lb's only implementations of atomic file replacement and of child timeouts. |
 //! | `line` | Reads the lines of a log, up to a maximum length. |
 //! | `text` | The escaping of untrusted text for messages and the output of commands. |
+//! | `change` | The serialised form of runtime changes, which lb-proxy applies and lb-consensus stores. |
+//! | `lease` | Listen leases, which permit a node to accept connections on a VIP, and the failover of sessions. |
+//! | `task` | Background tasks and blocking work. |
+//! | `operation`, `timeline` | The `tracing` spans that label log lines, and the recent events of the process. |
 //! | `tuning` | The thread's copy of its plan's settings, for the codecs. |
 //!
 //! # Invariants
@@ -34,20 +39,25 @@
 //! - `unsafe` is confined to `sys`.
 
 pub mod backoff;
+pub mod change;
 pub mod channel;
 pub mod clock;
 pub mod connect;
 pub mod file;
 pub mod http;
+pub mod lease;
 pub mod line;
 pub mod net;
+pub mod operation;
 pub mod process;
 pub mod protocol_counters;
 pub mod proxy_protocol;
 pub mod rdp;
 pub mod sessions;
 pub mod sys;
+pub mod task;
 pub mod text;
 pub mod thread;
+pub mod timeline;
 pub mod tls_hello;
 pub mod tuning;

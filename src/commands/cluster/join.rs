@@ -234,7 +234,7 @@ fn redeem(
     let attempt = Attempt { token: token.encode(), draft };
     write_private(attempt_path, &serde_json::to_vec(&attempt)?)?;
 
-    let error = match join::redeem(token, attempt.draft) {
+    let error = match join::redeem::<Stored>(token, attempt.draft) {
         Ok(joined) => return Ok(joined),
         Err(error) => error,
     };

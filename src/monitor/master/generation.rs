@@ -12,7 +12,7 @@ use crate::monitor::master_cli::WorkerInfo;
 use crate::monitor::supervisor::Supervisor;
 use crate::sys::signals::{Signals, is_readable};
 use crate::sys::{FileId, memory_file};
-use lb_proxy::base::operation;
+use lb_wire::operation;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::io;

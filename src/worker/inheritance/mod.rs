@@ -11,8 +11,8 @@ use crate::cli::message::Messages;
 use crate::sys::memory_file;
 use lb_cluster::Cluster;
 use lb_engine::engine::{self, Engine};
-use lb_proxy::base::lease::ListenLease;
 use lb_proxy::compile::Plan;
+use lb_wire::lease::ListenLease;
 use std::io;
 use std::os::fd::OwnedFd;
 

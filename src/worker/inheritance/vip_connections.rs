@@ -13,7 +13,7 @@
 
 use crate::sys::memory_file;
 use crate::sys::signals::is_readable;
-use lb_proxy::base::lease::{LeaseTerm, ListenLease, ListenLeases};
+use lb_wire::lease::{LeaseTerm, ListenLease, ListenLeases};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};

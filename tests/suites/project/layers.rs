@@ -2,6 +2,7 @@
 
 use lb_harness::layers::violations;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Crate directories, each with its layers from highest to lowest. Modules in one layer may refer
 /// to each other.
@@ -97,13 +98,14 @@ const CRATES: &[(&str, &[&str])] = &[
     (
         "lb-core/wire",
         &[
+            "change lease task timeline",
             "channel connect proxy_protocol",
             "http net",
             "protocol_counters",
             "sessions",
             "process thread",
             "tuning",
-            "backoff clock file line rdp sys text tls_hello",
+            "backoff clock file line operation rdp sys text tls_hello",
         ],
     ),
     (
@@ -155,7 +157,7 @@ fn mutually_dependent_modules_are_at_most_a_third_of_lb_proxy() {
 }
 
 /// The crates of the product, each with the lb crates on which it may depend. Every crate may also depend on the
-/// parser, lb-wire, lb-tls and lb-proxy; Cargo rejects a cycle among those.
+/// parser, lb-wire and lb-tls, and all but lb-consensus and lb-vip on lb-proxy; Cargo rejects a cycle among those.
 const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("lb-core/engine", &[]),
     ("lb-core/api", &["lb-engine", "lb-acme", "lb-pingora"]),
@@ -186,5 +188,22 @@ fn only_the_program_depends_on_the_facade_and_no_module_on_another() {
             let is_allowed = ["lb-wire", "lb-tls", "lb-proxy"].contains(&name) || allowed.contains(&name);
             assert!(is_allowed, "{} depends on {name}", directory.display());
         }
+    }
+}
+
+/// An edit to lb-proxy must not rebuild these crates or their tests.
+#[test]
+fn lb_consensus_and_lb_vip_do_not_depend_on_lb_proxy() {
+    for package in ["lb-consensus", "lb-vip"] {
+        let output = Command::new(env!("CARGO"))
+            .args(["tree", "--frozen", "--prefix=none", "--edges=normal,build,dev", "--package", package])
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+        let tree = String::from_utf8_lossy(&output.stdout);
+        let depends_on = |name: &str| tree.lines().any(|line| line.split(' ').next() == Some(name));
+        assert!(depends_on("lb-wire"), "cannot read the output of 'cargo tree':\n{tree}");
+        assert!(!depends_on("lb-proxy"), "{package} depends on lb-proxy, directly or indirectly");
     }
 }

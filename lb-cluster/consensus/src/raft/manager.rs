@@ -8,7 +8,6 @@ use crate::store::{Fact, Write};
 use crate::transport::join::Application;
 use crate::transport::{self, Link};
 use async_trait::async_trait;
-use lb_proxy::change::peers::QueryError;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -36,14 +35,18 @@ impl ManagerLink {
         self.is_slow
     }
 
-    pub async fn call(&mut self, request: Vec<u8>, limit: Duration) -> Result<Vec<u8>, QueryError> {
+    /// Returns whether the peer is refused, because its version of lb is too old.
+    pub fn is_peer_too_old(&self) -> bool {
+        self.link.is_peer_too_old()
+    }
+
+    pub async fn call(&mut self, request: Vec<u8>, limit: Duration) -> Result<Vec<u8>, String> {
         let response = send_request(&mut self.link, None, Request::Manage(request), limit).await;
         self.is_slow = matches!(response, Err(transport::Error::Late(_))) && self.link.was_connected();
         match response {
-            Ok(Response::Managed(result)) => result.map_err(QueryError::Failed),
-            Ok(_) => Err(QueryError::Failed("unexpected response type".to_owned())),
-            Err(_) if self.link.is_peer_too_old() => Err(QueryError::TooOld),
-            Err(error) => Err(QueryError::Failed(error.to_string())),
+            Ok(Response::Managed(result)) => result,
+            Ok(_) => Err("unexpected response type".to_owned()),
+            Err(error) => Err(error.to_string()),
         }
     }
 }

@@ -32,8 +32,6 @@ use crate::transport::datagram::{Received, RunId};
 use crate::transport::{Caller, Counters, Handler, Version};
 use async_trait::async_trait;
 use futures_util::StreamExt;
-use lb_proxy::compile::Plan;
-use lb_proxy::model::module::CommandSpec;
 use openraft::Snapshot;
 use openraft::alias::VoteOf;
 use openraft::async_runtime::WatchReceiver;
@@ -61,8 +59,8 @@ pub trait Services: Send + Sync {
     /// Returns `None` if this node runs no proxy.
     async fn sync_broadcasts(&self, from: &str, update: Update) -> Option<Update>;
     async fn handle_push(&self, from: &str, request: ConfigRequest) -> ConfigResponse;
-    /// Returns the running plan, if this node has proxies.
-    fn plan(&self) -> Option<Arc<Plan>>;
+    /// Runs a broadcast command, such as `purge cache`, on this node.
+    async fn run_broadcast(&self, words: &[String]) -> Result<(), String>;
 }
 
 /// Request handler of one Raft node.
@@ -247,11 +245,7 @@ impl Service {
             Request::OpenSession(run) => Ok(Response::Session(self.messenger.grant_session(peer, run)?)),
             Request::Condition | Request::TableUpdates | Request::Eligibility => Err(RequestError::Obsolete),
             Request::Fence(fence) => Ok(recovery::handle_fence(raft, fence).await?),
-            Request::Command(words) => Ok(Response::Executed(match self.services.plan() {
-                Some(plan) => CommandSpec::run_broadcast(&plan, &words).await,
-                // A witness, or a node that is still starting, has no proxy and so no state to change.
-                None => Ok(()),
-            })),
+            Request::Command(words) => Ok(Response::Executed(self.services.run_broadcast(&words).await)),
             Request::Manage(request) => Ok(Response::Managed(match self.manager.get() {
                 Some(manager) => manager.handle(peer, &request).await,
                 None => Err("it is starting".to_owned()),

@@ -1,9 +1,7 @@
 //! Runtime API changes as proposed to the cluster, and their descriptions for the audit history.
 
 use super::NodeId;
-use lb_proxy::base::lease::FrontendState;
-use lb_proxy::change::{Change, PatternEdit, Requester};
-use lb_proxy::model::server::ServerState;
+use lb_wire::change::{Change, FrontendState, PatternEdit, Requester, ServerState};
 use serde::{Deserialize, Serialize};
 
 /// Cluster-wide unique ID of a request, used to deduplicate retries.
@@ -29,7 +27,7 @@ pub struct Proposal {
     /// Change to apply.
     pub change: Change,
     /// Hash of the configured value that the change overrides, such as a server's `weight`, computed on the
-    /// proposing node ([`Change::base`]).
+    /// proposing node (lb-proxy's `ChangeBase::base`).
     pub base: u64,
     /// Runtime API session that issued the command.
     pub by: Requester,

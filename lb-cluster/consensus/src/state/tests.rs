@@ -3,8 +3,7 @@
 use super::{
     Batch, Decision, Entry, Journal, LeaseTerm, NodeId, Outcome, Proposal, RequestId, State, describe,
 };
-use lb_proxy::change::{Change, PatternEdit, Requester};
-use lb_proxy::model::server::ServerState;
+use lb_wire::change::{Change, PatternEdit, Requester, ServerState};
 use proptest::prelude::*;
 
 fn weight(server: &str, weight: u32) -> Change {
@@ -269,7 +268,7 @@ fn descriptions_contain_no_secrets() {
         describe(&Change::AddServer { backend: "b".into(), server: "s".into(), words: vec![secret.into()] }),
         describe(&Change::Variable {
             name: "proc.a".into(),
-            value: lb_proxy::change::Value::Str(secret.into()),
+            value: lb_wire::change::Value::Str(secret.into()),
         }),
     ];
     assert!(texts.iter().all(|text| !text.contains(secret)), "{texts:?}");

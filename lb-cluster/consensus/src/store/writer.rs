@@ -4,7 +4,6 @@ use super::{Error, Store, Write};
 use crate::events::Events;
 use crate::runtime::{now, since};
 use crate::urgency;
-use lb_proxy::base::problems::codes;
 use lb_wire::process::Severity;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -12,6 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 use tokio::sync::mpsc;
+
+/// Code of the problem that a full disk raises.
+const DISK_FULL_PROBLEM: &str = "disk-full";
 
 /// Number of write jobs that can be queued before callers have to wait.
 const QUEUE_CAPACITY: usize = 256;
@@ -171,7 +173,7 @@ fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, 
         if !has_alerted {
             has_alerted = true;
             let text = format!("{error} This node is suspended from the cluster until space is available.");
-            events.raise_as(Severity::Alert, codes::DISK_FULL.name, "", text);
+            events.raise_as(Severity::Alert, DISK_FULL_PROBLEM, "", text);
         }
 
         // After an error, redb rejects all writes until the database is reopened.
@@ -182,7 +184,7 @@ fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, 
     }
 
     if has_alerted {
-        events.resolve(codes::DISK_FULL.name, "");
+        events.resolve(DISK_FULL_PROBLEM, "");
         events.record(Severity::Notice, SPACE_AVAILABLE.to_owned());
     }
     (Some(store), Ok(()))

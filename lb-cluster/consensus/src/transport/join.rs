@@ -14,7 +14,7 @@ use super::trust::{Directory, KeyHash, Pinned, Secret};
 use super::{Error, Hello, Identity, Version, keygen};
 use crate::state::Member;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use lb_proxy::change::deploy::Stored;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -103,14 +103,14 @@ pub struct Application {
     pub key: KeyHash,
 }
 
-/// The response to an accepted [`Application`].
+/// The response to an accepted [`Application`]. Both nodes must use the same type `C` for the configuration.
 #[derive(Serialize, Deserialize)]
-pub struct Welcome {
+pub struct Welcome<C> {
     /// The new node's own entry.
     pub member: Member,
     pub directory: Directory,
     /// The cluster's configuration and its files.
-    pub stored: Stored,
+    pub stored: C,
 }
 
 /// Redeems `token` with the key and address of `draft`. Returns its enrollment and the cluster's configuration.
@@ -118,10 +118,11 @@ pub struct Welcome {
 ///
 /// # Errors
 /// Fails if the inviting node is unreachable, has another key or refuses.
-pub fn redeem(token: &Token, draft: Enrollment) -> Result<(Enrollment, Stored), Error> {
+pub fn redeem<C: DeserializeOwned>(token: &Token, draft: Enrollment) -> Result<(Enrollment, C), Error> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let welcome = runtime
-        .block_on(async { tokio::time::timeout(TRANSFER_TIMEOUT, request_welcome(token, &draft)).await });
+    let welcome = runtime.block_on(async {
+        tokio::time::timeout(TRANSFER_TIMEOUT, request_welcome::<C>(token, &draft)).await
+    });
     let Welcome { member, directory, stored } = welcome.map_err(|_| Error::Late(TRANSFER_TIMEOUT))??;
     Ok((Enrollment { me: member, inviter: Some(token.inviter.member.clone()), directory, ..draft }, stored))
 }
@@ -140,7 +141,10 @@ async fn connect(token: &Token, draft: &Enrollment) -> Result<SslStream<tokio::n
     Err(Error::Refused("it has no open invitation for this address; the token is used or expired".into()))
 }
 
-async fn request_welcome(token: &Token, draft: &Enrollment) -> Result<Welcome, Error> {
+async fn request_welcome<C: DeserializeOwned>(
+    token: &Token,
+    draft: &Enrollment,
+) -> Result<Welcome<C>, Error> {
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect(token, draft)).await;
     let stream = connected.map_err(|_| Error::Late(CONNECT_TIMEOUT))??;
     if peer_key(stream.ssl()) != Some(token.inviter.key) {

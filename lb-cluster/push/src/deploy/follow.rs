@@ -16,9 +16,9 @@ use crate::messages::config::CheckResult;
 use crate::raft::Role;
 use crate::register::{Register, Version};
 use crate::runtime::{now, sleep, timeout};
-use lb_proxy::base::{operation, timeline};
 use lb_wire::backoff::Backoff;
 use lb_wire::process::Severity;
+use lb_wire::{operation, timeline};
 use std::time::{Duration, Instant};
 use tracing::Instrument;
 

@@ -7,7 +7,7 @@ use crate::disk::config_file::{InstallOptions, Participation};
 use crate::disk::writer::{Failure, Order, Report};
 use crate::merge::commands::CommandChanges;
 use crate::register::{Register, Version};
-use lb_proxy::base::operation;
+use lb_wire::operation;
 use lb_wire::process::{self, Severity};
 
 impl Files {

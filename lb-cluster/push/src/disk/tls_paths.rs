@@ -3,7 +3,7 @@
 use crate::merge::tls_files::{TlsFile, TlsRole};
 use haproxy_cfg_parser::raw;
 use lb_proxy::compile::Plan;
-use lb_tls::Kind;
+use lb_wire::change::tls::Kind;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 

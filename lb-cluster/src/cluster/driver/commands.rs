@@ -5,7 +5,7 @@ use crate::control::{CommandReply, DriverCommand, ServeAloneError};
 use crate::runtime::{now, timeout};
 use crate::state::{Record, State};
 use lb_consensus::raft::{Error, Node, Role};
-use lb_proxy::base::operation;
+use lb_wire::operation;
 use lb_wire::process::Severity;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,8 +5,8 @@ use crate::control::HOW_TO_REJOIN;
 use crate::runtime::{now, since};
 use crate::state::NodeId;
 use lb_consensus::raft::{Role, Status};
-use lb_proxy::base::{operation, timeline};
 use lb_wire::process::Severity;
+use lb_wire::{operation, timeline};
 use std::time::{Duration, Instant};
 
 /// Number of election timeouts without a quorum after which the loss is logged.

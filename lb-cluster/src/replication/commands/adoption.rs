@@ -3,11 +3,12 @@
 
 use super::CommandReplicator;
 use lb_engine::admin::management;
-use lb_proxy::change::{Authority, COMMIT_TIMEOUT, Change, Override, PatternEdit};
+use lb_proxy::change::{Authority, COMMIT_TIMEOUT, Override};
 use lb_proxy::compile::Plan;
 use lb_proxy::model::plan::keeps_changes;
 use lb_proxy::model::written::{self, Cause};
 use lb_push::Standalone;
+use lb_wire::change::{Change, PatternEdit};
 use std::time::Instant;
 
 /// Size in bytes up to which additions to a list are merged into one change. It is far below that of a log entry.

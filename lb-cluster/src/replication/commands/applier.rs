@@ -8,8 +8,9 @@ use super::SharedState;
 use super::failure_log::FailureLog;
 use crate::replication::records::writes::Writes;
 use crate::state::{Entry, is_gone};
-use lb_proxy::change::{self, ActivePlan, Applied, Change, PatternEdit};
+use lb_proxy::change::{self, ActivePlan, Applied, ChangeBase, ChangeKeys, ChangeSetting, SettleChange};
 use lb_proxy::compile::Plan;
+use lb_wire::change::{Change, PatternEdit};
 use lb_wire::process::Severity;
 use std::convert::Infallible;
 use std::io;
@@ -344,5 +345,5 @@ fn record_change_of_peer(change: &Change) {
         (None, Some((list, _))) => list.to_owned(),
         (None, None) => "a setting".to_owned(),
     };
-    lb_proxy::base::timeline::record_change(&format!("A command on another node has changed {object}."));
+    lb_wire::timeline::record_change(&format!("A command on another node has changed {object}."));
 }

@@ -3,8 +3,9 @@
 use super::CommandReplicator;
 use crate::state::{Batch, Decision};
 use lb_consensus::raft::fits_in_entry;
-use lb_proxy::change::{Applied, Change, CommitError, Requester};
+use lb_proxy::change::{Applied, ChangeBase, CheckChange, CommitError, SettleChange};
 use lb_proxy::compile::Plan;
+use lb_wire::change::{Change, Requester};
 use std::time::Instant;
 
 impl CommandReplicator {

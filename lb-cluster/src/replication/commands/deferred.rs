@@ -7,8 +7,11 @@ use super::{CommandReplicator, SessionRequest, SharedState};
 use crate::runtime::{now, run_blocking, sleep};
 use crate::state::{Batch, Decision, Entry, Outcome, describe};
 use lb_consensus::raft::{Node, fits_in_entry};
-use lb_proxy::change::{COMMIT_TIMEOUT, Change, CommitError, Requester};
+use lb_proxy::change::{
+    COMMIT_TIMEOUT, ChangeBase, ChangeSetting, CheckChange, CommitError, SettleChange, TemporaryChange,
+};
 use lb_proxy::compile::Plan;
+use lb_wire::change::{Change, Requester};
 use lb_wire::process::Severity;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;

@@ -8,9 +8,10 @@ mod edited_keys;
 
 use edited_keys::EditedKeys;
 use haproxy_cfg_parser::raw;
-use lb_proxy::change::{Applied, Change, PatternEdit, Value, find_list};
+use lb_proxy::change::{Applied, ApplyChange, ChangeKeys, ChangeSetting, find_list};
 use lb_proxy::compile::{Plan, sections};
 use lb_proxy::model::written::Key;
+use lb_wire::change::{Change, PatternEdit, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;

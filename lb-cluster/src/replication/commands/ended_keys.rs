@@ -7,8 +7,8 @@
 //! The edit stays in the journal, so [`EndedKeys`] records that the edits of `bob` up to index 10 have ended.
 //! [`Replay`] then skips them.
 
-use lb_proxy::change::PatternEdit;
 use lb_push::{ChangedKeys, assign, keys_of};
+use lb_wire::change::PatternEdit;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use super::SharedState;
 use crate::state::FeatureLevel;
-use lb_proxy::change::Change;
+use lb_wire::change::Change;
 
 impl SharedState {
     /// Checks that no member runs a version of lb that is too old for one of `changes`.

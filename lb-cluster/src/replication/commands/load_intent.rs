@@ -6,8 +6,8 @@
 //! crash, so the record has the old values of all edited keys.
 
 use lb_proxy::base::pattern::Reference;
-use lb_proxy::change::PatternEdit;
 use lb_push::{ChangedKeys, VersionLoad, keys_of};
+use lb_wire::change::PatternEdit;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

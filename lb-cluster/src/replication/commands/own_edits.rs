@@ -4,7 +4,7 @@
 //! deletes that line and reloads, the file contradicts the edit. A *correction*, here `del acl`, then lifts the ban on
 //! all nodes.
 
-use lb_proxy::change::PatternEdit;
+use lb_wire::change::PatternEdit;
 use std::collections::{BTreeMap, HashMap};
 
 /// The first value of each key in a file.

@@ -4,7 +4,7 @@
 //! reloads. The cluster stores each edit with the hash of the loaded file, and that hash still matches, so the address
 //! would stay in the list. This module computes the opposite edits, which the node commits like any others.
 
-use lb_proxy::change::PatternEdit;
+use lb_wire::change::PatternEdit;
 use std::collections::BTreeSet;
 
 /// Number of entries per proposal.

@@ -5,8 +5,9 @@
 //!
 //! The *base* of a change is the hash of the configured setting or list that it was made for.
 
-use lb_proxy::change::Change;
+use lb_proxy::change::ChangeBase;
 use lb_proxy::compile::Plan;
+use lb_wire::change::Change;
 
 /// Returns the change to propose, and its base. `latest_base` returns the base of the latest edit that is stored under
 /// a list name.
@@ -34,8 +35,8 @@ mod tests {
     use super::*;
     use haproxy_cfg_parser::{Source, SystemWorld, parse};
     use lb_engine::compile::compile;
-    use lb_proxy::change::PatternEdit;
     use lb_proxy::compile::Options;
+    use lb_wire::change::PatternEdit;
     use std::sync::Arc;
 
     #[test]

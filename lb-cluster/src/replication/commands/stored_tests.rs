@@ -5,8 +5,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use haproxy_cfg_parser::{Source, SystemWorld, World, WorldWrapper, parse};
 use lb_engine::compile::compile;
-use lb_proxy::change::Change;
+use lb_proxy::change::{ChangeBase, SettleChange};
 use lb_proxy::compile::{Options, Plan, sections};
+use lb_wire::change::Change;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -7,8 +7,9 @@ use haproxy_cfg_parser::{Source, SystemWorld, parse};
 use lb_engine::admin::audit::Origin;
 use lb_engine::admin::{Actor, Role, execute_on};
 use lb_engine::compile::compile;
-use lb_proxy::change::{ActivePlan, Applied, Authority, Change, Requester};
+use lb_proxy::change::{ActivePlan, Applied, Authority, ChangeBase};
 use lb_proxy::compile::{Options, Plan};
+use lb_wire::change::{Change, Requester};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -5,9 +5,9 @@
 //! `option session-failover`. After a planned handover, it sends those sessions itself, as batches of [`Transfer`]s.
 
 use crate::messages::blob::Blob;
-use lb_proxy::base::lease::failover::Context;
 use lb_vip::kernel::Connection;
 use lb_vip::kernel::sessions::record::{Backlog, Record};
+use lb_wire::lease::failover::Context;
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]

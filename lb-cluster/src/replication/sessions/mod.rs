@@ -35,10 +35,10 @@ use crate::peer_tasks::PeerTasks;
 use crate::state::{Member, NodeId};
 use agent::Agent;
 use lb_consensus::raft::{Node, SessionCall, SessionDialer};
-use lb_proxy::base::lease::ListenLease;
-use lb_proxy::base::lease::failover::{Failover, Started};
 use lb_vip::SessionParts;
 use lb_vip::kernel::{Connection, sessions};
+use lb_wire::lease::ListenLease;
+use lb_wire::lease::failover::{Failover, Started};
 use list::List;
 use messages::Message;
 use parking_lot::{Mutex, MutexGuard};
@@ -206,7 +206,7 @@ impl Prepared {
         };
 
         std::thread::Builder::new().name("lb-sessions".into()).spawn(move || {
-            let runtime = lb_proxy::base::task::runtime_builder().build();
+            let runtime = lb_wire::task::runtime_builder().build();
             if let Err(error) = runtime.and_then(|runtime| runtime.block_on(work)) {
                 report_failure(&log, &error);
             }

@@ -148,7 +148,7 @@ pub(super) async fn publish_kernel_only(shared: Arc<Shared>, mut inherited: Hash
         {
             inherited = open.into_iter().filter(|connection| inherited.contains(connection)).collect();
         }
-        let found = lb_proxy::base::task::run_blocking(move || unowned_connections(&vips, MAX_ENTRIES)).await;
+        let found = lb_wire::task::run_blocking(move || unowned_connections(&vips, MAX_ENTRIES)).await;
         pause = (began.elapsed() * SCAN_IDLE_FACTOR).clamp(MIN_SCAN_INTERVAL, MAX_SCAN_INTERVAL);
 
         if let Ok(Ok(connections)) = found {
@@ -161,7 +161,7 @@ pub(super) async fn publish_kernel_only(shared: Arc<Shared>, mut inherited: Hash
 
 /// Returns the connections of all processes to `vips`, or `None` if the scan fails.
 async fn scan_all(vips: Vec<IpAddr>) -> Option<Vec<Connection>> {
-    lb_proxy::base::task::run_blocking(move || kernel::connections(&vips, MAX_ENTRIES)).await.ok()?.ok()
+    lb_wire::task::run_blocking(move || kernel::connections(&vips, MAX_ENTRIES)).await.ok()?.ok()
 }
 
 fn listed_vips(shared: &Shared) -> BTreeSet<IpAddr> {

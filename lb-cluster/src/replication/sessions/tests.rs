@@ -93,7 +93,7 @@ fn session(port: u16) -> Session {
             "receive_base": 0, "send_base": 0, "mss": 1460, "has_sack": true, "has_timestamps": true,
         })
     };
-    let start = lb_proxy::base::lease::failover::Position::default();
+    let start = lb_wire::lease::failover::Position::default();
     let session = json!({
         "record": { "legs": [leg(1), leg(2)], "positions": [start, start] },
         "context": {

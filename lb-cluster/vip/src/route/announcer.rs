@@ -11,7 +11,7 @@ use super::{Announce, Report, RouteClient, Selection};
 use crate::events::Events;
 use crate::track::Watch;
 use crate::{runtime, urgency};
-use lb_proxy::base::lease::{ListenLease, ListenLeases};
+use lb_wire::lease::{ListenLease, ListenLeases};
 use lb_wire::process::Severity;
 use std::io;
 use std::net::IpAddr;

@@ -9,7 +9,8 @@ use crate::record::{Line, Word, fields, schema};
 use crate::route::{Route, Scope, change, read};
 use crate::shape::Fields;
 use haproxy_cfg_parser::raw;
-use lb_tls::{CrtListLine, Edit, Kind};
+use lb_tls::CrtListLine;
+use lb_wire::change::tls::{Edit, Kind};
 use serde_json::{Value, json};
 
 schema! {

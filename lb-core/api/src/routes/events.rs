@@ -8,7 +8,7 @@ use crate::route::{Route, Scope, read};
 use crate::shape::Fields;
 use crate::shape::Shape::Choice;
 use lb_engine::admin::Context;
-use lb_proxy::base::timeline;
+use lb_wire::timeline;
 use serde_json::json;
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -16,7 +16,7 @@ use crate::state::ApiState;
 use Kind::{Acl, Map as MapFile};
 use lb_engine::admin::AdminError;
 use lb_proxy::base::pattern::{Entry, Reference};
-use lb_proxy::change::{Change, PatternEdit};
+use lb_wire::change::{Change, PatternEdit};
 use serde_json::{Value, json};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;

@@ -5,9 +5,9 @@ use crate::call::{Call, text};
 use crate::message::{Error, Result, empty, list, reply};
 use crate::record::{Described, Word, fields, record};
 use crate::route::{Body, Route, change, read};
-use lb_proxy::change::Change;
-use lb_tls::Kind::{Authorities, Certificate, Revoked};
-use lb_tls::{Edit, Kind, Secret};
+use lb_wire::change::Change;
+use lb_wire::change::tls::Kind::{Authorities, Certificate, Revoked};
+use lb_wire::change::tls::{Edit, Kind, Secret};
 use serde_json::{Value, json};
 
 record! {

@@ -10,8 +10,8 @@ use crate::shape::Shape;
 use crate::shape::Shape::Choice;
 use haproxy_cfg_parser::raw;
 use jiff::Timestamp;
-use lb_proxy::base::timeline;
 use lb_proxy::change::deploy::{ChangeKind, ChangeSummary, DeployError, Revision, RevisionState};
+use lb_wire::timeline;
 
 record! {
     struct Version {

@@ -2,11 +2,12 @@
 
 use super::Context;
 use crate::stats::{COLUMNS, FIELDS, Row, Source, Value};
-use lb_proxy::change::{Applied, Change};
+use lb_proxy::change::{Applied, ApplyChange};
 use lb_proxy::compile::Plan;
 use lb_proxy::model::module::scripted::{Console, Fields, Subject};
 use lb_proxy::model::server::Server;
 use lb_proxy::model::written::Cause;
+use lb_wire::change::Change;
 use std::sync::{Arc, Weak};
 
 /// The reference is weak because the configuration that holds the scripts belongs to the context.

@@ -19,11 +19,12 @@ use super::Context;
 use super::confirm::{Route, Unconfirmed, confirm};
 use audit::{Origin, Record};
 use lb_proxy::change::{
-    ActivePlan, Authority, COMMIT_TIMEOUT, Change, CommitError, PatternEdit, Requester, VERSION_CONFLICT,
-    apply_with_timers, find_list,
+    ActivePlan, Authority, COMMIT_TIMEOUT, CheckChange, CommitError, SettleChange, apply_with_timers,
+    find_list,
 };
 use lb_proxy::model::plan::Plan;
-use lb_tls::Edit;
+use lb_wire::change::tls::Edit;
+use lb_wire::change::{Change, PatternEdit, Requester, VERSION_CONFLICT};
 use std::time::Instant;
 
 /// The remedy for a change that cannot be replicated.

@@ -46,7 +46,7 @@ fn start_thread() -> io::Result<Handle> {
     // The thread builds its own runtime, because dropping one inside another panics.
     // Sending cannot fail, because this function waits for the message.
     let (sender, receiver) = std::sync::mpsc::channel();
-    let run = move || match lb_proxy::base::task::runtime_builder().build() {
+    let run = move || match lb_wire::task::runtime_builder().build() {
         Ok(runtime) => {
             _ = sender.send(Ok(runtime.handle().clone()));
             runtime.block_on(std::future::pending::<()>());
@@ -63,7 +63,7 @@ pub fn run<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> impl Future<Output = Result<T, ManagementError>> + Send {
     let (mut sender, receiver) = oneshot::channel();
-    let task = lb_proxy::base::task::boxed(async move {
+    let task = lb_wire::task::boxed(async move {
         tokio::select! {
             // Sending fails only if the caller no longer waits.
             output = work => {

@@ -2,10 +2,10 @@
 
 use super::line::escape;
 use super::timers::FOR_PREFIX;
-use lb_proxy::base::lease::FrontendState;
-use lb_proxy::change::{Change, CheckTarget, Override, PatternEdit, Value, find_list};
+use lb_proxy::change::{Override, find_list};
 use lb_proxy::compile::Plan;
-use lb_proxy::model::server::{Operational, ServerState};
+use lb_proxy::model::server::Operational;
+use lb_wire::change::{Change, CheckTarget, FrontendState, PatternEdit, ServerState, Value};
 use lb_wire::text::escape_controls;
 use std::net::IpAddr;
 

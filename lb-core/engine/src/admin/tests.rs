@@ -14,8 +14,9 @@ use crate::extension;
 use crate::stats;
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::model::Level;
-use lb_proxy::change::{Change, Local};
+use lb_proxy::change::Local;
 use lb_proxy::model::server::Operational;
+use lb_wire::change::Change;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 async fn serve(stream: tokio::io::DuplexStream, level: Level, context: &Context) -> std::io::Result<End> {

@@ -7,8 +7,8 @@ use super::audit::Origin;
 use super::execute::{Actor, AdminError, Role, execute_until};
 use super::{Context, matches_command, render};
 use haproxy_cfg_parser::parse_time_with_unit;
-use lb_proxy::change::{CANNOT_BE_UNDONE, COMMIT_TIMEOUT, Change, Requester};
-use lb_proxy::model::plan::{Target, Timer};
+use lb_proxy::change::{CANNOT_BE_UNDONE, COMMIT_TIMEOUT, UndoTimer};
+use lb_wire::change::{Change, Requester, Target, Timer};
 use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::{Duration, Instant};
@@ -88,9 +88,9 @@ async fn run_round(context: &Context, rounds_waited: &BTreeMap<Target, u32>) -> 
         } else {
             ROUNDS_FOR_LEADER
         };
-        let rounds = rounds_waited.get(timer.target()).copied().unwrap_or(0);
+        let rounds = rounds_waited.get(&timer.target).copied().unwrap_or(0);
         if rounds < min_rounds {
-            waiting.insert(timer.target().clone(), rounds + 1);
+            waiting.insert(timer.target.clone(), rounds + 1);
             continue;
         }
 

@@ -20,7 +20,8 @@ use lb_proxy::model::check::{CheckContext, CheckSpec, Method, Probe, ProbePolicy
 use lb_proxy::model::plan::Plan;
 use lb_proxy::model::proxy::Backend;
 use lb_proxy::model::server::numbers::parse_maxconn;
-use lb_proxy::model::server::{Operational, Server, ServerState};
+use lb_proxy::model::server::{Operational, Server};
+use lb_wire::change::ServerState;
 use script::CheckTarget;
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};

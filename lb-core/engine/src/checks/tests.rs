@@ -2,12 +2,13 @@
 
 use super::CheckTasks;
 use lb_proxy::base::check::Report;
-use lb_proxy::change::Change;
+use lb_proxy::change::ApplyChange;
 use lb_proxy::compile::Plan;
 use lb_proxy::model::check::{CheckContext, ProbePolicy, Wake};
 use lb_proxy::model::plan::Revision;
 use lb_proxy::model::server::{Operational, Server};
 use lb_proxy::testing::plan;
+use lb_wire::change::Change;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

@@ -88,7 +88,7 @@ impl Task {
                 let (queue, queries) = mpsc::channel(tcp::MAX_QUEUED_QUERIES);
                 let responses = self.responses.clone();
                 let client = tcp::Client { address: server.address, options, index, queries, responses };
-                self.socket_tasks.spawn(lb_proxy::base::task::boxed(client.run()));
+                self.socket_tasks.spawn(lb_wire::task::boxed(client.run()));
                 queue
             };
             if let Some(options) = self.streams.get(&server.name).cloned() {
@@ -101,7 +101,7 @@ impl Task {
                     let socket = Arc::new(socket);
                     // The extra byte reveals a response that exceeds the limit.
                     let size = usize::from(self.config.payload).max(MIN_PAYLOAD_SIZE) + 1;
-                    self.socket_tasks.spawn(lb_proxy::base::task::boxed(udp::listen(
+                    self.socket_tasks.spawn(lb_wire::task::boxed(udp::listen(
                         Arc::clone(&socket),
                         index,
                         size,

@@ -16,14 +16,15 @@ use crate::tasks::rings::Outlets;
 use crate::tasks::slow_start::SlowStarts;
 use crate::{dns, peers};
 use async_trait::async_trait;
-use lb_proxy::change::Change;
+use lb_proxy::change::ApplyChange;
 use lb_proxy::compile::Plan;
 use lb_proxy::model::check::{ProbePolicy, Unconditional};
 use lb_proxy::model::module::{self, Task, TaskSpec};
 use lb_proxy::model::plan::Revision;
 use lb_proxy::model::proxy::Backend;
 use lb_proxy::model::resolve::Resolvers;
-use lb_tls::Edit;
+use lb_wire::change::Change;
+use lb_wire::change::tls::Edit;
 use lb_wire::thread::{Mailboxes, Phase};
 use parking_lot::Mutex;
 use pingora_core::server::ShutdownWatch;
@@ -261,7 +262,7 @@ impl ControlThread {
             let shutdown_blocker = self.shutdown_guard.clone();
             let draining_threads =
                 self.is_superseded.load(Ordering::Acquire).then(|| Arc::clone(&self.running_threads));
-            lb_proxy::base::task::spawn_local(async move {
+            lb_wire::task::spawn_local(async move {
                 section.push_to_successor(draining_threads).await;
                 drop(shutdown_blocker);
             });
@@ -300,7 +301,7 @@ impl ControlThread {
                 mailboxes: self.mailboxes.clone(),
                 reachability: Rc::clone(&reachability),
             };
-            lb_proxy::base::task::spawn_local(watcher.run());
+            lb_wire::task::spawn_local(watcher.run());
         }
     }
 }
@@ -328,8 +329,7 @@ fn module_tasks() -> impl Iterator<Item = TaskSpec> {
 
 /// Makes all modules send their buffered data, such as OpenTelemetry spans, and waits for them.
 async fn flush(modules: &mut [Box<dyn Task>]) {
-    let flushes: Vec<_> =
-        modules.iter_mut().map(|task| lb_proxy::base::task::spawn_local(task.flush())).collect();
+    let flushes: Vec<_> = modules.iter_mut().map(|task| lb_wire::task::spawn_local(task.flush())).collect();
     for flush in flushes {
         // A module that panics must not keep the others from flushing.
         let _ = flush.await;
@@ -360,7 +360,7 @@ impl ResolverTasks {
             };
             section.serve(plan.backends.load().iter().filter(uses_section).cloned().collect());
             if let Some(task) = dns::task(section) {
-                lb_proxy::base::task::spawn_local(task);
+                lb_wire::task::spawn_local(task);
             }
         }
     }

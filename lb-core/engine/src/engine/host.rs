@@ -3,11 +3,12 @@
 
 use crate::admin::console::ProcessConsole;
 use crate::admin::{Context, remote};
-use lb_proxy::change::{ActivePlan, Authority, COMMIT_TIMEOUT, Change, PatternEdit, Requester};
+use lb_proxy::change::{ActivePlan, ApplyChange, Authority, COMMIT_TIMEOUT};
 use lb_proxy::compile::Plan;
 use lb_proxy::model::module::scripted::Console;
 use lb_proxy::model::module::{EngineStates, Host, LocalFuture};
-use lb_tls::{Edit, Kind, Secret};
+use lb_wire::change::tls::{Edit, Kind, Secret};
+use lb_wire::change::{Change, PatternEdit, Requester};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 

@@ -8,7 +8,7 @@ use super::Shared;
 use super::control::ControlService;
 use super::threads::TrafficThread;
 use async_trait::async_trait;
-use lb_proxy::base::task::BLOCKING_THREAD_IDLE_TIME;
+use lb_wire::task::BLOCKING_THREAD_IDLE_TIME;
 use lb_wire::thread::Phase;
 use parking_lot::RwLock;
 use pingora_core::server::configuration::ServerConf;

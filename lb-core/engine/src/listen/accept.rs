@@ -12,13 +12,14 @@ use super::stats_socket::{admin_loop, is_takeover_pending};
 use super::{SocketOwners, Sockets, reverse};
 use crate::{admin, hold, syslog};
 use haproxy_cfg_parser::model::Mode;
-use lb_proxy::base::lease::{GateWatch, LeaseTerm, ListenLease};
+use lb_proxy::base::gate::GateWatch;
 use lb_proxy::model::plan::{Plan, current};
 use lb_proxy::model::proxy::{Frontend, Listener};
 use lb_proxy::serve::arrival::Arrival;
 use lb_proxy::serve::http::client;
 use lb_proxy::serve::tcp;
 use lb_wire::clock;
+use lb_wire::lease::{LeaseTerm, ListenLease};
 use lb_wire::net::{Closing, Deadline, Io, TcpAcceptor};
 use lb_wire::process::shortage::{self, Resource};
 use lb_wire::thread::{Phase, RateLimit, handshake_queue, is_superseded, phase, watch_phase};
@@ -160,11 +161,9 @@ fn spawn_loop(
     let task = match Acceptor::new(socket) {
         // Only a stats socket has a privilege level.
         Ok(acceptor) if listener.level.is_some() => {
-            lb_proxy::base::task::spawn(admin_loop(Arc::clone(admin), listener, acceptor))
+            lb_wire::task::spawn(admin_loop(Arc::clone(admin), listener, acceptor))
         }
-        Ok(acceptor) if listener.peers.is_some() => {
-            lb_proxy::base::task::spawn(peers_loop(listener, acceptor))
-        }
+        Ok(acceptor) if listener.peers.is_some() => lb_wire::task::spawn(peers_loop(listener, acceptor)),
         Ok(acceptor) => tokio::spawn(accept_loop(listener, acceptor, Dispatcher::new(spreader))),
         Err(error) => {
             tracing::error!(address = listener.address, %error, "cannot listen");

@@ -1,7 +1,7 @@
 //! Starts and stops listening on a socket. A socket bound to a VIP listens only while this node holds the
 //! VIP's lease.
 
-use lb_proxy::base::lease::{ListenLease, stop_listening};
+use lb_wire::lease::{ListenLease, stop_listening};
 use socket2::Socket;
 use std::io;
 use std::sync::Arc;

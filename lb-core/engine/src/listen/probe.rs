@@ -11,9 +11,9 @@
 
 use super::reachability::{Reachability, Unreachable};
 use crate::hold;
-use lb_proxy::base::lease::{Covered, FailureGuard, ListenLease, PROBE_TIMEOUT, Probe, wait_any};
 use lb_proxy::compile::Plan;
 use lb_proxy::model::proxy::{Frontend, Listener};
+use lb_wire::lease::{Covered, FailureGuard, ListenLease, PROBE_TIMEOUT, Probe, wait_any};
 use lb_wire::process::{self, Severity};
 use lb_wire::thread::{Mailboxes, Phase};
 use std::io;
@@ -334,7 +334,7 @@ mod tests {
         assert!(!probe.is_from(source, Some(source)), "a client may have reused the port");
         drop(listening);
         assert!(!prober.is_serving_clients().await);
-        plan.frontends[0].gate.set(lb_proxy::base::lease::FrontendState::Paused);
+        plan.frontends[0].gate.set(lb_wire::change::FrontendState::Paused);
         plan.permit.withdraw();
         assert!(prober.is_serving_clients().await, "the frontend is paused on all nodes");
         plan.frontends[0].gate.mark_local();

@@ -25,7 +25,7 @@ pub(super) fn start(listener: &Arc<Listener>, reverse: &Calls) {
     let Some(threads) = current::plan().map(|plan| plan.threads.max(1)) else { return };
     for number in 0..reverse.connections as usize {
         if number % threads == thread::index() % threads {
-            lb_proxy::base::task::spawn(maintain_connection(Arc::clone(listener)));
+            lb_wire::task::spawn(maintain_connection(Arc::clone(listener)));
         }
     }
 }

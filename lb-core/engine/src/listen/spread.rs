@@ -8,11 +8,10 @@
 //! soon. A thread that is stuck or has stopped therefore loses no connection.
 
 use super::accept::spawn_session;
-use lb_proxy::base::task;
 use lb_proxy::model::plan::current;
 use lb_proxy::serve::arrival::{Arrival, OpenConnections};
-use lb_wire::clock;
 use lb_wire::thread::{self, Phase, phase, watch_phase};
+use lb_wire::{clock, task};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};

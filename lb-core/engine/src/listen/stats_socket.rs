@@ -4,8 +4,8 @@
 use super::accept::{Acceptor, listening, on_accept_error};
 use super::handover;
 use crate::admin::{self, ClientInfo, End};
-use lb_proxy::change::Requester;
 use lb_proxy::model::proxy::Listener;
+use lb_wire::change::Requester;
 use lb_wire::net::Io;
 use lb_wire::process;
 use lb_wire::sessions::{self, Entry};
@@ -87,7 +87,7 @@ pub(crate) fn serve_forwarded((socket, level, buffered): ForwardedSession, admin
             let by = Requester { socket: "master CLI".to_owned(), peer: peer(&io, None) };
             let client = ClientInfo { level, may_write_cluster: true, by };
             // The session has no listener, so it has no source address, the listener ID 0, and no `expose-fd`.
-            lb_proxy::base::task::spawn(session(io, None, 0, client, false, admin, buffered));
+            lb_wire::task::spawn(session(io, None, 0, client, false, admin, buffered));
         }
         Err(error) => tracing::error!(%error, "cannot start a master CLI session"),
     }
@@ -169,7 +169,7 @@ pub(super) async fn admin_loop(
                 let id = listener.id;
                 let exposes = listener.exposes;
                 let tracked = track_session();
-                lb_proxy::base::task::spawn(async move {
+                lb_wire::task::spawn(async move {
                     session(io, source, id, client, exposes, context, Vec::new()).await;
                     drop(tracked);
                 });

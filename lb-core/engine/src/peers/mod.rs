@@ -344,7 +344,7 @@ async fn serve(state: Rc<SectionState>) {
     let mut last_batch = Instant::now();
     for (index, peer) in section.peers.iter().enumerate() {
         if peer.name != section.local && peer.address.is_some() {
-            tasks.spawn_local(lb_proxy::base::task::boxed_local(Rc::clone(&state).reconnect_loop(index)));
+            tasks.spawn_local(lb_wire::task::boxed_local(Rc::clone(&state).reconnect_loop(index)));
         }
     }
 
@@ -353,7 +353,7 @@ async fn serve(state: Rc<SectionState>) {
             Some(socket) = incoming.recv() => {
                 // If the section has too many tasks, drop the socket, which closes the connection.
                 if tasks.len() < 2 * section.peers.len() + MAX_HANDSHAKES {
-                    tasks.spawn_local(lb_proxy::base::task::boxed_local(Rc::clone(&state).accept(socket)));
+                    tasks.spawn_local(lb_wire::task::boxed_local(Rc::clone(&state).accept(socket)));
                 }
             }
             Ok(()) = table_changed.changed() => {
@@ -390,7 +390,7 @@ impl Sections {
         for section in &plan.peers {
             if !self.0.iter().any(|(known, _)| Arc::ptr_eq(&known.section, section)) {
                 let state = Rc::new(SectionState::new(Arc::clone(section)));
-                self.0.push((Rc::clone(&state), lb_proxy::base::task::spawn_local(serve(state))));
+                self.0.push((Rc::clone(&state), lb_wire::task::spawn_local(serve(state))));
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use super::evidence::Evidence;
 use lb_proxy::compile::Plan;
-use lb_tls::Kind;
+use lb_wire::change::tls::Kind;
 use std::sync::atomic::Ordering::Relaxed;
 
 pub(super) fn checked(plan: &Plan, evidence: Evidence) -> Vec<String> {

@@ -4,7 +4,7 @@
 //! comes and goes is therefore logged once.
 
 use lb_proxy::base::problems::Problem;
-use lb_proxy::base::timeline;
+use lb_wire::timeline;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,7 @@
 use super::shared_ports::SharedPorts;
 use crate::admin::Context;
 use lb_proxy::base::problems::RaisedSet;
-use lb_proxy::base::timeline;
+use lb_wire::timeline;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::{Duration, Instant};

@@ -1,8 +1,8 @@
 //! Receives syslog messages on a UDP or Unix datagram socket (`dgram-bind`).
 
-use lb_proxy::base::lease::ListenLease;
 use lb_proxy::model::plan::current;
 use lb_proxy::model::proxy::Listener;
+use lb_wire::lease::ListenLease;
 use lb_wire::thread::{Phase, is_superseded, phase, watch_phase};
 use socket2::Socket;
 use std::future::poll_fn;

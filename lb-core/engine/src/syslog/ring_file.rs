@@ -61,7 +61,7 @@ impl Task for Writers {
         for (path, ring) in files(plan) {
             self.running.entry(path.clone()).or_insert_with(|| {
                 let writer = keep_writing(path.clone(), Arc::clone(ring));
-                (Arc::clone(ring), lb_proxy::base::task::spawn_local(writer))
+                (Arc::clone(ring), lb_wire::task::spawn_local(writer))
             });
         }
     }

@@ -16,7 +16,7 @@ const PROBLEM_TIME: Duration = Duration::from_secs(3600);
 pub(crate) fn drive(mailbox: &Mailbox) {
     let mailers = std::mem::take(&mut *mailbox.mailers.lock());
     for mut mailer in mailers {
-        lb_proxy::base::task::spawn_local(async move {
+        lb_wire::task::spawn_local(async move {
             let mut failure = None;
             while let Some(mail) = mailer.mails.recv().await {
                 if let Err(reason) = deliver(&mailer, &mail).await {

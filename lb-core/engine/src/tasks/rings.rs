@@ -233,7 +233,7 @@ impl Outlets {
             let key = forwarder.key();
             self.0.insert(
                 key,
-                previous.remove(&key).unwrap_or_else(|| lb_proxy::base::task::spawn_local(forwarder.run())),
+                previous.remove(&key).unwrap_or_else(|| lb_wire::task::spawn_local(forwarder.run())),
             );
         }
         for task in previous.values() {

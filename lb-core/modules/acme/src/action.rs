@@ -1,8 +1,9 @@
 //! The changes that orders apply to the running configuration.
 
-use lb_proxy::change::{Change, PatternEdit};
+use lb_proxy::change::ApplyChange;
 use lb_proxy::model::module::scripted::ModuleEvent;
 use lb_proxy::model::module::{Host, LocalFuture};
+use lb_wire::change::{Change, PatternEdit};
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -62,7 +62,8 @@ fn responses(plan: &Plan) -> HashSet<Response> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use lb_proxy::change::{Change, PatternEdit};
+    use lb_proxy::change::ApplyChange;
+    use lb_wire::change::{Change, PatternEdit};
 
     lb_proxy::register!(crate::MODULE);
 

@@ -85,7 +85,7 @@ impl Task for Tasks {
             let is_managed = |name: &String| section.certificates.iter().any(|known| known.name == *name);
             section.state.schedules.lock().retain(|name, _| is_managed(name));
             for index in 0..section.certificates.len() {
-                let task = lb_proxy::base::task::spawn_local(run_renewals(
+                let task = lb_wire::task::spawn_local(run_renewals(
                     Arc::downgrade(section),
                     index,
                     if generation == 0 { STARTUP_DELAY } else { Duration::ZERO },
@@ -120,7 +120,7 @@ impl Task for Tasks {
 
 impl Tasks {
     pub(crate) fn new(host: Rc<dyn Host>) -> Self {
-        let leftover_cleanup = lb_proxy::base::task::spawn_local(leftovers::sweep(Rc::clone(&host)));
+        let leftover_cleanup = lb_wire::task::spawn_local(leftovers::sweep(Rc::clone(&host)));
         Self {
             host,
             generation: None,

@@ -6,11 +6,12 @@
 use haproxy_cfg_parser::Severity;
 use lb_proxy::base::discover::{DiscoveredServer, Discovery, ServerChange};
 use lb_proxy::base::tiers::Listing;
-use lb_proxy::change::Change;
+use lb_proxy::change::ApplyChange;
 use lb_proxy::compile::{Plan, add_discovered, delete_servers, removable};
 use lb_proxy::model::module::Host;
 use lb_proxy::model::proxy::Backend;
-use lb_proxy::model::server::{Server, ServerState};
+use lb_proxy::model::server::Server;
+use lb_wire::change::{Change, ServerState};
 use lb_wire::process;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

@@ -109,7 +109,7 @@ impl Task for Tasks {
         });
         for (discovery, needs) in directives {
             if !self.running.iter().any(|watcher| Arc::ptr_eq(&discovery, &watcher.discovery)) {
-                let task = lb_proxy::base::task::spawn_local(watch_source(
+                let task = lb_wire::task::spawn_local(watch_source(
                     Arc::clone(&discovery),
                     needs,
                     Rc::clone(&self.apply),

@@ -50,7 +50,7 @@ impl Linger {
         let add = |count| (count < MAX_LINGERING).then_some(count + 1);
         let has_room = connection.application.lingering.fetch_update(Relaxed, Relaxed, add).is_ok();
         if has_room {
-            lb_proxy::base::task::spawn(self.run(Arc::clone(connection), id));
+            lb_wire::task::spawn(self.run(Arc::clone(connection), id));
         }
         has_room
     }

@@ -56,7 +56,7 @@ impl Task for Downloads {
             } else {
                 let downloader =
                     Rc::new(Downloader { source: RefCell::new(source), is_retired: Cell::new(false) });
-                let task = lb_proxy::base::task::spawn_local(Rc::clone(&downloader).run());
+                let task = lb_wire::task::spawn_local(Rc::clone(&downloader).run());
                 self.0.push((downloader, task));
             }
         }

@@ -77,7 +77,7 @@ impl Task for Ejector {
             }
         } else if self.running.is_none() {
             self.running =
-                Some(lb_proxy::base::task::spawn_local(run(Rc::clone(&self.host), Rc::clone(&self.watched))));
+                Some(lb_wire::task::spawn_local(run(Rc::clone(&self.host), Rc::clone(&self.watched))));
         }
     }
 

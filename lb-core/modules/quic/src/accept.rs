@@ -9,7 +9,7 @@ use crate::send_buffer::Pressure;
 use crate::settings::Settings;
 use crate::unstarted::Unstarted;
 use haproxy_cfg_parser::model::BindOptions;
-use lb_proxy::base::lease::GateWatch;
+use lb_proxy::base::gate::GateWatch;
 use lb_proxy::model::plan::{Plan, current};
 use lb_proxy::model::proxy::{Frontend, InitialAction, Listener};
 use lb_proxy::serve::http::carried::{Candidate, has_room};

@@ -91,7 +91,7 @@ impl Pool {
             since: Instant::now(),
             is_idle: false,
         };
-        lb_proxy::base::task::spawn(driver.run());
+        lb_wire::task::spawn(driver.run());
         connection
     }
 }

@@ -7,12 +7,12 @@
 
 use crate::section::{self, Outcome, Section};
 use crate::send_buffer::SendBuffer;
-use lb_proxy::base::lease::ListenLease;
 use lb_proxy::model::exchange::Cause;
 use lb_proxy::model::plan::current;
 use lb_proxy::model::proxy::{Frontend, Listener};
 use lb_proxy::serve::datagram::{DatagramSession, Refusal, SessionFactory};
 use lb_wire::connect::dial_datagram;
+use lb_wire::lease::ListenLease;
 use lb_wire::net::ServerAddress;
 use lb_wire::sys::datagram::{BATCH_SIZE, Batch, EMSGSIZE, Epoll, Outgoing};
 use lb_wire::thread::{Phase, PhaseWatch, phase};

@@ -1,49 +1,40 @@
 //! Applies runtime API changes to the running compiled configuration (the plan).
 
 use super::clear::{clear, clear_server};
-use super::{Applied, Change, PatternEdit, find, find_list};
-use crate::base::lease::FrontendState;
+use super::{Applied, TemporaryChange, find, find_list};
 use crate::base::pattern::Versions;
 use crate::compile;
 use crate::model::check::Probe;
 use crate::model::log::LEVEL_WARNING;
-use crate::model::plan::{Plan, Timer};
+use crate::model::plan::Plan;
 use crate::model::proxy::{Backend, Frontend};
 use crate::model::sample::VarKey;
 use crate::model::server::ServerSetting;
 use crate::model::server::{Cause, Operational, Server, admin, report};
 use crate::upstream::check::retarget::apply_targets;
 use haproxy_cfg_parser::Severity;
+use lb_wire::change::{Change, FrontendState, PatternEdit, Timer, VERSION_CONFLICT};
 use lb_wire::net::ServerAddress;
 use lb_wire::process;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-impl Change {
-    /// Returns the server and the setting that this change sets, if an agent or `add server` can also set it.
-    fn derivable_setting(&self, plan: &Plan) -> Option<(Arc<Server>, ServerSetting)> {
-        let setting = match self {
-            Self::Weight { .. } => ServerSetting::Weight,
-            Self::State { .. } => ServerSetting::State,
-            Self::ServerMaxconn { .. } => ServerSetting::Maxconn,
-            Self::Checks { agent: false, .. } => ServerSetting::CheckEnabled,
-            Self::Checks { agent: true, .. } => ServerSetting::AgentEnabled,
-            _ => return None,
-        };
-        let (backend, server) = self.server()?;
-        Some((find(plan, backend, server).ok()?, setting))
-    }
-
+/// The application of a [`Change`] to a plan.
+pub trait ApplyChange {
     /// Applies the change on this node. Applying it twice leaves the same state, although the
     /// second call may fail, for example because an added server already exists.
     ///
     /// # Errors
     /// Fails if the target does not exist or the change is not allowed.
-    pub fn apply(&self, plan: &Plan) -> Applied {
+    fn apply(&self, plan: &Plan) -> Applied;
+}
+
+impl ApplyChange for Change {
+    fn apply(&self, plan: &Plan) -> Applied {
         // Signal that this thread is alive, because a long series of changes could be mistaken for a hang.
         lb_wire::thread::Progress::advance();
-        let derivable = self.derivable_setting(plan);
+        let derivable = derivable_setting(self, plan);
         let _operator_change =
             derivable.as_ref().map(|(server, setting)| server.begin_operator_change(*setting));
         match self {
@@ -125,7 +116,7 @@ impl Change {
             Self::Patterns { list, edit } => {
                 let reference = find_list(plan, list)?;
                 let kind = if reference.is_map() { "map" } else { "acl" };
-                reference.change(|versions| edit.apply(versions, kind))?;
+                reference.change(|versions| apply_edit(edit, versions, kind))?;
             }
             Self::Tls(edit) => {
                 // `true` applies the edit; `false` would be a dry run.
@@ -146,34 +137,42 @@ impl Change {
     }
 }
 
-/// Error returned when another session prepared the same map or ACL version concurrently.
-pub const VERSION_CONFLICT: &str =
-    "This version has been prepared by another session meanwhile, repeat the command.";
+/// Returns the server and the setting that `change` sets, if an agent or `add server` can also set it.
+fn derivable_setting(change: &Change, plan: &Plan) -> Option<(Arc<Server>, ServerSetting)> {
+    let setting = match change {
+        Change::Weight { .. } => ServerSetting::Weight,
+        Change::State { .. } => ServerSetting::State,
+        Change::ServerMaxconn { .. } => ServerSetting::Maxconn,
+        Change::Checks { agent: false, .. } => ServerSetting::CheckEnabled,
+        Change::Checks { agent: true, .. } => ServerSetting::AgentEnabled,
+        _ => return None,
+    };
+    let (backend, server) = change.server()?;
+    Some((find(plan, backend, server).ok()?, setting))
+}
 
-impl PatternEdit {
-    pub(super) fn apply(&self, versions: &mut Versions, kind: &str) -> Applied {
-        match self {
-            Self::Add { version, entries } => {
-                for (key, value) in entries {
-                    versions.add(*version, key, value.as_deref(), kind)?;
-                }
-                Ok(())
+pub(super) fn apply_edit(edit: &PatternEdit, versions: &mut Versions, kind: &str) -> Applied {
+    match edit {
+        PatternEdit::Add { version, entries } => {
+            for (key, value) in entries {
+                versions.add(*version, key, value.as_deref(), kind)?;
             }
-            Self::Set { key, value } => versions.set(key, value),
-            Self::Delete { key } => versions.delete(key),
-            Self::Clear { version } => {
-                versions.clear(*version);
-                Ok(())
-            }
-            Self::Prepare { version } if *version <= versions.next() => Err(VERSION_CONFLICT.into()),
-            Self::Prepare { version } => {
-                versions.prepare(*version);
-                Ok(())
-            }
-            Self::Commit { version } => versions.commit(*version),
-            Self::SetNth { key, nth, value } => versions.set_nth(key, *nth, value),
-            Self::DeleteNth { key, nth } => versions.delete_nth(key, *nth),
+            Ok(())
         }
+        PatternEdit::Set { key, value } => versions.set(key, value),
+        PatternEdit::Delete { key } => versions.delete(key),
+        PatternEdit::Clear { version } => {
+            versions.clear(*version);
+            Ok(())
+        }
+        PatternEdit::Prepare { version } if *version <= versions.next() => Err(VERSION_CONFLICT.into()),
+        PatternEdit::Prepare { version } => {
+            versions.prepare(*version);
+            Ok(())
+        }
+        PatternEdit::Commit { version } => versions.commit(*version),
+        PatternEdit::SetNth { key, nth, value } => versions.set_nth(key, *nth, value),
+        PatternEdit::DeleteNth { key, nth } => versions.delete_nth(key, *nth),
     }
 }
 

@@ -3,15 +3,15 @@
 //! The runtime API passes each `Change` to an `Authority`. A single node uses `Local`, which applies the change at
 //! once. A cluster's implementation first commits it to the Raft log.
 
-use super::Change;
+use super::ApplyChange;
 use crate::model::module::EngineStates;
 use crate::model::plan::Plan;
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use lb_tls::FileCopy;
+use lb_wire::change::{Change, Requester};
 use lb_wire::thread::Progress;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use std::any::Any;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,15 +36,6 @@ pub enum CommitError {
     Unknown(String),
     #[error("Committed, but not yet applied on this node.")]
     NotYetApplied,
-}
-
-/// Identifies the runtime API connection that requested a change.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Requester {
-    /// The socket on which the command arrived, as written in the configuration.
-    pub socket: String,
-    /// The runtime API client that sent the command.
-    pub peer: String,
 }
 
 /// Commits and applies the changes requested through the runtime API, either on this node alone or through
@@ -72,7 +63,7 @@ pub trait Authority: Send + Sync {
         self.propose(active_plan, change, requester, deadline).await.map_err(CommitError::Refused)
     }
 
-    /// Commits all of `changes` or none. Each must pass [`Change::check`] before the first is applied.
+    /// Commits all of `changes` or none. Each must pass [`CheckChange::check`](super::CheckChange::check) before the first is applied.
     ///
     /// Returns the result of applying them on this node, or `None` if the caller must commit them one by one.
     async fn commit_all(

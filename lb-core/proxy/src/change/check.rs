@@ -1,20 +1,33 @@
 //! Validates a change locally before it is proposed to the cluster.
 //!
-//! `Change::admit` tests what the configuration forbids, such as enabling a check that does not exist.
-//! `Change::check` tests the current runtime state, such as whether a map has the key that is to be deleted.
+//! `admit` tests what the configuration forbids, such as enabling a check that does not exist.
+//! `check` tests the current runtime state, such as whether a map has the key that is to be deleted.
 
-use super::{Applied, Change, PatternEdit, TIMER_CANCELLED, find, find_list};
+use super::{Applied, find, find_list};
 use crate::base::pattern::Versions;
 use crate::compile::{self, DeleteBlocker};
 use crate::model::plan::Plan;
+use lb_wire::change::{Change, PatternEdit, TIMER_CANCELLED};
 use lb_wire::net::ServerAddress;
 
-impl Change {
+/// The validation of a [`Change`] against a plan.
+pub trait CheckChange {
     /// Checks the rules that the configuration sets for this change, whatever other nodes have done meanwhile.
     ///
     /// # Errors
     /// Returns HAProxy's message.
-    pub fn admit(&self, plan: &Plan) -> Applied {
+    fn admit(&self, plan: &Plan) -> Applied;
+
+    /// Checks whether this node could apply the change, without modifying anything. The check is
+    /// not exhaustive, so `apply` may still fail.
+    ///
+    /// # Errors
+    /// Returns the error that `apply` would return.
+    fn check(&self, plan: &Plan) -> Applied;
+}
+
+impl CheckChange for Change {
+    fn admit(&self, plan: &Plan) -> Applied {
         let refuse_if = |is_wrong: bool, text: &str| if is_wrong { Err(text.to_owned()) } else { Ok(()) };
         match self {
             Self::Weight { backend, server, weight } => refuse_if(
@@ -60,12 +73,7 @@ impl Change {
         }
     }
 
-    /// Checks whether this node could apply the change, without modifying anything. The check is
-    /// not exhaustive, so [`Change::apply`] may still fail.
-    ///
-    /// # Errors
-    /// Returns the error that [`Change::apply`] would return.
-    pub fn check(&self, plan: &Plan) -> Applied {
+    fn check(&self, plan: &Plan) -> Applied {
         match self {
             Self::AddServer { backend, server, words } => {
                 compile::check_server(plan, &*super::backend(plan, backend)?, server, words).map(drop)
@@ -89,7 +97,7 @@ impl Change {
             }
             Self::Patterns { list, edit } => {
                 let reference = find_list(plan, list)?;
-                edit.check(&reference.versions(), if reference.is_map() { "map" } else { "acl" })
+                check_edit(edit, &reference.versions(), if reference.is_map() { "map" } else { "acl" })
             }
             Self::Expiry(timer) if !plan.timers.contains(timer) => Err(TIMER_CANCELLED.to_owned()),
             _ => Ok(()),
@@ -97,22 +105,20 @@ impl Change {
     }
 }
 
-impl PatternEdit {
-    /// Checks that this edit refers to an existing version and existing keys of the map or ACL. Map values
-    /// are not checked here, but later when they are inserted.
-    fn check(&self, versions: &Versions, kind: &str) -> Applied {
-        let exists = |key: &str| versions.has(key);
-        match self {
-            Self::Add { version: Some(version), .. } if *version > versions.next() => {
-                Err(format!("Version number in the future, please use 'prepare {kind}' before."))
-            }
-            Self::Set { key, .. } | Self::SetNth { key, .. } if !exists(key) => {
-                Err("entry not found.".into())
-            }
-            Self::Delete { key } | Self::DeleteNth { key, .. } if !exists(key) => {
-                Err("Key not found.".into())
-            }
-            _ => Ok(()),
+/// Checks that `edit` refers to an existing version and existing keys of the map or ACL. Map values
+/// are not checked here, but later when they are inserted.
+fn check_edit(edit: &PatternEdit, versions: &Versions, kind: &str) -> Applied {
+    let exists = |key: &str| versions.has(key);
+    match edit {
+        PatternEdit::Add { version: Some(version), .. } if *version > versions.next() => {
+            Err(format!("Version number in the future, please use 'prepare {kind}' before."))
         }
+        PatternEdit::Set { key, .. } | PatternEdit::SetNth { key, .. } if !exists(key) => {
+            Err("entry not found.".into())
+        }
+        PatternEdit::Delete { key } | PatternEdit::DeleteNth { key, .. } if !exists(key) => {
+            Err("Key not found.".into())
+        }
+        _ => Ok(()),
     }
 }

@@ -5,27 +5,51 @@
 //! command. For example, `set weight b/s 50` on a line with `weight 10` has the hash of 10 as its base. The change
 //! survives reloads until the line has another weight. The `pinned` hashes are the same in all releases of lb.
 
-use super::{Change, find, find_list};
+use super::{find, find_list};
 use crate::model::plan::Plan;
 use crate::model::server::Server;
 use haproxy_cfg_parser::pinned;
+use lb_wire::change::Change;
 use std::sync::Arc;
 
 /// Maximum difference between two values of the automatic `maxconn` that count as the same setting.
 const MAX_AUTOMATIC_DRIFT: u32 = 1024;
 
-impl Change {
+/// The link between a [`Change`] and the configured value that it overrides.
+pub trait ChangeBase {
     /// Returns a hash of the configured value that this change overrides, such as the `weight` on a `server`
     /// line. Returns 0 if it overrides none. A different hash after a reload means that the value was edited
     /// in the file.
-    pub fn base(&self, plan: &Plan) -> u64 {
-        let server = self.server().and_then(|(backend, server)| find(plan, backend, server).ok());
-        self.base_for_server(plan, server.as_deref())
-    }
+    fn base(&self, plan: &Plan) -> u64;
 
     /// Returns [`Self::base`] for a change in a batch whose server does not exist yet, because one of the `earlier`
     /// changes of the batch adds it. Returns `None` if no earlier change adds the server successfully.
-    pub fn base_on_new_server(&self, plan: &Plan, earlier: &[Self]) -> Option<u64> {
+    fn base_on_new_server(&self, plan: &Plan, earlier: &[Change]) -> Option<u64>;
+
+    /// Returns whether the configured value is unchanged since `stored_base` was recorded as this change's
+    /// [`Self::base`], possibly by an older release of lb. Also returns true if the stored or the current base is 0,
+    /// where that means that the change overrides no configured value.
+    fn matches_base(&self, plan: &Plan, stored_base: u64) -> bool;
+
+    /// Returns the base that releases up to 0.3 compute for an edit of a pattern list, or `None` for other changes.
+    fn former_base(&self, plan: &Plan) -> Option<u64>;
+
+    /// Returns the name by which releases up to 0.3 identify the edited list: its file name, or else `#<position>`.
+    /// Returns `None` if those releases do not create the list.
+    fn former_list(&self, plan: &Plan) -> Option<String>;
+
+    /// Returns true if the change forces a server up or down, and that server has health or agent checks.
+    /// Such a change is temporary, because later check results override it.
+    fn is_transient(&self, plan: &Plan) -> bool;
+}
+
+impl ChangeBase for Change {
+    fn base(&self, plan: &Plan) -> u64 {
+        let server = self.server().and_then(|(backend, server)| find(plan, backend, server).ok());
+        base_for_server(self, plan, server.as_deref())
+    }
+
+    fn base_on_new_server(&self, plan: &Plan, earlier: &[Self]) -> Option<u64> {
         let is_addition =
             |change: &&Self| matches!(change, Self::AddServer { .. }) && change.server() == self.server();
         let Self::AddServer { backend, server, words } = earlier.iter().find(is_addition)? else {
@@ -33,65 +57,10 @@ impl Change {
         };
         let backend = super::backend(plan, backend).ok()?;
         let server: Arc<Server> = crate::compile::check_server(plan, &backend, server, words).ok()?;
-        Some(self.base_for_server(plan, Some(&*server)))
+        Some(base_for_server(self, plan, Some(&*server)))
     }
 
-    fn base_for_server(&self, plan: &Plan, server: Option<&Server>) -> u64 {
-        let hash_server_setting = |read: fn(&Server) -> u64| server.map_or(0, read);
-        match self {
-            Self::Weight { .. } => hash_server_setting(|server| pinned::hash(&server.config.weight)),
-            Self::State { .. } => hash_server_setting(|server| pinned::hash(&server.config.disabled)),
-            Self::ServerMaxconn { .. } => {
-                hash_server_setting(|server| pinned::hash(&(server.config.maxconn, server.config.minconn)))
-            }
-            Self::Address { .. } | Self::Fqdn { .. } => {
-                hash_server_setting(|server| pinned::hash(&server.config.address))
-            }
-            Self::Checks { agent: false, .. } => {
-                hash_server_setting(|server| pinned::hash(&server.config.check.enabled))
-            }
-            Self::Encryption { .. } => hash_server_setting(|server| pinned::hash(&server.config.ssl)),
-            // The address, port or `agent-send` string of a check.
-            Self::Aim { .. } => hash_server_setting(|server| pinned::hash(&server.config.check)),
-            // `del server` overrides the whole `server` line, so hash all of it. A server added at runtime
-            // has no such line, so use 0.
-            Self::DeleteServer { .. } => {
-                hash_server_setting(|server| if server.dynamic { 0 } else { pinned::hash(&server.config) })
-            }
-            Self::FrontendMaxconn { frontend, .. } => {
-                plan.frontend_named(frontend).map_or(0, |frontend| pinned::hash(&frontend.maxconn))
-            }
-            Self::GlobalMaxconn { .. } => pinned::hash(&plan.maxconn),
-            Self::Patterns { list, .. } => find_list(plan, list).map_or(0, |list| plan.list_hash(list)),
-            Self::Publish { backend, .. } => {
-                let Some(backend) = plan.backends.find(backend) else { return 0 };
-                u64::from(backend.extras.as_ref().is_some_and(|extras| extras.starts_unpublished))
-            }
-            // `enable agent` and `disable agent` have an effect only while the line has `agent-check`.
-            Self::Checks { agent: true, .. } => 0,
-            // Releases up to 0.6 compute 0 for these three, which matches every base.
-            Self::RateLimit { sessions: false, .. } => pinned::hash(&plan.connection_rate.configured()),
-            Self::RateLimit { sessions: true, .. } => pinned::hash(&plan.session_rate.configured()),
-            Self::Variable { name, .. } => plan.variables.hash_of(&plan.config, name),
-            // These override no configured value, or are never stored.
-            Self::Health { .. }
-            | Self::Agent { .. }
-            | Self::AddServer { .. }
-            | Self::Frontend { .. }
-            | Self::AddBackend { .. }
-            | Self::DeleteBackend { .. }
-            | Self::Tls(_)
-            | Self::Timer(_)
-            | Self::Expiry(_)
-            | Self::ClearServer { .. }
-            | Self::ClearCounters { .. } => 0,
-        }
-    }
-
-    /// Returns whether the configured value is unchanged since `stored_base` was recorded as this change's
-    /// [`Self::base`], possibly by an older release of lb. Also returns true if the stored or the current base is 0,
-    /// where that means that the change overrides no configured value.
-    pub fn matches_base(&self, plan: &Plan, stored_base: u64) -> bool {
+    fn matches_base(&self, plan: &Plan, stored_base: u64) -> bool {
         // Every release stores a flag instead of a hash for this change, so 0 is a value too: no `be-unpublished`.
         if let Self::Publish { backend, .. } = self
             && plan.backends.find(backend).is_some()
@@ -120,29 +89,76 @@ impl Change {
         }
     }
 
-    /// Returns the base that releases up to 0.3 compute for an edit of a pattern list, or `None` for other changes.
-    pub fn former_base(&self, plan: &Plan) -> Option<u64> {
+    fn former_base(&self, plan: &Plan) -> Option<u64> {
         let Self::Patterns { list, .. } = self else { return None };
         let list = find_list(plan, list).ok()?;
         let (_, _, content_hash) = list.origin();
         Some(list.former_hash.get().copied().unwrap_or(content_hash))
     }
 
-    /// Returns the name by which releases up to 0.3 identify the edited list: its file name, or else `#<position>`.
-    /// Returns `None` if those releases do not create the list.
-    pub fn former_list(&self, plan: &Plan) -> Option<String> {
+    fn former_list(&self, plan: &Plan) -> Option<String> {
         let list = find_list(plan, self.as_patterns()?.0).ok()?;
         list.file.clone().or_else(|| list.position().map(|position| format!("#{position}")))
     }
 
-    /// Returns true if the change forces a server up or down, and that server has health or agent checks.
-    /// Such a change is temporary, because later check results override it.
-    pub fn is_transient(&self, plan: &Plan) -> bool {
+    fn is_transient(&self, plan: &Plan) -> bool {
         if !matches!(self, Self::Health { .. } | Self::Agent { .. }) {
             return false;
         }
         let Some((backend, server)) = self.server() else { return false };
         find(plan, backend, server).is_ok_and(|server| server.check.is_some() || server.agent.is_some())
+    }
+}
+
+fn base_for_server(change: &Change, plan: &Plan, server: Option<&Server>) -> u64 {
+    let hash_server_setting = |read: fn(&Server) -> u64| server.map_or(0, read);
+    match change {
+        Change::Weight { .. } => hash_server_setting(|server| pinned::hash(&server.config.weight)),
+        Change::State { .. } => hash_server_setting(|server| pinned::hash(&server.config.disabled)),
+        Change::ServerMaxconn { .. } => {
+            hash_server_setting(|server| pinned::hash(&(server.config.maxconn, server.config.minconn)))
+        }
+        Change::Address { .. } | Change::Fqdn { .. } => {
+            hash_server_setting(|server| pinned::hash(&server.config.address))
+        }
+        Change::Checks { agent: false, .. } => {
+            hash_server_setting(|server| pinned::hash(&server.config.check.enabled))
+        }
+        Change::Encryption { .. } => hash_server_setting(|server| pinned::hash(&server.config.ssl)),
+        // The address, port or `agent-send` string of a check.
+        Change::Aim { .. } => hash_server_setting(|server| pinned::hash(&server.config.check)),
+        // `del server` overrides the whole `server` line, so hash all of it. A server added at runtime
+        // has no such line, so use 0.
+        Change::DeleteServer { .. } => {
+            hash_server_setting(|server| if server.dynamic { 0 } else { pinned::hash(&server.config) })
+        }
+        Change::FrontendMaxconn { frontend, .. } => {
+            plan.frontend_named(frontend).map_or(0, |frontend| pinned::hash(&frontend.maxconn))
+        }
+        Change::GlobalMaxconn { .. } => pinned::hash(&plan.maxconn),
+        Change::Patterns { list, .. } => find_list(plan, list).map_or(0, |list| plan.list_hash(list)),
+        Change::Publish { backend, .. } => {
+            let Some(backend) = plan.backends.find(backend) else { return 0 };
+            u64::from(backend.extras.as_ref().is_some_and(|extras| extras.starts_unpublished))
+        }
+        // `enable agent` and `disable agent` have an effect only while the line has `agent-check`.
+        Change::Checks { agent: true, .. } => 0,
+        // Releases up to 0.6 compute 0 for these three, which matches every base.
+        Change::RateLimit { sessions: false, .. } => pinned::hash(&plan.connection_rate.configured()),
+        Change::RateLimit { sessions: true, .. } => pinned::hash(&plan.session_rate.configured()),
+        Change::Variable { name, .. } => plan.variables.hash_of(&plan.config, name),
+        // These override no configured value, or are never stored.
+        Change::Health { .. }
+        | Change::Agent { .. }
+        | Change::AddServer { .. }
+        | Change::Frontend { .. }
+        | Change::AddBackend { .. }
+        | Change::DeleteBackend { .. }
+        | Change::Tls(_)
+        | Change::Timer(_)
+        | Change::Expiry(_)
+        | Change::ClearServer { .. }
+        | Change::ClearCounters { .. } => 0,
     }
 }
 
@@ -166,8 +182,9 @@ fn is_hash_of_automatic_maxconn(plan: &Plan, stored_base: u64) -> bool {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use crate::change::{Change, Value};
+    use super::ChangeBase;
     use crate::testing::plan;
+    use lb_wire::change::{Change, Value};
 
     /// Returns whether `change` stays in force when the lines of `global` change from `old` to `new`.
     fn outlasts(change: &Change, old: &str, new: &str) -> bool {

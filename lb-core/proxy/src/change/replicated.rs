@@ -3,29 +3,42 @@
 //!
 //! To *settle* a change means to apply it idempotently: repeating it has no further effect.
 
-use super::{Applied, Change, PatternEdit, find, find_list};
+use super::apply::apply_edit;
+use super::temporary::cancel_timers_of_edit;
+use super::{Applied, ApplyChange, find, find_list};
 use crate::base::pattern::Versions;
 use crate::compile;
 use crate::model::plan::Plan;
 use crate::model::server::admin;
+use lb_wire::change::{Change, PatternEdit};
 use std::sync::atomic::Ordering::Relaxed;
 
-impl Change {
-    /// Returns true if the change is replicated to the other nodes through the Raft log. These changes are
-    /// not:
-    /// - Clearing counters, because each node has its own.
-    /// - Editing certificates, because private keys must never enter the log. See
-    ///   [`Authority::spread`](crate::change::Authority::spread).
-    pub fn is_shared(&self) -> bool {
-        !matches!(self, Self::ClearCounters { .. } | Self::ClearServer { .. } | Self::Tls(_))
-    }
-
+/// The operations on a [`Change`] that is replicated through the Raft log.
+pub trait SettleChange {
     /// Rewrites the change so that it means the same on every node. Pattern entry IDs are
     /// node-local, so they are replaced by key and position.
     ///
     /// # Errors
     /// Fails if the entry does not exist.
-    pub fn portable(self, plan: &Plan) -> Result<Self, String> {
+    fn portable(self, plan: &Plan) -> Result<Change, String>;
+
+    /// Applies a replicated change idempotently. Repeating a change is not an error, and does not duplicate
+    /// map or ACL entries.
+    ///
+    /// # Errors
+    /// Fails if the target does not exist or the change is not allowed.
+    fn settle(&self, plan: &Plan) -> Applied;
+
+    /// Returns true if this is a `del server` that must wait because the server still has connections. As a
+    /// side effect, puts the server to be deleted into maintenance.
+    fn is_delayed(&self, plan: &Plan) -> bool;
+
+    /// Returns true if the change targets an existing server that was created by `add server`.
+    fn targets_added_server(&self, plan: &Plan) -> bool;
+}
+
+impl SettleChange for Change {
+    fn portable(self, plan: &Plan) -> Result<Self, String> {
         let Self::Patterns { list, edit } = self else { return Ok(self) };
         let key_and_position = |key: &str| find_list(plan, &list).ok()?.versions().ordinal(key);
         // A key that starts with `#0x` is an entry ID, as `show map` prints it.
@@ -43,12 +56,7 @@ impl Change {
         Ok(Self::Patterns { list, edit })
     }
 
-    /// Applies a replicated change idempotently. Repeating a change is not an error, and does not duplicate
-    /// map or ACL entries.
-    ///
-    /// # Errors
-    /// Fails if the target does not exist or the change is not allowed.
-    pub fn settle(&self, plan: &Plan) -> Applied {
+    fn settle(&self, plan: &Plan) -> Applied {
         match self {
             Self::DeleteServer { backend, server } => {
                 let Ok(target) = find(plan, backend, server) else { return Ok(()) };
@@ -71,9 +79,7 @@ impl Change {
         }
     }
 
-    /// Returns true if this is a `del server` that must wait because the server still has connections. As a
-    /// side effect, puts the server to be deleted into maintenance.
-    pub fn is_delayed(&self, plan: &Plan) -> bool {
+    fn is_delayed(&self, plan: &Plan) -> bool {
         let Self::DeleteServer { backend, server } = self else { return false };
         let Ok(target) = find(plan, backend, server) else { return false };
         // Stop sending new connections to the server.
@@ -81,37 +87,9 @@ impl Change {
         matches!(compile::removable(plan, &target), Err(compile::DeleteBlocker::Transient(_)))
     }
 
-    /// Returns true if the change targets an existing server that was created by `add server`.
-    pub fn targets_added_server(&self, plan: &Plan) -> bool {
+    fn targets_added_server(&self, plan: &Plan) -> bool {
         let target = self.server().and_then(|(backend, server)| find(plan, backend, server).ok());
         target.is_some_and(|server| server.dynamic && !server.discovered)
-    }
-
-    /// Returns the list name and the edit, if this change edits a map or ACL.
-    pub fn as_patterns(&self) -> Option<(&str, &PatternEdit)> {
-        match self {
-            Self::Patterns { list, edit } => Some((list, edit)),
-            _ => None,
-        }
-    }
-
-    /// Returns the backend and server names, if this is a replicated change that targets a server.
-    pub fn server(&self) -> Option<(&str, &str)> {
-        match self {
-            Self::Weight { backend, server, .. }
-            | Self::State { backend, server, .. }
-            | Self::Health { backend, server, .. }
-            | Self::ServerMaxconn { backend, server, .. }
-            | Self::Address { backend, server, .. }
-            | Self::AddServer { backend, server, .. }
-            | Self::DeleteServer { backend, server }
-            | Self::Checks { backend, server, .. }
-            | Self::Aim { backend, server, .. }
-            | Self::Agent { backend, server, .. }
-            | Self::Encryption { backend, server, .. }
-            | Self::Fqdn { backend, server, .. } => Some((backend, server)),
-            _ => None,
-        }
     }
 }
 
@@ -139,7 +117,7 @@ pub fn settle_patterns<'a>(
 ) -> Vec<Applied> {
     let edits: Vec<&PatternEdit> = edits.into_iter().collect();
     for edit in &edits {
-        edit.cancel_timers(plan, list);
+        cancel_timers_of_edit(edit, plan, list);
     }
     let reference = match find_list(plan, list) {
         Ok(reference) => reference,
@@ -147,7 +125,7 @@ pub fn settle_patterns<'a>(
     };
     let kind = if reference.is_map() { "map" } else { "acl" };
     let results = reference.change(|versions| {
-        Ok::<_, String>(edits.into_iter().map(|edit| edit.apply_idempotent(versions, kind)).collect())
+        Ok::<_, String>(edits.into_iter().map(|edit| settle_edit(edit, versions, kind)).collect())
     });
     results.unwrap_or_default()
 }
@@ -167,34 +145,32 @@ pub fn renumber_patterns(plan: &Plan, list: &str, current: u32, next: u32) {
     });
 }
 
-impl PatternEdit {
-    /// Applies the edit without duplicating entries. `kind` is `map` or `acl`, for messages.
-    ///
-    /// # Errors
-    /// Fails if the entry or the version does not exist.
-    pub fn apply_idempotent(&self, versions: &mut Versions, kind: &str) -> Applied {
-        match self {
-            Self::Add { version, entries } => {
-                // The `prepare map` or `prepare acl` command that allocated this version of the list may
-                // have run only on another node, so allocate the version here too.
-                if let Some(version) = version {
-                    versions.prepare(*version);
-                }
-                for (key, value) in versions.missing(*version, entries) {
-                    versions.add(*version, key, value.as_deref(), kind)?;
-                }
-                Ok(())
-            }
-            Self::Prepare { version } => {
+/// Applies `edit` without duplicating entries. `kind` is `map` or `acl`, for messages.
+///
+/// # Errors
+/// Fails if the entry or the version does not exist.
+pub fn settle_edit(edit: &PatternEdit, versions: &mut Versions, kind: &str) -> Applied {
+    match edit {
+        PatternEdit::Add { version, entries } => {
+            // The `prepare map` or `prepare acl` command that allocated this version of the list may
+            // have run only on another node, so allocate the version here too.
+            if let Some(version) = version {
                 versions.prepare(*version);
-                Ok(())
             }
-            Self::Commit { version } if *version == versions.current() => Ok(()),
-            Self::Commit { version } => {
-                versions.prepare(*version);
-                versions.commit(*version)
+            for (key, value) in versions.missing(*version, entries) {
+                versions.add(*version, key, value.as_deref(), kind)?;
             }
-            edit => edit.apply(versions, kind),
+            Ok(())
         }
+        PatternEdit::Prepare { version } => {
+            versions.prepare(*version);
+            Ok(())
+        }
+        PatternEdit::Commit { version } if *version == versions.current() => Ok(()),
+        PatternEdit::Commit { version } => {
+            versions.prepare(*version);
+            versions.commit(*version)
+        }
+        _ => apply_edit(edit, versions, kind),
     }
 }

@@ -3,19 +3,30 @@
 //! A cluster stores changes and replays them on a newly loaded plan (compiled configuration). It must skip those
 //! whose effect the plan has already inherited from its predecessor.
 
-use super::{Change, find};
-use crate::base::lease::FrontendState;
+use super::{ChangeBase, find};
 use crate::model::plan::{Plan, Setting};
 use crate::model::server::{Server, ServerSetting, admin};
 use haproxy_cfg_parser::pinned;
+use lb_wire::change::{Change, FrontendState};
 use std::sync::atomic::Ordering::Relaxed;
 
-impl Change {
+/// The runtime setting that a [`Change`] overrides.
+pub trait ChangeSetting {
     /// Returns whether the reload that created `plan` carried over the runtime value of this change's setting. That
     /// value includes the effect of all earlier changes, so none of them may be applied again.
-    pub fn is_inherited(&self, plan: &Plan) -> bool {
+    fn is_inherited(&self, plan: &Plan) -> bool;
+
+    /// Returns the name of the setting that this change overrides, such as `server b/s weight`, and a hash of its
+    /// current value. Lists and variables have no hash, because they may be large or secret.
+    ///
+    /// Returns `None` for a change that is not replicated, or that the next health check overrides.
+    fn setting(&self, plan: &Plan) -> Option<(String, Option<u64>)>;
+}
+
+impl ChangeSetting for Change {
+    fn is_inherited(&self, plan: &Plan) -> bool {
         let server_inherited =
-            |setting| self.read_server(plan, |server| server.history.has_inherited(setting)) == Some(true);
+            |setting| read_server(self, plan, |server| server.history.has_inherited(setting)) == Some(true);
         let plan_inherited = |setting| plan.inheritance().settings.contains(&setting);
 
         match self {
@@ -45,16 +56,12 @@ impl Change {
         }
     }
 
-    /// Returns the name of the setting that this change overrides, such as `server b/s weight`, and a hash of its
-    /// current value. Lists and variables have no hash, because they may be large or secret.
-    ///
-    /// Returns `None` for a change that is not replicated, or that the next health check overrides.
-    pub fn setting(&self, plan: &Plan) -> Option<(String, Option<u64>)> {
+    fn setting(&self, plan: &Plan) -> Option<(String, Option<u64>)> {
         let server_setting = |name: &str, read: &dyn Fn(&Server) -> u64| {
             let (backend, server) = self.server()?;
             Some((
                 format!("server {backend}/{server} {name}"),
-                Some(self.read_server(plan, read).unwrap_or(0)),
+                Some(read_server(self, plan, read).unwrap_or(0)),
             ))
         };
         let number = |name: &str, value: u32| Some((name.to_owned(), Some(u64::from(value))));
@@ -105,9 +112,9 @@ impl Change {
             _ => None,
         }
     }
+}
 
-    fn read_server<T>(&self, plan: &Plan, read: impl FnOnce(&Server) -> T) -> Option<T> {
-        let (backend, server) = self.server()?;
-        find(plan, backend, server).ok().map(|server| read(&server))
-    }
+fn read_server<T>(change: &Change, plan: &Plan, read: impl FnOnce(&Server) -> T) -> Option<T> {
+    let (backend, server) = change.server()?;
+    find(plan, backend, server).ok().map(|server| read(&server))
 }

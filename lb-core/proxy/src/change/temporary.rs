@@ -7,37 +7,37 @@
 //! A timer is *in force* while its target has the temporary value and the same configured one. Otherwise an edit of the
 //! file, a rule or an agent has ended the change, and nothing is undone.
 
-use super::{Applied, Change, PatternEdit, find, find_list};
+use super::{Applied, CheckChange, SettleChange, find, find_list};
 use crate::base::pattern::Versions;
-use crate::model::plan::{Plan, Target, TargetValue, Timer};
-use crate::model::server::{Server, ServerState, admin};
-use lb_wire::clock::whole_millis;
+use crate::model::plan::Plan;
+use crate::model::server::{Server, admin};
+use lb_wire::change::{Change, PatternEdit, ServerState, Target, TargetValue, Timer};
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 const MAX_TIMERS: usize = 100_000;
 
 /// The error for a command that cannot be temporary.
 pub const CANNOT_BE_UNDONE: &str = "Nothing was changed: '--for' can undo only a server's state or weight, and \
                                     'add acl', 'add map' or 'set map' for a key in the current version of a list file.";
-/// The error for a [`Change::Expiry`] whose timer no longer exists.
-pub const TIMER_CANCELLED: &str = "The timer was cancelled.";
-
-fn unix_millis() -> u64 {
-    whole_millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
-}
-
-impl Change {
+/// The timers that a [`Change`] starts or cancels.
+pub trait TemporaryChange {
     /// Returns the changes that put this one in force for `lifetime`. They must be applied together.
     ///
     /// If the target already has a temporary value, the new timer restores the value from before that one.
     ///
     /// # Errors
     /// Fails if the change is invalid or cannot be undone.
-    pub fn with_lifetime(self, plan: &Plan, lifetime: Duration) -> Result<Vec<Self>, String> {
-        let deadline = unix_millis().saturating_add(whole_millis(lifetime));
-        let targets = self.resulting_values(plan).ok_or(CANNOT_BE_UNDONE)?;
+    fn with_lifetime(self, plan: &Plan, lifetime: Duration) -> Result<Vec<Change>, String>;
+
+    /// Removes the timers that this change cancels or replaces from `plan`.
+    fn cancel_timers(&self, plan: &Plan);
+}
+
+impl TemporaryChange for Change {
+    fn with_lifetime(self, plan: &Plan, lifetime: Duration) -> Result<Vec<Self>, String> {
+        let deadline = Timer::deadline_after(lifetime);
+        let targets = resulting_values(&self, plan).ok_or(CANNOT_BE_UNDONE)?;
         self.check(plan)?;
         if plan.timers.count() + targets.len() > MAX_TIMERS {
             return Err(format!("Nothing was changed: at most {MAX_TIMERS} changes can be temporary."));
@@ -47,7 +47,7 @@ impl Change {
         let mut has_effect = false;
         for (target, temporary) in targets {
             let (current, configured) =
-                target.value(plan).zip(target.configured_value(plan)).ok_or(CANNOT_BE_UNDONE)?;
+                current_value(&target, plan).zip(configured_value(&target, plan)).ok_or(CANNOT_BE_UNDONE)?;
             has_effect |= temporary != current;
             let running = plan.timers.get(&target).filter(|timer| timer.is_in_force(plan));
             let earlier = running.map_or(current, |timer| timer.earlier);
@@ -68,54 +68,7 @@ impl Change {
         Ok(timers)
     }
 
-    /// Returns the values that this change gives its targets, or `None` if a timer could not undo it.
-    fn resulting_values(&self, plan: &Plan) -> Option<BTreeMap<Target, TargetValue>> {
-        let (target, value) = match self.clone() {
-            Self::Weight { backend, server, weight } => {
-                (Target::Weight { backend, server }, TargetValue::Weight(weight))
-            }
-            Self::State { backend, server, state } => {
-                let state = match state {
-                    ServerState::Ready | ServerState::Enabled => ServerState::Ready,
-                    ServerState::Maint | ServerState::Disabled => ServerState::Maint,
-                    ServerState::Drain => ServerState::Drain,
-                };
-                (Target::State { backend, server }, TargetValue::State(state))
-            }
-            Self::Patterns { list, edit } => return edit.resulting_values(plan, &list),
-            _ => return None,
-        };
-        Some(BTreeMap::from([(target, value)]))
-    }
-
-    /// Returns whether the change starts or ends a timer.
-    pub fn is_timer(&self) -> bool {
-        matches!(self, Self::Timer(_) | Self::Expiry(_))
-    }
-
-    /// Returns the targets whose timers this change cancels or replaces.
-    pub fn timer_scope(&self) -> Vec<RangeInclusive<Target>> {
-        let only = |target: Target| target.clone()..=target;
-        let weight = |backend: &str, server: &str| {
-            only(Target::Weight { backend: backend.into(), server: server.into() })
-        };
-        let state = |backend: &str, server: &str| {
-            only(Target::State { backend: backend.into(), server: server.into() })
-        };
-        match self {
-            Self::Weight { backend, server, .. } => vec![weight(backend, server)],
-            Self::State { backend, server, .. } => vec![state(backend, server)],
-            Self::AddServer { backend, server, .. } | Self::DeleteServer { backend, server } => {
-                vec![weight(backend, server), state(backend, server)]
-            }
-            Self::Patterns { list, edit } => edit.timer_scope(list),
-            Self::Timer(timer) | Self::Expiry(timer) => vec![only(timer.target.clone())],
-            _ => Vec::new(),
-        }
-    }
-
-    /// Removes the timers that this change cancels or replaces from `plan`.
-    pub fn cancel_timers(&self, plan: &Plan) {
+    fn cancel_timers(&self, plan: &Plan) {
         if plan.timers.count() > 0 {
             for targets in self.timer_scope() {
                 plan.timers.cancel(targets);
@@ -124,54 +77,53 @@ impl Change {
     }
 }
 
-impl PatternEdit {
-    fn resulting_values(&self, plan: &Plan, list: &str) -> Option<BTreeMap<Target, TargetValue>> {
-        // An inline list is named by its position, which a reload may change.
-        let reference = find_list(plan, list).ok().filter(|reference| reference.file.is_some())?;
-        let versions = reference.versions();
-        let mut by_key = BTreeMap::new();
-        match self {
-            Self::Set { key, value } if !key.starts_with("#0x") => {
-                by_key.insert(key, vec![Some(value.clone()); versions.values_of(key).len()]);
-            }
-            Self::Add { version: None, entries } => {
-                for (key, value) in entries {
-                    let values = by_key.entry(key).or_insert_with(|| versions.values_of(key));
-                    if !values.contains(value) {
-                        values.push(value.clone());
-                    }
+/// Returns the values that `change` gives its targets, or `None` if a timer could not undo it.
+fn resulting_values(change: &Change, plan: &Plan) -> Option<BTreeMap<Target, TargetValue>> {
+    let (target, value) = match change.clone() {
+        Change::Weight { backend, server, weight } => {
+            (Target::Weight { backend, server }, TargetValue::Weight(weight))
+        }
+        Change::State { backend, server, state } => {
+            let state = match state {
+                ServerState::Ready | ServerState::Enabled => ServerState::Ready,
+                ServerState::Maint | ServerState::Disabled => ServerState::Maint,
+                ServerState::Drain => ServerState::Drain,
+            };
+            (Target::State { backend, server }, TargetValue::State(state))
+        }
+        Change::Patterns { list, edit } => return resulting_entries(&edit, plan, &list),
+        _ => return None,
+    };
+    Some(BTreeMap::from([(target, value)]))
+}
+
+fn resulting_entries(edit: &PatternEdit, plan: &Plan, list: &str) -> Option<BTreeMap<Target, TargetValue>> {
+    // An inline list is named by its position, which a reload may change.
+    let reference = find_list(plan, list).ok().filter(|reference| reference.file.is_some())?;
+    let versions = reference.versions();
+    let mut by_key = BTreeMap::new();
+    match edit {
+        PatternEdit::Set { key, value } if !key.starts_with("#0x") => {
+            by_key.insert(key, vec![Some(value.clone()); versions.values_of(key).len()]);
+        }
+        PatternEdit::Add { version: None, entries } => {
+            for (key, value) in entries {
+                let values = by_key.entry(key).or_insert_with(|| versions.values_of(key));
+                if !values.contains(value) {
+                    values.push(value.clone());
                 }
             }
-            _ => return None,
         }
-        let target = |key: &str| Target::Key { list: list.to_owned(), key: key.to_owned() };
-        Some(by_key.into_iter().map(|(key, values)| (target(key), TargetValue::Entries(values))).collect())
+        _ => return None,
     }
+    let target = |key: &str| Target::Key { list: list.to_owned(), key: key.to_owned() };
+    Some(by_key.into_iter().map(|(key, values)| (target(key), TargetValue::Entries(values))).collect())
+}
 
-    fn timer_scope(&self, list: &str) -> Vec<RangeInclusive<Target>> {
-        let target = |list: &str, key: &str| Target::Key { list: list.to_owned(), key: key.to_owned() };
-        let only = |key: &str| target(list, key)..=target(list, key);
-        match self {
-            Self::Add { version: None, entries } => entries.iter().map(|(key, _)| only(key)).collect(),
-            Self::Set { key, .. }
-            | Self::SetNth { key, .. }
-            | Self::Delete { key }
-            | Self::DeleteNth { key, .. } => {
-                vec![only(key)]
-            }
-            // The name with a NUL sorts right after all keys of the list, and no file has it.
-            Self::Clear { version: None } | Self::Commit { .. } => {
-                vec![target(list, "")..=target(&format!("{list}\0"), "")]
-            }
-            Self::Add { .. } | Self::Clear { .. } | Self::Prepare { .. } => Vec::new(),
-        }
-    }
-
-    pub(super) fn cancel_timers(&self, plan: &Plan, list: &str) {
-        if plan.timers.count() > 0 {
-            for targets in self.timer_scope(list) {
-                plan.timers.cancel(targets);
-            }
+pub(super) fn cancel_timers_of_edit(edit: &PatternEdit, plan: &Plan, list: &str) {
+    if plan.timers.count() > 0 {
+        for targets in edit.timer_scope(list) {
+            plan.timers.cancel(targets);
         }
     }
 }
@@ -188,74 +140,67 @@ pub fn apply_with_timers(plan: &Plan, changes: &[Change]) -> Applied {
     Ok(())
 }
 
-impl Timer {
-    /// Returns the setting that the timer restores.
-    pub fn target(&self) -> &Target {
-        &self.target
-    }
-
-    /// Returns the time until the timer is due.
-    pub fn remaining(&self) -> Duration {
-        Duration::from_millis(self.deadline.saturating_sub(unix_millis()))
-    }
-
+/// The undoing of a temporary change by its [`Timer`].
+pub trait UndoTimer {
     /// Returns whether `plan` has this timer, and nothing else has ended the temporary change.
-    pub fn is_in_force(&self, plan: &Plan) -> bool {
-        plan.timers.contains(self)
-            && self.target.value(plan).as_ref() == Some(&self.temporary)
-            && self.target.configured_value(plan).as_ref() == Some(&self.configured)
-    }
+    fn is_in_force(&self, plan: &Plan) -> bool;
 
     /// Returns the changes that restore the earlier value. There are none unless the timer is in force.
-    pub fn undo(&self, plan: &Plan) -> Vec<Change> {
+    fn undo(&self, plan: &Plan) -> Vec<Change>;
+}
+
+impl UndoTimer for Timer {
+    fn is_in_force(&self, plan: &Plan) -> bool {
+        plan.timers.contains(self)
+            && current_value(&self.target, plan).as_ref() == Some(&self.temporary)
+            && configured_value(&self.target, plan).as_ref() == Some(&self.configured)
+    }
+
+    fn undo(&self, plan: &Plan) -> Vec<Change> {
         if !self.is_in_force(plan) {
             return Vec::new();
         }
-        self.target.transition(&self.temporary, &self.earlier)
+        transition(&self.target, &self.temporary, &self.earlier)
     }
 }
 
-impl Target {
-    fn value(&self, plan: &Plan) -> Option<TargetValue> {
-        Some(match self {
-            Self::Weight { backend, server } => {
-                TargetValue::Weight(find(plan, backend, server).ok()?.weight())
-            }
-            Self::State { backend, server } => {
-                TargetValue::State(forced_state(&*find(plan, backend, server).ok()?))
-            }
-            Self::Key { list, key } => entries_with_key(&find_list(plan, list).ok()?.versions(), key),
-        })
-    }
-
-    fn configured_value(&self, plan: &Plan) -> Option<TargetValue> {
-        Some(match self {
-            Self::Weight { backend, server } => {
-                TargetValue::Weight(find(plan, backend, server).ok()?.config.weight)
-            }
-            Self::State { backend, server } => {
-                TargetValue::State(initial_state(&*find(plan, backend, server).ok()?))
-            }
-            Self::Key { list, key } => entries_with_key(find_list(plan, list).ok()?.configured(), key),
-        })
-    }
-
-    /// Returns the changes that take this target from one value to another.
-    pub(super) fn transition(&self, from: &TargetValue, to: &TargetValue) -> Vec<Change> {
-        match (self.clone(), from, to) {
-            _ if from == to => Vec::new(),
-            (Self::Weight { backend, server }, _, TargetValue::Weight(weight)) => {
-                vec![Change::Weight { backend, server, weight: *weight }]
-            }
-            (Self::State { backend, server }, _, TargetValue::State(state)) => {
-                vec![Change::State { backend, server, state: *state }]
-            }
-            (Self::Key { list, key }, TargetValue::Entries(from), TargetValue::Entries(to)) => {
-                let edits = edits_of_key(&key, from, to).into_iter();
-                edits.map(|edit| Change::Patterns { list: list.clone(), edit }).collect()
-            }
-            _ => Vec::new(),
+fn current_value(target: &Target, plan: &Plan) -> Option<TargetValue> {
+    Some(match target {
+        Target::Weight { backend, server } => TargetValue::Weight(find(plan, backend, server).ok()?.weight()),
+        Target::State { backend, server } => {
+            TargetValue::State(forced_state(&*find(plan, backend, server).ok()?))
         }
+        Target::Key { list, key } => entries_with_key(&find_list(plan, list).ok()?.versions(), key),
+    })
+}
+
+fn configured_value(target: &Target, plan: &Plan) -> Option<TargetValue> {
+    Some(match target {
+        Target::Weight { backend, server } => {
+            TargetValue::Weight(find(plan, backend, server).ok()?.config.weight)
+        }
+        Target::State { backend, server } => {
+            TargetValue::State(initial_state(&*find(plan, backend, server).ok()?))
+        }
+        Target::Key { list, key } => entries_with_key(find_list(plan, list).ok()?.configured(), key),
+    })
+}
+
+/// Returns the changes that take `target` from one value to another.
+pub(super) fn transition(target: &Target, from: &TargetValue, to: &TargetValue) -> Vec<Change> {
+    match (target.clone(), from, to) {
+        _ if from == to => Vec::new(),
+        (Target::Weight { backend, server }, _, TargetValue::Weight(weight)) => {
+            vec![Change::Weight { backend, server, weight: *weight }]
+        }
+        (Target::State { backend, server }, _, TargetValue::State(state)) => {
+            vec![Change::State { backend, server, state: *state }]
+        }
+        (Target::Key { list, key }, TargetValue::Entries(from), TargetValue::Entries(to)) => {
+            let edits = edits_of_key(&key, from, to).into_iter();
+            edits.map(|edit| Change::Patterns { list: list.clone(), edit }).collect()
+        }
+        _ => Vec::new(),
     }
 }
 

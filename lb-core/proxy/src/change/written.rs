@@ -1,12 +1,13 @@
 //! Reads and applies the values that rules, scripts, agents and DNS write, which `model::written` has marked.
 
-use super::{Change, PatternEdit, Value, find, find_list};
+use super::{ApplyChange, ChangeBase, CheckChange, find, find_list};
 use crate::base::pattern::Reference;
 use crate::model::check::Probe;
 use crate::model::plan::Plan;
 use crate::model::sample::RuntimeName;
-use crate::model::server::{Server, ServerSetting, ServerState, admin};
+use crate::model::server::{Server, ServerSetting, admin};
 use crate::model::written::{self, Cause, DnsSlot, Key, ServerField};
+use lb_wire::change::{Change, PatternEdit, ServerState, Value};
 use lb_wire::net::ServerAddress;
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::Ordering::Relaxed;
@@ -53,9 +54,21 @@ pub enum Affected {
     List(String),
 }
 
-impl Change {
+/// The [`Key`]s of the written values that a [`Change`] affects.
+pub trait ChangeKeys {
     /// Returns the keys that this change overwrites.
-    pub fn affected(&self, plan: &Plan) -> Affected {
+    fn affected(&self, plan: &Plan) -> Affected;
+
+    /// Marks the health that this command has forced on a server with checks, or has frozen by disabling them. A node
+    /// that starts later cannot derive that health from the log.
+    fn mark_health(&self, plan: &Plan);
+
+    /// Returns the key of the variable, or of the server's or frontend's setting, that this change sets.
+    fn written_key(&self) -> Option<Key>;
+}
+
+impl ChangeKeys for Change {
+    fn affected(&self, plan: &Plan) -> Affected {
         let keys = match self {
             Self::Patterns { list, edit } => return affected_entries(plan, list, edit),
             Self::AddServer { backend, server, .. } | Self::DeleteServer { backend, server } => {
@@ -77,9 +90,7 @@ impl Change {
         Affected::Keys(keys)
     }
 
-    /// Marks the health that this command has forced on a server with checks, or has frozen by disabling them. A node
-    /// that starts later cannot derive that health from the log.
-    pub fn mark_health(&self, plan: &Plan) {
+    fn mark_health(&self, plan: &Plan) {
         let key = match self {
             Self::Health { .. } | Self::Agent { .. } if self.is_transient(plan) => self.written_key(),
             Self::Checks { backend, server, enabled: false, .. } => {
@@ -95,8 +106,7 @@ impl Change {
         }
     }
 
-    /// Returns the key of the variable, or of the server's or frontend's setting, that this change sets.
-    pub fn written_key(&self) -> Option<Key> {
+    fn written_key(&self) -> Option<Key> {
         let field = match self {
             Self::Variable { name, .. } => return Some(Key::Variable(name.clone())),
             Self::Frontend { frontend, .. } => return Some(Key::Frontend(frontend.clone())),
@@ -223,7 +233,7 @@ fn read_server(found: &Server, field: ServerField) -> Option<Change> {
     })
 }
 
-/// Returns a hash of what the configuration sets for `key`, or 0 if it sets nothing. See [`Change::base`].
+/// Returns a hash of what the configuration sets for `key`, or 0 if it sets nothing. See [`ChangeBase::base`].
 pub fn base(plan: &Plan, key: &Key, state: &State) -> u64 {
     match (key, state) {
         (Key::Entry { list, .. }, _) => find_list(plan, list).map_or(0, |list| plan.list_hash(list)),

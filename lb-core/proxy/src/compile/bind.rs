@@ -5,7 +5,6 @@
 
 use super::ids::IdAllocator;
 use super::{Options, Vip, line_error, registry, tls};
-use crate::base::lease::{Covered, ListenLeases};
 use crate::model::peers::Section;
 use crate::model::plan::{BindSpec, Context, Plan, guid};
 use crate::model::proxy::{Calls, Listener};
@@ -14,6 +13,7 @@ use haproxy_cfg_parser::model::{self, Address, Host, ProxyKind};
 use haproxy_cfg_parser::raw;
 use haproxy_cfg_parser::setting;
 use lb_tls::Endpoint;
+use lb_wire::lease::{Covered, ListenLeases};
 use lb_wire::net::SocketOptions;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;

@@ -1,6 +1,5 @@
 //! Compiles the rarely used settings of a proxy into [`Extras`].
 
-use crate::base::lease::Sources;
 use crate::base::sample::Place;
 use crate::model::acl::Condition;
 use crate::model::log::{Format, Steps, resolve};
@@ -10,6 +9,7 @@ use crate::model::proxy::{Extras, InitialAction, Persist};
 use haproxy_cfg_parser::model::{self, Mode, Proxy};
 use haproxy_cfg_parser::setting;
 use lb_wire::http::HeaderKey;
+use lb_wire::lease::Sources;
 
 /// Compiles the frontend's settings. Returns `None` if it has none.
 pub(super) fn frontend_extras(proxy: &Proxy, context: &mut Context<'_>) -> Option<Box<Extras>> {

@@ -65,7 +65,6 @@ pub use crate::model::plan::{BindSpec, Context, Directory, Plan, Saved, Variable
 pub use haproxy_cfg_parser::pinned;
 
 use crate::base::http::case::Cases;
-use crate::base::lease::ListenLeases;
 use crate::base::log::ring::Ring;
 use crate::base::pattern::{ListCache, References};
 use crate::base::sample::Place;
@@ -86,6 +85,7 @@ use haproxy_cfg_parser::{Diagnostic, Severity, World};
 use ids::IdAllocator;
 use lb_tls::Store;
 use lb_wire::http::h2;
+use lb_wire::lease::ListenLeases;
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;

@@ -3,12 +3,12 @@
 //! state".
 
 use crate::base::check::Status;
-use crate::model::check::CheckTarget;
 use crate::model::plan::{Overrides, Saved, States, mark};
 use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::model::{Config, Proxy};
 use haproxy_cfg_parser::raw::list;
 use haproxy_cfg_parser::{Severity, World, setting};
+use lb_wire::change::CheckTarget;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 

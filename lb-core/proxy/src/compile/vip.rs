@@ -173,7 +173,7 @@ mod tests {
         assert_eq!(needs_lease, [true, false, true]);
         plan.permit.grant(std::time::Instant::now() + std::time::Duration::from_secs(60));
         assert!(plan.binds.iter().all(|spec| {
-            spec.listener.permit.as_ref().is_none_or(crate::base::lease::ListenLease::is_granted)
+            spec.listener.permit.as_ref().is_none_or(lb_wire::lease::ListenLease::is_granted)
         }));
     }
 }

@@ -40,7 +40,7 @@ pub(crate) fn release(mut upstream: Box<Upstream>, exchange: &Exchange, since: I
 
     let timeout = exchange.server_timeout(&backend).filter(|timeout| !timeout.is_zero());
     let row = exchange.row(current::plan().map_or(0, |plan| plan.generation));
-    crate::base::task::spawn(async move {
+    lb_wire::task::spawn(async move {
         let phase_watch = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
         // The entry lets `show sess` explain the occupied slot, and `shutdown sessions` free it.
         let entry = Entry::of(row, &phase_watch);

@@ -32,7 +32,7 @@ pub(super) fn close_when_delivered(upstream: Upstream, sent_at: Instant, awaits_
     }
 
     let Ok(permit) = PERMITS.try_acquire() else { return };
-    crate::base::task::spawn(async move {
+    lb_wire::task::spawn(async move {
         // After the timeout, the kernel keeps sending for as long as the server is silent.
         let _ = timeout(DELIVERY_TIMEOUT, discard_input(io, ticket_deadline)).await;
         drop(permit);

@@ -1,10 +1,11 @@
 //! Applies the checks of [`crate::audit`] to the files that `bind` and `server` lines use.
 
-use super::{Files, Kind, Store};
+use super::{Files, Store};
 use crate::audit::{self, Defect, Flaw};
 use crate::pair::CertifiedKey;
 use crate::settings::{Defaults, Settings, Verify};
 use crate::verify::Ignored;
+use lb_wire::change::tls::Kind;
 use openssl::x509::{X509, X509Crl};
 use std::collections::{BTreeSet, HashMap};
 

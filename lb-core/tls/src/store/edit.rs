@@ -18,77 +18,25 @@ use super::{Files, Store, StoredCertificate, Transactions};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use haproxy_cfg_parser::raw;
+use lb_wire::change::tls::{Edit, Kind};
 use openssl::ocsp::OcspResponse;
-use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
-/// Text that may contain a private key. Its `Debug` output shows only the length.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Secret(pub String);
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "({} bytes)", self.0.len())
+/// Returns the name of a file type as used in most runtime API messages.
+fn kind_title(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Certificate => "certificate",
+        Kind::Authorities => "CA file",
+        Kind::Revoked => "CRL file",
     }
 }
 
-/// Kinds of TLS files that the runtime API updates through transactions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Kind {
-    /// Certificates with their keys.
-    Certificate,
-    /// CA certificates.
-    Authorities,
-    /// Certificate revocation lists.
-    Revoked,
-}
-
-/// A runtime change to the TLS store.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Edit {
-    /// Creates an empty certificate, CA file or CRL file in the store (`new ssl ...`).
-    New(Kind, String),
-    /// Stages new content for a certificate, CA file or CRL file (`set ssl ...`), to be applied by
-    /// `commit ssl ...`. The fields are the kind of file, its name, the content, and whether to append
-    /// instead of replacing.
-    Set(Kind, String, Secret, bool),
-    /// Applies the content that `set ssl ...` staged for the named file (`commit ssl ...`).
-    Commit(Kind, String),
-    /// Discards the content that `set ssl ...` staged for the named file (`abort ssl ...`).
-    Abort(Kind, String),
-    /// Deletes an unused file from the store.
-    Delete(Kind, String),
-    /// Adds a line to a crt-list (`add ssl crt-list`).
-    Enlist(String, String),
-    /// Removes a certificate, given as `NAME` or `NAME:LINE`, from a crt-list (`del ssl crt-list`).
-    Strike(String, String),
-    /// Replaces a certificate, its chain and its key immediately, without a transaction.
-    Replace(String, Secret),
-    /// Installs a DER-encoded OCSP response for the certificate it covers.
-    Vouch(Vec<u8>),
-    /// Rotates in a new session ticket key for a key file, given by name or as `#ID`.
-    Ticket(String, Secret),
-    /// Sets whether JWT converters may use a certificate (`add ssl jwt`, `del ssl jwt`).
-    AllowJwt(String, bool),
-}
-
-impl Kind {
-    /// Returns the name of this file type as used in most runtime API messages.
-    fn title(self) -> &'static str {
-        match self {
-            Self::Certificate => "certificate",
-            Self::Authorities => "CA file",
-            Self::Revoked => "CRL file",
-        }
-    }
-
-    fn unreferenced_error(self, name: &str) -> String {
-        format!(
-            "Can't replace a {} which is not referenced by the configuration!\nCan't update {name}!",
-            self.title()
-        )
-    }
+fn unreferenced_error(kind: Kind, name: &str) -> String {
+    format!(
+        "Can't replace a {} which is not referenced by the configuration!\nCan't update {name}!",
+        kind_title(kind)
+    )
 }
 
 /// The text of a runtime API response, for success or for failure.
@@ -156,13 +104,13 @@ impl Store {
         let mut files = self.files();
         let name: Arc<str> = name.into();
         if files.has(kind, &name) {
-            let title = if kind == Kind::Certificate { "Certificate" } else { kind.title() };
+            let title = if kind == Kind::Certificate { "Certificate" } else { kind_title(kind) };
             return Err(format!("{title} '{name}' already exists!"));
         }
 
         let message = match kind {
             Kind::Certificate => format!("New empty certificate store '{name}'!"),
-            _ => format!("New {} created '{name}'!", kind.title()),
+            _ => format!("New {} created '{name}'!", kind_title(kind)),
         };
         if apply {
             match kind {
@@ -212,7 +160,7 @@ impl Store {
             return Err(failed(&transaction_conflict(ongoing, file_name)));
         }
 
-        let (name, companion) = found.ok_or_else(|| Kind::Certificate.unreferenced_error(file_name))?;
+        let (name, companion) = found.ok_or_else(|| unreferenced_error(Kind::Certificate, file_name))?;
         let mut draft = match &transactions.certificate {
             Some((_, draft)) => draft.clone(),
             None => self.files().parts(&name).cloned().unwrap_or_default(),
@@ -252,7 +200,7 @@ impl Store {
         }
         let files = self.files();
         if !files.has(kind, name) {
-            return Err(kind.unreferenced_error(name));
+            return Err(unreferenced_error(kind, name));
         }
 
         if is_der(&raw::bytes(text)) {
@@ -377,7 +325,7 @@ impl Store {
     }
 
     pub(super) fn delete(&self, kind: Kind, name: &str, apply: bool) -> EditResult {
-        let title = kind.title();
+        let title = kind_title(kind);
         let refuse = |reason: &str| Err(format!("Can't remove the {title}: {title} '{name}' {reason}!"));
         let is_used = self.use_count(kind, name) > 0;
         let mut files = self.files();

@@ -1,7 +1,8 @@
 //! The public contents of the store as values, for the HTTP API.
 
-use super::{Kind, Store};
+use super::Store;
 use crate::pair::unix_time;
+use lb_wire::change::tls::Kind;
 use openssl::nid::Nid;
 use openssl::x509::{X509, X509Crl};
 use std::collections::HashSet;

@@ -1,10 +1,10 @@
 //! Runtime changes to crt-lists (management guide 9.3 "add ssl crt-list", "del ssl crt-list").
 
-use super::edit::Kind;
 use super::{Files, Store, StoredCertificate};
 use crate::endpoint::RebuildError;
 use crate::list::{CrtList, CrtListEntry, CrtListError, ListChange};
 use crate::updates::UpdateConflict;
+use lb_wire::change::tls::Kind;
 use std::sync::Arc;
 
 /// Why `add ssl crt-list` has failed.

@@ -1,6 +1,6 @@
 //! Loads files into the TLS store.
 
-use super::{Kind, Store, StoredCertificate};
+use super::{Store, StoredCertificate};
 use crate::account::{KeyType, placeholder_certificate};
 use crate::der::NotPem;
 use crate::list::{self, CrtList, CrtListEntry, CrtListError};
@@ -10,6 +10,7 @@ use crate::updates::{Precedence, UpdateConflict};
 use crate::{ca, companion};
 use haproxy_cfg_parser::model::{CrtLoad, CrtStore, Place};
 use haproxy_cfg_parser::{Severity, World, raw};
+use lb_wire::change::tls::Kind;
 use std::io;
 use std::sync::Arc;
 

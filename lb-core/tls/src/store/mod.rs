@@ -17,7 +17,6 @@ mod tickets;
 
 pub use defects::FormerChains;
 pub use edit::decode;
-pub use edit::{Edit, Kind, Secret};
 pub use load::hosts;
 pub(crate) use load::{CrtTarget, LoadError};
 pub use replication::{Content, FileCopy};

@@ -6,7 +6,8 @@ use super::super::endpoint::{Endpoint, RebuildError};
 use super::super::list::ListChange;
 use super::super::settings::{Settings, Verify};
 use super::super::table::CertificateTable;
-use super::{Files, Kind, Store};
+use super::{Files, Store};
+use lb_wire::change::tls::Kind;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Number of run-time changes to certificates, CAs, CRLs and crt-lists. It is global because connections outlive a

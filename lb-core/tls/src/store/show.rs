@@ -4,11 +4,11 @@
 use super::super::certificate::{DnSelector, Side, sha1};
 use super::super::ocsp;
 use super::super::pair::CertificateDraft;
-use super::edit::Kind;
 use super::{Store, StoredCertificate};
 use crate::clock::unix_seconds;
 use crate::sys;
 use crate::table::{CertificateTable, ServedCertificate};
+use lb_wire::change::tls::Kind;
 use lb_wire::text::escape_controls;
 use openssl::asn1::{Asn1Time, Asn1TimeRef};
 use openssl::nid::Nid;

@@ -12,7 +12,6 @@ use crate::store::{Directory, Store, Writer};
 use crate::transport::{Credentials, Identity, ServiceRegistry};
 use async_trait::async_trait;
 use lb_harness::wait;
-use lb_proxy::compile::Plan;
 use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::path::Path;
@@ -46,8 +45,8 @@ impl Services for NoServices {
         ConfigResponse::Closed
     }
 
-    fn plan(&self) -> Option<Arc<Plan>> {
-        None
+    async fn run_broadcast(&self, _words: &[String]) -> Result<(), String> {
+        Ok(())
     }
 }
 

@@ -45,7 +45,7 @@ fn start_old_node(me: Member, listener: TcpListener, peer: &Node, is_0_7: &Arc<A
 /// Returns the text of the problem that reports a refused peer.
 fn refusal(node: &Node) -> Option<String> {
     node.events
-        .problems_of("lb1")
+        .open_problems()
         .into_iter()
         .find(|problem| problem.code == "too-old")
         .map(|problem| problem.text)
@@ -81,7 +81,7 @@ async fn member_is_refused_by_name_until_it_runs_0_7() {
     let mut outgoing = Link::new(node.caller.clone(), member);
 
     let text = wait::for_some("the refusal is reported", || refusal(&node));
-    assert!(text.starts_with("lb1: lb2 is refused") && text.contains("Upgrade all nodes to 0.7"), "{text}");
+    assert!(text.starts_with("lb2 is refused") && text.contains("Upgrade all nodes to 0.7"), "{text}");
     let reason = refusal_of_request(&mut incoming).await;
     assert!(reason.contains("before 0.7"), "{reason}");
     assert!(matches!(outgoing.call(&PROBE, wait::TIMEOUT).await, Err(Error::TooOld)));

@@ -2,8 +2,7 @@
 //! It lets compaction find the changes that a new one supersedes without scanning the whole journal.
 
 use super::{Entry, Position};
-use lb_proxy::change::{Change, PatternEdit};
-use lb_proxy::model::plan::Target;
+use lb_wire::change::{Change, PatternEdit, Target};
 use std::collections::BTreeMap;
 
 /// Object that a runtime API change affects. Compaction uses it to find the earlier changes that a new
@@ -44,7 +43,7 @@ fn subjects(change: &Change, version: u32) -> Vec<Subject> {
         | Change::AddBackend { backend, .. }
         | Change::DeleteBackend { backend } => Subject::Backend(backend.clone()),
         Change::Variable { name, .. } => Subject::Variable(name.clone()),
-        Change::Timer(timer) | Change::Expiry(timer) => Subject::Timer(timer.target().clone()),
+        Change::Timer(timer) | Change::Expiry(timer) => Subject::Timer(timer.target.clone()),
         _ => Subject::Process,
     };
     vec![subject]

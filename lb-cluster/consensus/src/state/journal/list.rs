@@ -7,7 +7,7 @@
 //! fills it, and `commit map` makes it the current one.
 
 use super::{Admission, Compaction, Journal, Position};
-use lb_proxy::change::{Change, PatternEdit, VERSION_CONFLICT};
+use lb_wire::change::{Change, PatternEdit, VERSION_CONFLICT};
 use serde::{Deserialize, Serialize};
 
 /// Version numbers of a map or ACL, as used by the `prepare` and `commit` runtime API commands.

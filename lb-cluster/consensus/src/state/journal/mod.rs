@@ -18,7 +18,7 @@ mod stored;
 
 use super::{Outcome, Proposal, RequestId};
 use index::Index;
-use lb_proxy::change::{Change, PatternEdit, TIMER_CANCELLED};
+use lb_wire::change::{Change, PatternEdit, TIMER_CANCELLED};
 use list::{ListVersions, VersionedEdit};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};

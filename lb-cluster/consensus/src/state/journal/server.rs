@@ -4,8 +4,7 @@
 //! `set server app/s1 weight 20` makes an earlier `set server app/s1 weight 10` redundant.
 
 use super::{Admission, Compaction, Entry, Journal, MAX_TOMBSTONES, Position, Tombstone};
-use lb_proxy::change::Change;
-use lb_proxy::model::server::ServerState;
+use lb_wire::change::{Change, ServerState};
 
 /// Returns whether `new` makes the older change `old` to the same server redundant.
 pub(super) fn supersedes(new: &Change, old: &Change) -> bool {

@@ -3,7 +3,7 @@
 use super::list::ListVersions;
 use super::{Entry, Journal, Position, Tombstone, entry_size};
 use crate::state::RequestId;
-use lb_proxy::change::Change;
+use lb_wire::change::Change;
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::{BTreeMap, VecDeque};
 

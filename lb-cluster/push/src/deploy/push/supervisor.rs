@@ -12,7 +12,7 @@ use crate::runtime::{now, sleep};
 use crate::trial::traffic::findings;
 use crate::trial::{TrialMonitor, Verdict};
 use futures_util::future::join_all;
-use lb_proxy::base::operation;
+use lb_wire::operation;
 use std::time::Duration;
 use tracing::Instrument;
 

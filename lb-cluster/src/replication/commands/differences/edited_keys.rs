@@ -4,7 +4,7 @@
 //! The order of different keys is not compared.
 
 use lb_proxy::base::pattern::Versions;
-use lb_proxy::change::PatternEdit;
+use lb_wire::change::PatternEdit;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -103,6 +103,7 @@ impl EditedKeys {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use lb_proxy::change::settle_edit;
 
     enum Step {
         Local(PatternEdit),
@@ -138,7 +139,7 @@ mod tests {
                     edit
                 }
             };
-            edit.apply_idempotent(&mut list, "map").unwrap();
+            settle_edit(edit, &mut list, "map").unwrap();
             keys.forget_equal(&list);
         }
         !keys.is_empty()

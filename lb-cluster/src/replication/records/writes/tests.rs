@@ -4,8 +4,9 @@
 use super::*;
 use haproxy_cfg_parser::{Source, SystemWorld, parse};
 use lb_engine::compile::compile;
-use lb_proxy::change::PatternEdit;
+use lb_proxy::change::SettleChange;
 use lb_proxy::compile::Options;
+use lb_wire::change::PatternEdit;
 use std::sync::Arc;
 
 struct Node {

@@ -10,7 +10,7 @@ use super::unread::{self, CounterOrigin, Unread};
 use super::wire::MAX_SESSIONS;
 use crate::kernel::relay::encoding::LOOPBACK;
 use crate::kernel::stranded::own_addresses;
-use lb_proxy::base::lease::failover::{SIDES, opposite};
+use lb_wire::lease::failover::{SIDES, opposite};
 use std::collections::HashMap;
 use std::net::{IpAddr, TcpStream};
 use std::thread::sleep;

@@ -13,7 +13,7 @@
 
 use crate::kernel::Connection;
 use crate::messages::blob::Blob;
-use lb_proxy::base::lease::failover::{CLIENT, Position, SERVER, opposite};
+use lb_wire::lease::failover::{CLIENT, Position, SERVER, opposite};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of bytes that a peer can have sent beyond those that the other peer has received.

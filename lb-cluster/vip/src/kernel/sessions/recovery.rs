@@ -18,7 +18,7 @@ use super::repair::{self, INITIAL_WINDOW};
 use super::segment::{ACK, FIN, RST, RawSender, SYN, Segment, ignore_replays};
 use super::unread::{self, CounterOrigin, MAX_UNREAD};
 use super::wire::{Probe, Received};
-use lb_proxy::base::lease::failover::{CLIENT, SERVER, SIDES, opposite};
+use lb_wire::lease::failover::{CLIENT, SERVER, SIDES, opposite};
 use std::io::{self, ErrorKind};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};

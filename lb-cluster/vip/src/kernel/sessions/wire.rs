@@ -6,8 +6,8 @@
 use super::record::{Backlog, Continuation, Leg, Record};
 use crate::kernel::Connection;
 use crate::messages::blob::Blob;
-use lb_proxy::base::lease::failover::Position;
 use lb_wire::channel::Message;
+use lb_wire::lease::failover::Position;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

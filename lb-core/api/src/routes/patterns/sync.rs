@@ -10,7 +10,8 @@ use crate::routes::configuration::{deploy_file, lock_files};
 use haproxy_cfg_parser::raw;
 use lb_proxy::base::pattern::Entry;
 use lb_proxy::change::deploy::{OUTSIDE, Selection, Stored, is_file_name};
-use lb_proxy::change::{Change, PatternEdit};
+use lb_proxy::change::{CheckChange, SettleChange, settle_edit};
+use lb_wire::change::{Change, PatternEdit};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
@@ -51,7 +52,7 @@ pub(super) async fn edit_and_save(call: &Call, edit: PatternEdit) -> Result<()> 
     let mut copy = list.versions().clone();
     let before = values(copy.entries().cloned());
     if let Some((_, edit)) = change.as_patterns() {
-        edit.apply_idempotent(&mut copy, "map").map_err(Error::invalid)?;
+        settle_edit(edit, &mut copy, "map").map_err(Error::invalid)?;
     }
     let content = file_content(&old_content, copy.entries())?;
     deploy_file(call, &file, Some(content), stored.version).await?;

@@ -1,7 +1,8 @@
 //! The `add backend` and `del backend` commands.
 
 use super::{Call, Command, Outcome, ids};
-use lb_proxy::change::{Change, backend};
+use lb_proxy::change::backend;
+use lb_wire::change::Change;
 
 pub(super) const ADD: Command = Command::admin(
     &["add", "backend"],

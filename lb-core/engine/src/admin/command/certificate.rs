@@ -5,8 +5,9 @@
 //! CRL file. `Enlist` and `Strike` add and delete a crt-list line, and `Vouch` sets an OCSP response.
 
 use super::{Call, Command, Outcome};
-use lb_proxy::change::Change;
-use lb_tls::{Edit, Kind, Secret, decode};
+use lb_tls::decode;
+use lb_wire::change::Change;
+use lb_wire::change::tls::{Edit, Kind, Secret};
 
 pub(super) const ABORT_CA_FILE: Command = Command::admin(
     &["abort", "ssl", "ca-file"],

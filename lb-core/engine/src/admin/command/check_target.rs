@@ -2,8 +2,8 @@
 //! `agent-send` and `agent`.
 
 use super::{Call, Outcome};
-use lb_proxy::change::{Change, CheckTarget};
 use lb_proxy::model::server::Server;
+use lb_wire::change::{Change, CheckTarget};
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 

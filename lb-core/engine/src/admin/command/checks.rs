@@ -1,7 +1,7 @@
 //! Commands that enable and disable health checks and agent checks.
 
 use super::{Call, Command, Outcome, server};
-use lb_proxy::change::Change;
+use lb_wire::change::Change;
 
 pub(super) const DISABLE_AGENT: Command =
     Command::admin(&["disable", "agent"], "disable agent", "disable agent checks", |call| {

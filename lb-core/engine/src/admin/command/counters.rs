@@ -3,7 +3,7 @@
 use super::server::server_arg;
 use super::{Call, Command, Outcome};
 use haproxy_cfg_parser::model::Level;
-use lb_proxy::change::Change;
+use lb_wire::change::Change;
 
 pub(super) const CLEAR: Command = Command {
     words: &["clear", "counters"],

@@ -2,7 +2,8 @@
 
 use super::{Call, Command, Outcome, ids};
 use haproxy_cfg_parser::model::Level;
-use lb_proxy::change::{Change, backend};
+use lb_proxy::change::backend;
+use lb_wire::change::Change;
 
 pub(super) const ADD: Command = Command {
     words: &["add", "server"],

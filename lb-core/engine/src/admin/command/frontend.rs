@@ -1,8 +1,7 @@
 //! The `disable frontend`, `enable frontend` and `shutdown frontend` commands.
 
 use super::{Call, Command, Outcome, ids};
-use lb_proxy::base::lease::FrontendState;
-use lb_proxy::change::Change;
+use lb_wire::change::{Change, FrontendState};
 
 pub(super) const DISABLE: Command = Command::admin(
     &["disable", "frontend"],

@@ -2,7 +2,7 @@
 
 use super::{Call, Command, Outcome, ids};
 use haproxy_cfg_parser::model::{Level, Mode};
-use lb_proxy::change::Change;
+use lb_wire::change::Change;
 
 pub(super) const FRONTEND: Command = Command {
     words: &["set", "maxconn", "frontend"],

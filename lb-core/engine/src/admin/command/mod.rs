@@ -31,9 +31,9 @@ pub(super) use replicated::{is_shared, warns_if_stale};
 
 use super::{Context, matches_command};
 use haproxy_cfg_parser::model::Level;
-use lb_proxy::change::Change;
 use lb_proxy::compile::Plan;
 use lb_proxy::model::service::Pieces;
+use lb_wire::change::Change;
 pub(super) use show::events::RingSubscription;
 use std::future::Future;
 use std::pin::Pin;

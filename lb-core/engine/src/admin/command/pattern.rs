@@ -5,7 +5,7 @@
 
 use super::{Call, Command, Outcome};
 use lb_proxy::base::pattern::Reference;
-use lb_proxy::change::{Change, PatternEdit};
+use lb_wire::change::{Change, PatternEdit};
 use lb_wire::text::escape_controls;
 use std::fmt::Write;
 use std::sync::Arc;

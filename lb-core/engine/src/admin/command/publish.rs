@@ -2,7 +2,8 @@
 //! backend. Health checks continue in either state.
 
 use super::{Call, Command, Outcome, ids};
-use lb_proxy::change::{Change, backend};
+use lb_proxy::change::backend;
+use lb_wire::change::Change;
 
 pub(super) const PUBLISH: Command = Command::admin(
     &["publish", "backend"],

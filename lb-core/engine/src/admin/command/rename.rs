@@ -5,11 +5,11 @@
 
 use super::{Call, Outcome};
 use haproxy_cfg_parser::setting;
-use lb_proxy::change::{Change, find};
+use lb_proxy::change::{CheckChange, find};
 use lb_proxy::compile::Plan;
-use lb_proxy::model::check::CheckTarget;
 use lb_proxy::model::proxy::Totals;
 use lb_proxy::model::server::Server;
+use lb_wire::change::{Change, CheckTarget};
 use lb_wire::net::ServerAddress;
 use std::sync::atomic::Ordering::Relaxed;
 

@@ -2,9 +2,10 @@
 
 use super::{Call, Command, Outcome, check_target, ids};
 use haproxy_cfg_parser::model::Level;
-use lb_proxy::change::{Change, find};
+use lb_proxy::change::find;
 use lb_proxy::model::server::numbers::{parse_maxconn, parse_weight};
-use lb_proxy::model::server::{Operational, Server, ServerState};
+use lb_proxy::model::server::{Operational, Server};
+use lb_wire::change::{Change, ServerState};
 use std::net::IpAddr;
 use std::sync::Arc;
 

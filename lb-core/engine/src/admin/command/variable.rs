@@ -3,8 +3,8 @@
 use super::{Call, Command, Outcome};
 use haproxy_cfg_parser::model::Level;
 use lb_proxy::base::sample::Sample;
-use lb_proxy::change::Change;
 use lb_proxy::model::sample::VarKey;
+use lb_wire::change::Change;
 use std::net::IpAddr;
 
 pub(super) const GET: Command = Command {

@@ -1,10 +1,11 @@
 //! The record of who has changed what.
 
 use super::Actor;
-use lb_proxy::base::{redact, timeline};
-use lb_proxy::change::Change;
+use lb_proxy::base::redact;
 use lb_proxy::compile::Plan;
+use lb_wire::change::Change;
 use lb_wire::process::{self, Severity};
+use lb_wire::timeline;
 
 const SYSLOG_NOTICE: u8 = 5;
 

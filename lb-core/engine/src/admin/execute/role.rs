@@ -4,8 +4,9 @@ use super::AdminError;
 use super::guard::ApiAccessInputs;
 use crate::status::Settings;
 use lb_proxy::base::pattern::Reference;
-use lb_proxy::change::{Change, find_list};
+use lb_proxy::change::find_list;
 use lb_proxy::model::plan::Plan;
+use lb_wire::change::Change;
 use serde::{Deserialize, Serialize};
 
 /// The rights of a user of the HTTP API. Each role includes the ones before it.

@@ -3,8 +3,8 @@
 use super::{ClientInfo, MessageLevel, Session};
 use crate::admin::Context;
 use haproxy_cfg_parser::model::Level;
-use lb_proxy::change::Requester;
 use lb_proxy::change::peers::MAX_ANSWER;
+use lb_wire::change::Requester;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt;
 

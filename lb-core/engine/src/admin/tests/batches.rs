@@ -4,8 +4,8 @@ use super::{compiled, run_as};
 use crate::admin::audit::Origin;
 use crate::admin::{Actor, AdminError, Context, Role, execute};
 use haproxy_cfg_parser::model::Level;
-use lb_proxy::change::{Change, PatternEdit, Requester};
-use lb_tls::{Edit, Kind, Secret};
+use lb_wire::change::tls::{Edit, Kind, Secret};
+use lb_wire::change::{Change, PatternEdit, Requester};
 
 const BACKEND: &str = "backend b
     balance roundrobin

@@ -4,7 +4,8 @@ use super::*;
 use crate::compile::compile;
 use haproxy_cfg_parser::{Diagnostic, Source, SystemWorld, parse};
 use lb_proxy::testing::options;
-use lb_tls::{Edit, FileCopy, Kind, Secret};
+use lb_tls::FileCopy;
+use lb_wire::change::tls::{Edit, Kind, Secret};
 use std::path::Path;
 
 const SECTIONS: &str = "crt-store web

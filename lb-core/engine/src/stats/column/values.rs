@@ -2,10 +2,10 @@
 
 use crate::stats::value::Value;
 use haproxy_cfg_parser::model::Mode;
-use lb_proxy::base::lease::FrontendState;
 use lb_proxy::model::check::status_text;
 use lb_proxy::model::proxy::{Backend, Frontend, Listener, ProxyCounters, ProxyStats, average_time};
 use lb_proxy::model::server::{Server, admin};
+use lb_wire::change::FrontendState;
 use lb_wire::clock;
 use lb_wire::net::ServerAddress;
 use lb_wire::thread::PerThread;

@@ -1,10 +1,10 @@
 //! Parses the admin form of the statistics page, which applies an action to selected servers.
 
-use lb_proxy::change::Change;
 use lb_proxy::model::plan::Plan;
 use lb_proxy::model::proxy::Backend;
-use lb_proxy::model::server::{Operational, Server, ServerState, admin};
+use lb_proxy::model::server::{Operational, Server, admin};
 use lb_proxy::model::service::decode_field;
+use lb_wire::change::{Change, ServerState};
 use lb_wire::http::message::Request;
 use lb_wire::http::{HeaderId, HeaderKey};
 use std::sync::Arc;

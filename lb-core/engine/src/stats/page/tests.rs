@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::stats::{column, tests::plan};
-use lb_proxy::model::server::ServerState;
+use lb_wire::change::ServerState;
 
 #[test]
 fn url_options_are_parsed() {

@@ -5,9 +5,9 @@ use super::lines::Lines;
 use super::metric::{self, Form, Metric, Missing};
 use crate::stats::column::{self, Column};
 use crate::stats::{Row, Value};
-use lb_proxy::base::lease::FrontendState;
 use lb_proxy::model::proxy::{Frontend, Listener};
 use lb_proxy::model::server::{Operational, Server, admin};
+use lb_wire::change::FrontendState;
 use std::sync::Arc;
 
 /// A metric together with the columns that it is read from.

@@ -94,7 +94,7 @@ impl Ledger {
         });
 
         let task_ledger = Rc::clone(&ledger);
-        lb_proxy::base::task::spawn_local(async move {
+        lb_wire::task::spawn_local(async move {
             // The first lock loads the records that an earlier process has left.
             drop(task_ledger.lock_edits().await);
             while Rc::strong_count(&task_ledger) > 1 || !task_ledger.is_empty() {

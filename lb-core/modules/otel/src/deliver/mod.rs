@@ -61,7 +61,7 @@ impl module::Task for Tasks {
         for filter in filters(plan) {
             if let Some((config, receiver)) = filter.export() {
                 let task = Task::new(config, receiver, self.shutdown.subscribe());
-                self.running.push(lb_proxy::base::task::spawn_local(task.run()));
+                self.running.push(lb_wire::task::spawn_local(task.run()));
             }
         }
     }

@@ -24,12 +24,13 @@ use crate::settings::Limits;
 use bytes::Bytes;
 use control::ControlStreams;
 use flow::Flow;
-use lb_proxy::base::lease::{GateWatch, LeaseTerm};
+use lb_proxy::base::gate::GateWatch;
 use lb_proxy::model::plan::Plan;
 use lb_proxy::serve::http::carried::{Candidate, CarriedClient, NewRequest, Refusal};
 use lb_tls::Failure;
 use lb_wire::clock;
 use lb_wire::http::h3::Code;
+use lb_wire::lease::LeaseTerm;
 use lifetime::Lifetime;
 use parking_lot::{Mutex, MutexGuard};
 use quinn_proto::{

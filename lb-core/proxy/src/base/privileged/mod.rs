@@ -13,12 +13,12 @@ mod socket;
 pub use hook::is_challenge_record;
 pub use socket::socket_resource;
 
-use crate::base::task::run_blocking;
 use files::execute;
 use haproxy_cfg_parser::file::locate;
 use haproxy_cfg_parser::raw;
 use hook::Hook;
 use lb_wire::channel::{Channel, Message};
+use lb_wire::task::run_blocking;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;

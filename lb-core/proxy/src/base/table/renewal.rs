@@ -3,7 +3,7 @@
 //! A tracked entry never expires on its own node. Its copies would, and the other nodes would then lose its `conn_cur`.
 
 use super::{Data, Table, Tables, Timestamp};
-use crate::base::task;
+use lb_wire::task;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

@@ -3,8 +3,7 @@
 use super::{Override, TimersByTarget, temporary_changes};
 use crate::base::pattern::Reference;
 use crate::base::pattern::overlay::Line;
-use crate::change::{Change, PatternEdit};
-use crate::model::plan::{Target, TargetValue, Timer};
+use lb_wire::change::{Change, PatternEdit, Target, TargetValue, Timer};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 

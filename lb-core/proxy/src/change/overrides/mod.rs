@@ -8,14 +8,15 @@ mod names;
 mod servers;
 mod writes;
 
-use super::{Change, Value};
-use crate::base::lease::FrontendState;
+use super::temporary::transition;
+use super::{ChangeBase, UndoTimer};
 use crate::compile;
-use crate::model::plan::{Plan, Target, Timer};
+use crate::model::plan::Plan;
 use crate::model::proxy::Backend;
 use crate::model::sample::{VarKey, stage_process_variables};
 use haproxy_cfg_parser::model::{Mode, Scope};
 use haproxy_cfg_parser::setting;
+use lb_wire::change::{Change, FrontendState, Target, Timer, Value};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -56,7 +57,7 @@ impl Plan {
     }
 
     /// Completes the state that this plan has inherited from a worker without a cluster, and returns its runtime changes
-    /// other than [`Self::written_keys`]. Each comes with its [`Change::base`], or 0. A temporary change is a permanent
+    /// other than [`Self::written_keys`]. Each comes with its [`ChangeBase::base`], or 0. A temporary change is a permanent
     /// one, followed by its timer.
     pub fn adopt_overrides(&self) -> Vec<(Override, u64)> {
         // The base of a deletion can be computed only while the server exists.
@@ -227,6 +228,6 @@ fn broadcast(words: &[&str]) -> Override {
 /// Returns the changes that give the target of `timer` its temporary value, except for the entries that they add.
 fn temporary_changes(timer: &Timer) -> impl Iterator<Item = Override> + use<> {
     let remaining = timer.remaining();
-    let changes = timer.target.transition(&timer.earlier, &timer.temporary);
+    let changes = transition(&timer.target, &timer.earlier, &timer.temporary);
     changes.into_iter().map(move |change| Override::Temporary(change, remaining))
 }

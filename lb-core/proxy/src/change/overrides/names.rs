@@ -1,8 +1,8 @@
 //! Names the objects that were changed at run time, for the messages of reloads and rehearsals.
 
 use super::{Override, TimersByTarget};
-use crate::change::Change;
 use crate::model::plan::Plan;
+use lb_wire::change::Change;
 
 const MAX_LISTED: usize = 20;
 const PROCESS: &str = "the process";

@@ -1,13 +1,13 @@
 //! Derives the runtime changes to servers. Values that come from an agent, DNS or service discovery are none.
 
 use super::{Override, TimersByTarget, temporary_changes};
-use crate::change::temporary::{forced_state, initial_state};
-use crate::change::{Change, CheckTarget};
-use crate::model::plan::{Plan, Target, TargetValue, literal_address};
+use crate::change::temporary::{forced_state, initial_state, transition};
+use crate::model::plan::{Plan, literal_address};
 use crate::model::proxy::Backend;
 use crate::model::resolve::canonical;
-use crate::model::server::{Operational, Server, ServerSetting, ServerState};
+use crate::model::server::{Operational, Server, ServerSetting};
 use haproxy_cfg_parser::model::{Address, Host};
+use lb_wire::change::{Change, CheckTarget, ServerState, Target, TargetValue};
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -61,7 +61,7 @@ pub(super) fn settings(backend: &Backend, timers: &TimersByTarget) -> Vec<Overri
         // The permanent value of a setting that has a timer is the one that the timer restores.
         let permanent = |target: &Target, initial: TargetValue, current: Option<TargetValue>| {
             let value = timers.get(target).map(|timer| timer.earlier.clone()).or(current);
-            value.map(|value| target.transition(&initial, &value)).unwrap_or_default()
+            value.map(|value| transition(target, &initial, &value)).unwrap_or_default()
         };
 
         let mut changes = address(server);

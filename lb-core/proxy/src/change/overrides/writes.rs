@@ -6,11 +6,12 @@
 
 use super::Override;
 use crate::base::pattern::Reference;
-use crate::change::Change;
+use crate::change::{ChangeKeys, settle_edit};
 use crate::model::plan::Plan;
 use crate::model::written::Key;
 use haproxy_cfg_parser::model::{ActionArg, Config, Proxy};
 use haproxy_cfg_parser::raw;
+use lb_wire::change::Change;
 use std::collections::HashSet;
 
 /// The lists that rules or scripts can write.
@@ -65,7 +66,7 @@ fn written_entries(list: &Reference, commands: &[&Change]) -> Vec<(Key, bool)> {
     for (edited, edit) in commands.iter().filter_map(|change| change.as_patterns()) {
         if edited == name {
             // An edit that fails here has had no effect on the running list either.
-            let _ = edit.apply_idempotent(&mut commanded, "list");
+            let _ = settle_edit(edit, &mut commanded, "list");
         }
     }
 

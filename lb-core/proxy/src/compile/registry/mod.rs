@@ -22,7 +22,7 @@ pub(super) use succession::{configure_backend, initialise};
 
 use super::Options;
 use crate::base::discover::Discovery;
-use crate::base::lease::{Gate, ListenLeases, Probe};
+use crate::base::gate::Gate;
 use crate::model::connect::TransportOptions;
 use crate::model::plan::Plan;
 use crate::model::proxy::{Backend, Frontend, Listener, ProxyStats};
@@ -31,6 +31,7 @@ use crate::model::server::Server;
 use haproxy_cfg_parser::model::{self, Address, Config, FormatPart, Host, ServerLine};
 use haproxy_cfg_parser::pinned;
 use lb_tls::Connector;
+use lb_wire::lease::{ListenLeases, Probe};
 use lb_wire::thread::{Limit, RateLimit};
 use std::collections::HashMap;
 use std::net::SocketAddr;

@@ -6,12 +6,12 @@
 //! 100` was overridden with 50, a reload keeps 50 if the file still has 100, but applies 200 if the file now has 200.
 
 use super::membership::deleted_servers;
-use crate::base::lease::FrontendState;
-use crate::model::plan::{Plan, Setting, Timer, keeps_changes};
+use crate::model::plan::{Plan, Setting, keeps_changes};
 use crate::model::proxy::{Backend, Frontend, Totals};
 use crate::model::server::cookie::DynamicCookie;
 use crate::model::server::{InheritOptions, Server, ServerRecord};
 use haproxy_cfg_parser::setting;
+use lb_wire::change::{FrontendState, Timer};
 use lb_wire::thread::RateLimit;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;

@@ -1,13 +1,12 @@
 //! Reports server state changes in logs, operator messages and email alerts, with HAProxy's wording.
 
 use crate::base::check::{Health, Report};
-use crate::base::timeline;
 use crate::model::log::{LEVEL_ALERT, LEVEL_EMERG, LEVEL_INFO, LEVEL_NOTICE, Logger};
 use crate::model::mail::Mailbox;
 use crate::model::proxy::ProxyStats;
 use crate::model::server::{Cause, Operational, Server, ServerList};
 use haproxy_cfg_parser::Severity;
-use lb_wire::{clock, process};
+use lb_wire::{clock, process, timeline};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 

@@ -13,7 +13,6 @@ mod policy;
 mod probe;
 pub mod script;
 pub mod status_text;
-mod target;
 #[cfg(test)]
 mod tests;
 
@@ -27,7 +26,6 @@ pub(crate) use probe::ProbeRecord;
 pub use probe::{Last, Observed, Probe, Wake};
 pub use script::Script;
 pub use status_text::status_text;
-pub use target::CheckTarget;
 
 use crate::model::exchange::{Exchange, Session, Times};
 use crate::model::proxy::{Frontend, Listener};

@@ -10,11 +10,11 @@
 //! `adopt`.
 //! The `observe` methods implement passive checks, which derive results from live traffic.
 
-use super::target::CheckTarget;
 use crate::base::check::observe::Reaction;
 use crate::base::check::{Event, Health, Outcome, Pace, Report, Status};
 use crate::model::server::{Cause, Operational, Server, events};
 use haproxy_cfg_parser::model::CheckOptions;
+use lb_wire::change::CheckTarget;
 use lb_wire::clock;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};

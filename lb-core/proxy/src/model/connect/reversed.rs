@@ -2,9 +2,9 @@
 //! them (manual 4.3 "attach-srv").
 
 use crate::base::http::h2_io::H2Io;
-use crate::base::lease::LeaseTerm;
 use crate::model::server::Server;
 use lb_wire::http::h2::{IdlePing, Liveness, Shared, Stream};
+use lb_wire::lease::LeaseTerm;
 use lb_wire::net::{Deadline, Io};
 use lb_wire::thread::{Phase, phase, watch_phase};
 use parking_lot::{Mutex, MutexGuard};

@@ -5,9 +5,9 @@
 //! HTTP connection switches to the active plan at its next request.
 
 use super::Plan;
-use crate::base::lease::LeaseTerm;
 use arc_swap::{ArcSwap, Cache};
 use lb_wire::clock;
+use lb_wire::lease::LeaseTerm;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::Pin;

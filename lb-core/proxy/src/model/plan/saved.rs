@@ -1,9 +1,10 @@
 //! Server state saved to a file by a previous process.
 
-use crate::model::check::{CheckTarget, Probe};
-use crate::model::server::{Operational, Server, ServerState, admin};
+use crate::model::check::Probe;
+use crate::model::server::{Operational, Server, admin};
 use haproxy_cfg_parser::model::{Address, ServerLine};
 use haproxy_cfg_parser::pinned;
+use lb_wire::change::{CheckTarget, ServerState};
 use lb_wire::net::ServerAddress;
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};

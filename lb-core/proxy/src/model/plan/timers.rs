@@ -1,41 +1,9 @@
-//! The timers of temporary changes (`lb ctl --for`). A cluster stores these types, so their fields must not change.
+//! The timers of temporary changes (`lb ctl --for`).
 
-use crate::model::server::ServerState;
+use lb_wire::change::{Target, Timer};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-
-/// A setting that can be changed temporarily.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Target {
-    Weight { backend: String, server: String },
-    State { backend: String, server: String },
-    Key { list: String, key: String },
-}
-
-/// The value of a [`Target`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TargetValue {
-    Weight(u32),
-    /// `Ready`, `Drain` or `Maint`.
-    State(ServerState),
-    /// The values of all entries that have the key, in order.
-    Entries(Vec<Option<String>>),
-}
-
-/// The record from which a temporary change is undone.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Timer {
-    pub(crate) target: Target,
-    /// Milliseconds since the Unix epoch.
-    pub(crate) deadline: u64,
-    /// The value in the configuration at the time of the change.
-    pub(crate) configured: TargetValue,
-    /// The value to restore.
-    pub(crate) earlier: TargetValue,
-    pub(crate) temporary: TargetValue,
-}
 
 /// The timers of a plan, at most one per target.
 #[derive(Debug, Default)]

@@ -45,7 +45,7 @@ pub struct Extras {
     /// `max-session-srv-conns`: number of idle server connections that one client connection may keep.
     pub(crate) max_private_connections: Option<usize>,
     /// `option session-failover`: the VIPs from which sessions connect to their servers.
-    pub(crate) failover_sources: Option<crate::base::lease::Sources>,
+    pub(crate) failover_sources: Option<lb_wire::lease::Sources>,
     /// `option adaptive-lifo`: serve the newest requests of a long queue first.
     pub(crate) has_adaptive_lifo: bool,
     /// `option wait-for-server`: queue requests while no server is usable.

@@ -9,10 +9,10 @@
 
 use super::handshakes::Handshakes;
 use super::{Frontend, ProxyCounters, ProxyStats};
-use crate::base::lease::{Covered, ListenLease, Probe};
 use crate::model::peers::Section;
 use haproxy_cfg_parser::model;
 use lb_tls::Endpoint;
+use lb_wire::lease::{Covered, ListenLease, Probe};
 use lb_wire::thread::Limit;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};

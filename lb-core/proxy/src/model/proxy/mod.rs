@@ -30,10 +30,10 @@ pub use totals::Totals;
 
 use crate::base::access::Refusal;
 use crate::base::discover::Discovery;
+use crate::base::gate::Gate;
 use crate::base::http::case::Cases;
 use crate::base::http::compression::Compression;
 use crate::base::http::header_names::HeaderNames;
-use crate::base::lease::Gate;
 use crate::base::sys::thread_safe;
 use crate::model::acl::{Condition, Selector};
 use crate::model::balance::Balance;

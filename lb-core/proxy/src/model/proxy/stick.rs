@@ -181,8 +181,8 @@ impl Backend {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use crate::model::server::ServerState;
     use crate::testing::{exchange, http_frontend};
+    use lb_wire::change::ServerState;
     use std::sync::Arc;
 
     /// Drain mode and weight 0 were checked on HAProxy 3.2.

@@ -3,7 +3,7 @@
 
 use super::families::Families;
 use super::{Lookup, Resolvers};
-use crate::base::task::run_blocking;
+use lb_wire::task::run_blocking;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs};
 use std::sync::Arc;

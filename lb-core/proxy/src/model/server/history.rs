@@ -211,8 +211,9 @@ impl Server {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::change::Change;
+    use crate::change::ApplyChange;
     use crate::testing;
+    use lb_wire::change::Change;
     use std::time::Duration;
 
     #[test]

@@ -7,11 +7,12 @@
 
 use super::{Ejection, MAX_WEIGHT, Operational, Server, ServerSetting, admin};
 use crate::base::tiers::Listing;
-use crate::model::check::{CheckTarget, Probe, ProbeRecord};
+use crate::model::check::{Probe, ProbeRecord};
 use crate::model::proxy::Totals;
 use haproxy_cfg_parser::model::{Address, Host, ServerLine};
 use haproxy_cfg_parser::pinned;
 use haproxy_cfg_parser::setting;
+use lb_wire::change::CheckTarget;
 use lb_wire::clock;
 use lb_wire::net::ServerAddress;
 use serde::{Deserialize, Serialize};

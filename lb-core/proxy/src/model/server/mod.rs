@@ -43,7 +43,7 @@ pub(crate) use load_log::LoadLog;
 pub use pool_state::ServerPool;
 pub use queue::{Priority, Slot};
 pub(crate) use queue::{Turn, Waiting};
-pub use state::{Operational, ServerState, admin};
+pub use state::{Operational, admin};
 pub use transition::Cause;
 
 use crate::base::sys::thread_safe;

@@ -5,7 +5,7 @@
 //! the connection fails. The first successful connection, or a change of the server's state, ends that.
 
 use super::{Priority, Server, ServerPool, Waiting};
-use crate::base::task;
+use lb_wire::task;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 use std::time::{Duration, Instant};

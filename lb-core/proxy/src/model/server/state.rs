@@ -2,7 +2,6 @@
 
 use super::{MAX_WEIGHT, Server};
 use crate::model::check::Announcer;
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 
@@ -28,21 +27,6 @@ pub mod admin {
     pub const MAINT: u8 = FORCED_MAINT | INHERITED_MAINT | RESOLUTION_MAINT;
     /// Mask of the bits that put a server in drain mode.
     pub const DRAIN: u8 = FORCED_DRAIN | INHERITED_DRAIN;
-}
-
-/// Administrative states of a server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ServerState {
-    /// `ready`: in normal service.
-    Ready,
-    /// `drain`: accepts no new sessions.
-    Drain,
-    /// `maint`: out of service.
-    Maint,
-    /// `disable server`: equivalent to `maint`.
-    Disabled,
-    /// `enable server`: equivalent to `ready`.
-    Enabled,
 }
 
 /// Operational state, with the values of HAProxy's `srv_op_state`.

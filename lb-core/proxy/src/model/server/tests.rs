@@ -8,6 +8,7 @@ use crate::model::balance::Balance;
 use crate::model::proxy::ProxyStats;
 use crate::upstream::admission::admit_with;
 use crate::upstream::admission::{Admission, Refusal};
+use lb_wire::change::ServerState;
 use proptest::prelude::*;
 use std::future::Future;
 use std::pin::pin;

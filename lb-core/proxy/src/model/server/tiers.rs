@@ -10,9 +10,10 @@
 //! for statistics and other reports.
 
 use super::census::Census;
-use super::{Operational, Server, ServerPool, ServerState, admin};
+use super::{Operational, Server, ServerPool, admin};
 use crate::base::tiers::{Listing, Policy, is_tiered};
 use arc_swap::ArcSwapOption;
+use lb_wire::change::ServerState;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8};

@@ -7,9 +7,10 @@
 
 use super::events::{Event, publish};
 use super::inherit::{INHERITED, inherited_bits};
-use super::{Operational, Server, ServerState, admin};
+use super::{Operational, Server, admin};
 use crate::base::check::Report;
 use crate::model::check::{Announcer, CheckLog, Moved};
+use lb_wire::change::ServerState;
 use lb_wire::clock;
 use parking_lot::MutexGuard;
 use std::sync::atomic::Ordering::Relaxed;

@@ -3,7 +3,6 @@
 
 use super::Arrival;
 use super::handshake::{handshake, wrap_in_tls};
-use crate::base::lease::failover::Context;
 use crate::base::table::Event;
 use crate::model::exchange::{Cause, Exchange, Phase, Session, Times};
 use crate::model::proxy::{Frontend, ProxyCounters};
@@ -11,6 +10,7 @@ use crate::model::rule::{Ruleset, Verdict};
 use crate::serve::delivery;
 use crate::serve::delivery::Rejection;
 use crate::serve::trace;
+use lb_wire::lease::failover::Context;
 use lb_wire::process;
 use lb_wire::proxy_protocol::{self, Kind, Refusal};
 use lb_wire::thread::Counter;

@@ -12,10 +12,10 @@ pub use open::OpenConnections;
 pub(crate) use admission::{admit_resumed, readmit};
 pub(crate) use handshake::count_handshake;
 
-use crate::base::lease::LeaseTerm;
 use crate::model::exchange::Session;
 use crate::model::plan::Plan;
 use crate::model::proxy::{Frontend, Listener};
+use lb_wire::lease::LeaseTerm;
 use lb_wire::net::{Deadline, Io};
 use std::cell::Cell;
 use std::net::SocketAddr;

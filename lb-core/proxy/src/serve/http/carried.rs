@@ -8,7 +8,6 @@
 use super::multiplex::{NewStream, log_malformed};
 use super::private::PrivatePool;
 use super::work::{self, Work};
-use crate::base::lease::LeaseTerm;
 use crate::base::table::Event;
 use crate::model::exchange::{Cause, Exchange, Phase, Session, Times};
 use crate::model::plan::{Plan, current};
@@ -23,6 +22,7 @@ use lb_tls::{Failure, quic};
 use lb_wire::http::carrier::Carrier;
 use lb_wire::http::defect::Defect;
 use lb_wire::http::{Link, Request, h1, h2};
+use lb_wire::lease::LeaseTerm;
 use lb_wire::thread::{self, Counter, RateLimit};
 use lb_wire::{clock, process};
 use std::net::SocketAddr;

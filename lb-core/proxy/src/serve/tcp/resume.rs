@@ -7,8 +7,6 @@
 
 use super::session::TcpSession;
 use super::supervised::socket_of;
-use crate::base::lease::ListenLeases;
-use crate::base::lease::failover::{Context, Resumed, Supervision};
 use crate::model::exchange::Meter;
 use crate::model::plan::Plan;
 use crate::model::plan::current::{self, on_plan};
@@ -17,6 +15,8 @@ use crate::model::server::Server;
 use crate::serve::arrival::{Arrival, admit_resumed};
 use crate::upstream::selection::adopt_connection;
 use haproxy_cfg_parser::model::Mode;
+use lb_wire::lease::ListenLeases;
+use lb_wire::lease::failover::{Context, Resumed, Supervision};
 use lb_wire::net::{Closing, Io, Lazy, ServerAddress};
 use lb_wire::sessions::Stage;
 use lb_wire::thread::watch_phase;

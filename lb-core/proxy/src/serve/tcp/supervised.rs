@@ -11,14 +11,14 @@
 use super::relay::Relay;
 use super::resume::Route;
 use super::session::TcpSession;
-use crate::base::lease::failover::{Context, Failover, Position, Started, Supervision, Suspended};
-use crate::base::lease::{Sources, route_cache};
 use crate::model::exchange::{Cause, Phase};
 use crate::model::plan::current;
 use crate::model::proxy::Backend;
 use crate::serve::ending::Ending;
 use crate::upstream::connection::Upstream;
 use lb_wire::clock;
+use lb_wire::lease::failover::{Context, Failover, Position, Started, Supervision, Suspended};
+use lb_wire::lease::{Sources, route_cache};
 use lb_wire::net::{Io, ServerAddress};
 use socket2::SockRef;
 use std::future::poll_fn;

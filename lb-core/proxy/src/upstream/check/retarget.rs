@@ -1,9 +1,10 @@
 //! Applies runtime changes of a check's destination.
 
 use super::compile::agent as agent_script;
-use crate::model::check::{CheckSpec, CheckTarget, Method};
+use crate::model::check::{CheckSpec, Method};
 use crate::model::proxy::Backend;
 use haproxy_cfg_parser::raw;
+use lb_wire::change::CheckTarget;
 use lb_wire::net::ServerAddress;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -4,7 +4,8 @@ use super::{Call, Command, Outcome};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use haproxy_cfg_parser::model::Level;
-use lb_tls::{Kind, providers, response_text};
+use lb_tls::{providers, response_text};
+use lb_wire::change::tls::Kind;
 
 pub(in super::super) const CA_FILES: Command = Command::operator(
     &["show", "ssl", "ca-file"],

@@ -71,10 +71,10 @@ impl Run<'_> {
             on_plan(generation, None, pin!(serve_stream(&mut client, &mut work))).await;
             work::give(work);
         });
-        crate::base::task::spawn(exchange);
+        lb_wire::task::spawn(exchange);
         // Act as the background request's client: read and discard the response. After `max_bytes` or
         // `timeout`, the socket is closed, which aborts the request like a client disconnect.
-        crate::base::task::spawn(async move {
+        lb_wire::task::spawn(async move {
             let mut response = client_end.take(max_bytes);
             let mut sink = tokio::io::sink();
             // Ignore the result, because the exchange logs its own failure.

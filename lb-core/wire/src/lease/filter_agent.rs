@@ -7,7 +7,7 @@
 //! if the worker has stopped waiting.
 
 use super::filter;
-use lb_wire::channel::{Channel, MAX_ATOMIC_SIZE, Message, Never};
+use crate::channel::{Channel, MAX_ATOMIC_SIZE, Message, Never};
 use serde::{Deserialize, Serialize};
 use socket2::Socket;
 use std::io;
@@ -105,7 +105,7 @@ impl FilterAgent {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::base::lease::filter::tests::assert_filtered;
+    use crate::lease::filter::tests::assert_filtered;
     use lb_harness::host::Need;
     use lb_harness::{skip, wait};
     use std::net::TcpListener;

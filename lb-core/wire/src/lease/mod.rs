@@ -18,24 +18,21 @@
 pub mod failover;
 mod filter;
 pub mod filter_agent;
-mod gate;
 mod groups;
 mod probe;
 mod roster;
-pub(crate) mod route_cache;
+pub mod route_cache;
 mod sources;
 mod term;
 mod wildcard;
 
-pub use gate::GateWatch;
-pub use gate::{FrontendState, Gate};
 pub use groups::ListenLeases;
 pub use groups::wait_any;
 pub use probe::PROBE_TIMEOUT;
 pub use probe::Probe;
-pub(crate) use sources::Sources;
+pub use sources::Sources;
 pub use term::{Covered, LeaseTerm};
-pub(crate) use wildcard::Socket as SharedSocket;
+pub use wildcard::Socket as SharedSocket;
 
 use failover::Failover;
 use parking_lot::Mutex;
@@ -162,7 +159,7 @@ impl ListenLease {
     }
 
     #[inline]
-    pub(crate) fn failover(&self) -> Option<&Failover> {
+    pub fn failover(&self) -> Option<&Failover> {
         self.0.failover.get().map(Arc::as_ref)
     }
 
@@ -508,6 +505,7 @@ impl ListenLease {
 
     /// Returns the number of the current lease term (an uninterrupted period in which the lease is
     /// granted), or `None` if the lease is not granted.
+    #[inline]
     pub fn current_term(&self) -> Option<u64> {
         self.term_at(Instant::now())
     }
@@ -584,7 +582,7 @@ fn listens_at(socket: &Socket, address: SocketAddr) -> bool {
 
 fn has_room(listener: &Socket) -> bool {
     // For a listener, these fields are the length of the accept queue and its limit.
-    lb_wire::sys::tcp_info(listener).is_ok_and(|info| info.tcpi_unacked <= info.tcpi_sacked)
+    crate::sys::tcp_info(listener).is_ok_and(|info| info.tcpi_unacked <= info.tcpi_sacked)
 }
 
 /// Stops listening on a socket, resetting connections that have not been accepted yet.
@@ -700,7 +698,7 @@ mod tests {
             let ends = (client.local_addr().unwrap(), address);
             lb_harness::wait::until("the handshake", || {
                 // For a listener, this field is the length of the accept queue.
-                lb_wire::sys::tcp_info(&socket).unwrap().tcpi_unacked == 1
+                crate::sys::tcp_info(&socket).unwrap().tcpi_unacked == 1
             });
 
             if has_expired {

@@ -1,24 +1,11 @@
 //! The enabled, disabled or shut-down state of a frontend, as set through the runtime API.
 
+use lb_wire::change::FrontendState;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::task::Waker;
-
-/// Whether a frontend accepts new connections.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[repr(u8)]
-pub enum FrontendState {
-    /// The frontend accepts connections.
-    #[default]
-    Open = 0,
-    /// The frontend refuses connections until it is enabled again (`disable frontend`).
-    Paused = 1,
-    /// The frontend's addresses refuse connections until a reload (`shutdown frontend`).
-    Shut = 2,
-}
 
 /// The atomically shared state of a frontend. It survives reloads.
 #[derive(Debug, Default)]

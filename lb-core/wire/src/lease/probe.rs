@@ -21,7 +21,7 @@ pub struct Probe {
 
 impl Probe {
     /// Creates a probe for the listener at `at`.
-    pub(crate) fn new(at: SocketAddr) -> Self {
+    pub fn new(at: SocketAddr) -> Self {
         Self { at, port: AtomicU16::new(0) }
     }
 

@@ -58,7 +58,7 @@ impl LeaseTerm {
 
     /// Like [`Self::is_over`], for a caller that has just read the clock.
     #[inline]
-    pub(crate) fn is_over_at(&self, now: Instant) -> bool {
+    pub fn is_over_at(&self, now: Instant) -> bool {
         self.lease.term_at(now) != Some(self.number) && !self.is_kept()
     }
 
@@ -70,13 +70,13 @@ impl LeaseTerm {
     /// Returns true if the VIP is being drained for a handover, so that the connection holding this guard
     /// should close early.
     #[inline]
-    pub(crate) fn is_draining(&self) -> bool {
+    pub fn is_draining(&self) -> bool {
         self.lease.is_draining()
     }
 
     /// Returns whether the connection must close when it is idle. See [`ListenLease::close_idle`].
     #[inline]
-    pub(crate) fn closes_idle(&self) -> bool {
+    pub fn closes_idle(&self) -> bool {
         self.lease.0.closes_idle.load(Ordering::Acquire)
     }
 }
@@ -102,14 +102,15 @@ pub struct Covered {
 
 impl Covered {
     /// Creates a set of VIPs that each use their own group's lease.
-    pub(crate) fn new(ips: impl IntoIterator<Item = IpAddr>, leases: &ListenLeases) -> Self {
+    pub fn new(ips: impl IntoIterator<Item = IpAddr>, leases: &ListenLeases) -> Self {
         let mut ips: Vec<_> = ips.into_iter().map(|ip| (ip, leases.of(ip))).collect();
         ips.sort_by_key(|(ip, _)| *ip);
         Self { ips: ips.into() }
     }
 
     /// Returns true if this node holds the lease for any of the VIPs.
-    pub(crate) fn is_granted(&self) -> bool {
+    #[inline]
+    pub fn is_granted(&self) -> bool {
         self.ips.iter().any(|(_, lease)| lease.is_granted())
     }
 
@@ -140,6 +141,7 @@ impl Covered {
 
     /// Returns the listen lease that this node must hold to accept a connection to the local address
     /// `local`, or `None` if that address is not a VIP.
+    #[inline]
     pub fn at(&self, local: SocketAddr) -> Option<&ListenLease> {
         // A dual-stack socket reports IPv4 addresses as IPv4-mapped IPv6.
         let local = local.ip().to_canonical();

@@ -53,7 +53,7 @@ impl Socket {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::base::lease::filter::tests::assert_filtered;
+    use crate::lease::filter::tests::assert_filtered;
     use lb_harness::host::Need;
     use lb_harness::skip;
     use std::net::TcpListener;

@@ -2,7 +2,7 @@
 //! retransmits after a second and then reaches the new VIP holder.
 
 use super::filter_agent;
-use lb_wire::process::{self, Severity};
+use crate::process::{self, Severity};
 use socket2::{SockFilter, Socket};
 use std::io;
 use std::net::IpAddr;

@@ -17,10 +17,10 @@ struct Source {
 
 /// The VIPs of a cluster.
 #[derive(Debug)]
-pub(crate) struct Sources(Vec<Source>);
+pub struct Sources(Vec<Source>);
 
 impl Sources {
-    pub(crate) fn from_cluster(cluster: &Cluster) -> Self {
+    pub fn from_cluster(cluster: &Cluster) -> Self {
         let mut sources = Vec::new();
         for (group, vips) in cluster.groups().into_iter().enumerate() {
             for vip in vips.addresses {
@@ -32,7 +32,7 @@ impl Sources {
 
     /// Returns a VIP on the `interface` that leads to `server`: if possible `client_vip`, to which the client has
     /// connected, and otherwise the first of the same group.
-    pub(crate) fn select(&self, client_vip: IpAddr, server: IpAddr, interface: &str) -> Option<IpAddr> {
+    pub fn select(&self, client_vip: IpAddr, server: IpAddr, interface: &str) -> Option<IpAddr> {
         if server.is_loopback() {
             return None;
         }

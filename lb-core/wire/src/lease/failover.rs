@@ -35,16 +35,16 @@ pub const fn opposite(side: usize) -> usize {
 /// What another node needs to admit, count and log a session. Nodes exchange this type, so its layout is fixed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Context {
-    pub(crate) frontend: String,
+    pub frontend: String,
     pub backend: String,
     pub server: String,
-    pub(crate) accepted_at: SystemTime,
+    pub accepted_at: SystemTime,
     /// The source and destination that rules and logs use.
-    pub(crate) addresses: (Option<SocketAddr>, Option<SocketAddr>),
+    pub addresses: (Option<SocketAddr>, Option<SocketAddr>),
     /// The TLVs of the client's PROXY header, if it sent one.
-    pub(crate) tlvs: Option<Vec<(u8, Vec<u8>)>>,
+    pub tlvs: Option<Vec<(u8, Vec<u8>)>>,
     /// Bytes that were read before the relay began. A [`Position`] counts from there.
-    pub(crate) earlier_bytes: [u64; 2],
+    pub earlier_bytes: [u64; 2],
 }
 
 /// How much a session has read from one peer. Nodes exchange this type, so its layout is fixed.
@@ -110,8 +110,8 @@ pub struct Failover {
     pub roster: Roster,
     /// Whether responses to a new connection from a VIP would reach this node. They do not while it drains.
     pub is_holder: AtomicBool,
-    pub(crate) interface_to: RouteLookup,
-    pub(crate) started: mpsc::UnboundedSender<Started>,
+    pub interface_to: RouteLookup,
+    pub started: mpsc::UnboundedSender<Started>,
     /// The traffic threads' queues of sessions to resume, in round-robin order.
     threads: Mutex<VecDeque<mpsc::UnboundedSender<Resumed>>>,
     abandoned: Mutex<Vec<Ends>>,
@@ -155,7 +155,7 @@ impl Failover {
     }
 
     /// Returns the queue of the sessions that the calling thread must resume.
-    pub(crate) fn subscribe(&self) -> mpsc::UnboundedReceiver<Resumed> {
+    pub fn subscribe(&self) -> mpsc::UnboundedReceiver<Resumed> {
         let (sender, queue) = mpsc::unbounded_channel();
         self.threads.lock().push_back(sender);
         queue

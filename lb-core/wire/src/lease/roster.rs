@@ -7,7 +7,7 @@
 //! the changes with `Roster::take_changes`; each such call is a *reading*. A connection is reported only by the second
 //! reading that finds it, so most short connections are never sent to another node.
 
-use lb_wire::thread;
+use crate::thread;
 use parking_lot::Mutex;
 use std::net::SocketAddr;
 use tokio::sync::Notify;

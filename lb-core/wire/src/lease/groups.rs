@@ -21,7 +21,7 @@ impl Default for ListenLeases {
 
 impl ListenLeases {
     /// Creates one lease per VIP group, or a single lease if there are no groups.
-    pub(crate) fn new(groups: impl IntoIterator<Item = Vec<IpAddr>>) -> Self {
+    pub fn new(groups: impl IntoIterator<Item = Vec<IpAddr>>) -> Self {
         let mut leases: Vec<_> = groups.into_iter().map(|ips| (ips, ListenLease::default())).collect();
         if leases.is_empty() {
             leases.push((Vec::new(), ListenLease::default()));

@@ -26,7 +26,7 @@ struct Cache {
 }
 
 /// Returns a recent result of `lookup`. Failures are not cached.
-pub(crate) fn interface_to(
+pub fn interface_to(
     destination: IpAddr,
     source: Option<IpAddr>,
     lookup: RouteLookup,

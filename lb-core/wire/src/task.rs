@@ -4,7 +4,7 @@
 //! futures all have the same type, so they share those copies. Tasks that serve connections and requests do
 //! not use this module; they call tokio directly.
 
-use lb_wire::process;
+use crate::process;
 use parking_lot::Mutex;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};

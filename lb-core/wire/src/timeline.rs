@@ -1,7 +1,7 @@
 //! The recent events of this process, for the HTTP API. Read-only users can see them, so they must contain no secret.
 
+use crate::clock::unix_seconds;
 use haproxy_cfg_parser::Severity;
-use lb_wire::clock::unix_seconds;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::LazyLock;
