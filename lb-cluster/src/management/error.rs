@@ -60,8 +60,6 @@ pub(super) enum ManagementError {
     Random(#[from] getrandom::Error),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
-    #[error("{0} is refused, because its version of lb is too old. Install this cluster's version on it.")]
-    TooOld(String),
 
     // Queries.
     #[error("it is starting")]

@@ -9,14 +9,13 @@
 //! `pins` is this node's trust store. It has the node's own key (`me`), and under a lock (`trust`) the directory and
 //! the open invitations.
 
-use super::{ANSWER_TIMEOUT, Management, ManagementError, Message, call};
+use super::{Management, ManagementError};
 use crate::runtime::{now, sleep, wall_millis};
 use crate::state::{Member, Pinned, Record};
 use crate::status::membership::{self, replaces_lost_peer};
 use crate::transport::join::{Application, Token, Welcome, is_node_name};
-use crate::transport::trust::{Directory, Invitation, Secret};
+use crate::transport::trust::{Invitation, Secret};
 use lb_proxy::change::deploy::{ConfigStore, Selection, Stored};
-use lb_proxy::change::peers::QueryError;
 use lb_wire::process::Severity;
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -202,7 +201,6 @@ impl Management {
         let pins = self.pins()?;
         let node = pins.trust().joining(wall_millis()).find(|node| node.member.name == name).cloned();
         let node = node.ok_or(ManagementError::NotInvited)?;
-        self.refuse_if_too_old(&node.member).await?;
         let add = async || membership::admit(&self.observer, node.member.clone())?.await;
 
         // A two-node cluster that has lost one node has no quorum. Replace that node first, so that the keys can be
@@ -224,23 +222,6 @@ impl Management {
         pins.trust().invitations.retain(|invitation| invitation.name != name);
         self.observer.events.record(Severity::Notice, format!("{name} has joined the cluster."));
         self.save().await
-    }
-
-    /// Fails, and logs that once, if `member` runs too old a version. Only a connection to the node reveals that.
-    async fn refuse_if_too_old(&self, member: &Member) -> Result<(), ManagementError> {
-        let mut link = self.node()?.manager_link(member.clone());
-        let response = call::<Directory>(&mut link, &Message::Directory, ANSWER_TIMEOUT).await;
-        if !matches!(response, Err(QueryError::TooOld)) {
-            return Ok(());
-        }
-
-        let error = ManagementError::TooOld(member.name.clone());
-        let text = error.to_string();
-        let events = &self.observer.events;
-        if events.list().iter().all(|event| event.text != text) {
-            events.record(Severity::Warning, text);
-        }
-        Err(error)
     }
 
     /// Adds a node's key to the Raft log, unless it is there already.

@@ -19,8 +19,7 @@ pub(crate) struct PortTest {
     pub(crate) should_connect: bool,
 }
 
-/// Returns the result of the other node's connection. Returns `None` if that node has not tried, as when it is down or
-/// runs lb 0.7.
+/// Returns the result of the other node's connection. Returns `None` if that node has not tried, as when it is down.
 pub(crate) async fn request_port_test(mut link: ManagerLink, test: PortTest) -> Option<Result<(), String>> {
     let limit = CONNECT_TIMEOUT + ANSWER_TIMEOUT;
     call::<Option<Result<(), String>>>(&mut link, &Message::TestPort(test), limit).await.ok()?

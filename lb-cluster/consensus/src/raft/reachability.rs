@@ -12,7 +12,7 @@ use crate::events::Events;
 use crate::peer_tasks::PeerTasks;
 use crate::runtime::{now, since, sleep_coarse};
 use crate::state::{Member, NodeId};
-use crate::transport::{Caller, Error, Link, Version};
+use crate::transport::{Caller, Error, Link};
 use lb_wire::process::Severity;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -74,9 +74,8 @@ pub(super) async fn watch_peers(
 pub(super) fn report_version(link: &Link, events: &Events) {
     let name = &link.peer().name;
     if link.is_peer_too_old() {
-        let oldest = Version::OLDEST_PEER;
         let text = format!(
-            "{name} is refused, because it runs a version of lb before {oldest}. Upgrade all nodes to {oldest} \
+            "{name} is refused, because it runs a version of lb before 0.8. Upgrade all nodes to 0.8 \
              first, or stop them all and then start this version."
         );
         events.raise(TOO_OLD_PROBLEM, name, text);

@@ -29,7 +29,7 @@ use crate::runtime::now;
 use crate::state::{Decision, Member, NodeId};
 use crate::store::Writer;
 use crate::transport::datagram::{Received, RunId};
-use crate::transport::{Caller, Counters, Handler, Version};
+use crate::transport::{Caller, Counters, Handler};
 use async_trait::async_trait;
 use futures_util::StreamExt;
 use openraft::Snapshot;
@@ -102,7 +102,7 @@ enum RequestError {
         "Node ID mismatch: the peer has ID {actual}, not {expected}; its data-dir may have been emptied."
     )]
     WrongRecipient { actual: NodeId, expected: NodeId },
-    #[error("it refuses nodes that run a version of lb before {}", Version::OLDEST_PEER)]
+    #[error("it refuses nodes that run a version of lb before 0.8; upgrade this node")]
     SenderTooOld,
     #[error("The request is obsolete.")]
     Obsolete,

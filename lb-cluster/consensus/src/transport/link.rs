@@ -6,7 +6,7 @@
 
 use super::frame::{self, FrameType};
 use super::version::RefusedPeers;
-use super::{Error, HANDSHAKE_TIMEOUT, Hello, Identity, PROBE, Terms, Version};
+use super::{Error, HANDSHAKE_TIMEOUT, Hello, Identity, Terms, Version};
 use crate::state::Member;
 use futures_util::FutureExt;
 use openssl::x509::X509VerifyResult;
@@ -304,26 +304,12 @@ async fn handshake(
         return Err(Error::OtherTerms);
     }
 
-    let is_too_old = match peer_hello.version {
-        Some(version) => version < Version::OLDEST_PEER,
-        None => refuses_probe(&mut stream).await?,
-    };
+    let is_too_old = peer_hello.version.is_none();
     caller.refused.record(&peer.name, is_too_old);
     if is_too_old {
         return Err(Error::TooOld);
     }
     Ok((stream, peer_hello))
-}
-
-/// Returns whether a peer that has announced no version is older than 0.7.
-async fn refuses_probe(stream: &mut Stream) -> Result<bool, Error> {
-    frame::write(stream, FrameType::Request, &PROBE).await?;
-    match frame::read(stream, HANDSHAKE_TIMEOUT).await? {
-        Some((FrameType::Response, _)) => Ok(false),
-        Some((FrameType::Refusal, _)) => Ok(true),
-        Some(_) => Err(Error::Malformed("expected a response")),
-        None => Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()),
-    }
 }
 
 /// Describes a failed handshake, with the reason for which the peer's certificate was rejected.

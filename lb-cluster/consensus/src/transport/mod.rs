@@ -31,10 +31,10 @@ pub use roster::Roster;
 pub(crate) use server::serve;
 pub use server::{Handler, ServiceRegistry};
 pub use terms::Terms;
-pub(crate) use version::{PROBE, Version};
 
 use std::io;
 use std::time::Duration;
+use version::Version;
 
 /// Timeout for the TLS handshake and the exchange of node identities.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,7 +63,7 @@ pub enum Error {
     #[error("the peer's 'cluster' section differs from this node's")]
     OtherTerms,
     /// The peer's version of lb cannot be in a cluster with this one.
-    #[error("it runs a version of lb before {}", Version::OLDEST_PEER)]
+    #[error("it runs a version of lb before 0.8")]
     TooOld,
     /// The peer sent an invalid frame.
     #[error("malformed frame: {0}")]
@@ -94,7 +94,7 @@ impl Hello {
 
     /// Encodes the message. Receivers ignore trailing bytes, so a later version may append fields.
     fn encode(&self) -> postcard::Result<Vec<u8>> {
-        // Without this flag, lb 0.7 rejects a peer that has other election timeouts.
+        // No node uses this flag, but lb 0.8 expects it before the version.
         let mixes_timeouts = true;
         postcard::to_allocvec(&(&self.name, &self.terms, mixes_timeouts, self.version))
     }

@@ -4,7 +4,7 @@
 use super::counters::Event;
 use super::frame::{self, FrameType};
 use super::link::{Caller, Stream, buffered, receive_hello, send_hello};
-use super::{Counters, Error, HANDSHAKE_TIMEOUT, Hello, Roster, Version, join};
+use super::{Counters, Error, HANDSHAKE_TIMEOUT, Hello, Roster, join};
 use crate::state::Member;
 use parking_lot::{Mutex, RwLock};
 use std::collections::HashMap;
@@ -248,9 +248,8 @@ impl<H: Handler> Server<H> {
             return Err(Error::WrongPeer { called: source.to_string(), answered: peer_hello.name });
         };
 
-        if let Some(version) = peer_hello.version {
-            service.me.refused.record(&peer.name, version < Version::OLDEST_PEER);
-        }
+        // The handshake continues for a peer that is too old, so that the responses to its requests can give the reason.
+        service.me.refused.record(&peer.name, peer_hello.version.is_none());
 
         // Send the fingerprint of the cluster settings only now that the peer has authenticated as a
         // member.

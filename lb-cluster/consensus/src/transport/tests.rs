@@ -508,21 +508,21 @@ fn hello_extends_that_of_0_7() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn announced_version_decides_without_a_probe() {
+async fn only_a_peer_without_a_version_is_too_old() {
     let _clock = ManualClock::new();
     let identity = Identity::new(&Credentials::Secret(b"0123456789abcdef".to_vec())).unwrap();
     let client = Caller::new(identity.clone(), member("lb2", 2), Vec::new());
     let cases = [
-        (Version { major: 0, minor: 6 }, true),
-        (Version::current(), false),
-        (Version { major: 9, minor: 0 }, false),
+        (None, true),
+        // The version that 0.8 announces.
+        (Some(Version { major: 0, minor: 7 }), false),
+        (Some(Version::current()), false),
+        (Some(Version { major: 9, minor: 0 }), false),
     ];
     for (version, is_too_old) in cases {
         let listener = TcpListener::bind((source(1), 0)).await.unwrap();
         let server = Member { address: listener.local_addr().unwrap(), ..member("lb1", 1) };
-        let me =
-            Caller { version: Some(version), ..Caller::new(identity.clone(), server.clone(), Vec::new()) };
-        // This handler would never answer a probe.
+        let me = Caller { version, ..Caller::new(identity.clone(), server.clone(), Vec::new()) };
         let handler = Gated(Arc::new(tokio::sync::Semaphore::new(0)));
         let roster = Roster::new(vec![member("lb2", 2)]);
         let listening =
@@ -530,8 +530,8 @@ async fn announced_version_decides_without_a_probe() {
 
         let mut link = Link::new(client.clone(), server);
         match link.connect().await {
-            Ok(_) => assert!(!is_too_old, "{version}"),
-            Err(error) => assert!(is_too_old && matches!(error, Error::TooOld), "{version}: {error}"),
+            Ok(_) => assert!(!is_too_old, "{version:?}"),
+            Err(error) => assert!(is_too_old && matches!(error, Error::TooOld), "{version:?}: {error}"),
         }
         assert_eq!(link.is_peer_too_old(), is_too_old);
         listening.abort();

@@ -66,7 +66,7 @@ codes! { OF_CLUSTER:
     NO_REDUNDANCY = "no-redundancy": "Add a node with 'lb cluster invite NODE', or with 'lb cluster add-node' if the file lists the nodes.";
     TOO_MANY_NODES = "too-many-nodes": "Remove nodes with 'lb cluster remove-node NODE', or replace them with witnesses.";
     VERSIONS_DIFFER = "versions-differ": "Upgrade the nodes for which 'lb cluster status' shows the older version.";
-    TOO_OLD = "too-old": "Upgrade all nodes to 0.7 first, or stop them all and then start this version.";
+    TOO_OLD = "too-old": "Upgrade all nodes to 0.8 first, or stop them all and then start this version.";
     FILES_DIFFER = "files-differ": "List the differences with 'lb ctl show cluster config', and distribute the intended files with 'lb cluster push'.";
     OLDER_FILES = "older-files": "Run 'lb cluster push' with the current files, or copy them to that node and reload.";
     OTHER_VERSION = "other-version": "Correct what keeps the node from loading the version, or return to the previous one with 'lb cluster rollback'.";
