@@ -387,7 +387,7 @@ impl Files {
             ConfigRequest::Compare(message) => self.compare(from, &message),
             _ if !self.follows_pushes() => ConfigResponse::Closed,
             ConfigRequest::SharedLines(number) => self.shared_lines(number).await,
-            ConfigRequest::Digests(_) | ConfigRequest::Baseline(_) => ConfigResponse::Piece(None),
+            ConfigRequest::Digests | ConfigRequest::Baseline => ConfigResponse::Closed,
             ConfigRequest::LocalEdits(offset) => self.edits_chunk(offset).await,
             ConfigRequest::ListHistory(offset) => push::chunk_response(self.encode_list_history(), offset),
             ConfigRequest::OldestChange(offset) => push::chunk_response(self.0.turns.encode_age(), offset),

@@ -39,7 +39,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// lb 0.7 sends and expects the messages of stick tables as vectors.
+    /// lb 0.8 sends and expects the messages of stick tables as vectors.
     #[test]
     fn encoding_is_that_of_a_vector() {
         let bytes: Vec<u8> = (0..=u8::MAX).collect();

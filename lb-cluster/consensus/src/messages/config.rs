@@ -80,10 +80,8 @@ pub enum ConfigRequest {
     ///
     /// Response: `Traffic`.
     Traffic(u64),
-    /// A placeholder for a request that only 0.7 sends.
-    ///
-    /// Response: an empty `Piece`.
-    Baseline(u64),
+    /// A placeholder that keeps the positions of the later variants. No node sends it.
+    Baseline,
     /// Polls for the end of the given version's rollback on the receiver.
     ///
     /// Response: `Busy` while the receiver runs that version or may still load it, and then `Noted`.
@@ -101,10 +99,8 @@ pub enum ConfigRequest {
     ///
     /// Response: `Checked`.
     CheckLines(Vec<u8>),
-    /// A placeholder for a request that only 0.7 sends.
-    ///
-    /// Response: an empty `Piece`.
-    Digests(usize),
+    /// A placeholder that keeps the positions of the later variants. No node sends it.
+    Digests,
     /// Downloads the digests of the files that were edited on the receiver.
     ///
     /// Response: the `Piece` that starts at the given byte offset.
@@ -162,7 +158,7 @@ pub struct TrafficReport {
     pub notes: Vec<TrafficNote>,
 }
 
-/// One finding in a [`TrafficReport`]. It travels as one string, which is the form that 0.7 exchanges.
+/// One finding in a [`TrafficReport`]. It travels as one string, which is the form that 0.8 exchanges.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum TrafficNote {
@@ -218,7 +214,7 @@ pub struct TrialStatus {
     pub is_undecided: bool,
 }
 
-/// The reason why a version has failed on a node. It is sent and stored as one string, which is the form of 0.7.
+/// The reason why a version has failed on a node. It is sent and stored as one string, which is the form of 0.8.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum TrialFailure {

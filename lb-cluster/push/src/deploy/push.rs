@@ -24,10 +24,9 @@ use crate::messages::config::{ConfigRequest, ConfigResponse};
 use crate::raft::Undecided;
 use crate::register::{Register, Trial};
 use crate::runtime::{Tasks, now, since, sleep};
-use crate::state::FeatureLevel;
 use crate::{Files, join_names};
 use futures_util::future::join_all;
-use lb_proxy::change::deploy::DeployError::{Conflict, Interrupted, Rejected, Unavailable};
+use lb_proxy::change::deploy::DeployError::{Conflict, Interrupted, Rejected};
 use lb_proxy::change::deploy::{Accepted, DeployError, Selection};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -117,16 +116,6 @@ async fn push(log: &Log, files: &Files, me: &str, change: Change) -> Result<Acce
     };
     if change.replaces_config() {
         prepared.trial.version.number = prepared.trial.version.number.max(current + 1);
-    }
-    // An older member cannot read the version, not even in order to confirm that it runs it.
-    if let Some(name) = files.replica().and_then(|replica| replica.member_below(FeatureLevel::V0_8)) {
-        if prepared.is_unchanged {
-            let version = prepared.register.accepted_number();
-            return Ok(Accepted { version, report: format!("Version {version} runs on {me} already.\n") });
-        }
-        let text =
-            format!("Nothing was changed: {name} needs a newer version of lb. Upgrade it, or remove it.");
-        return Err(Unavailable(text).into());
     }
 
     let notes = prepared.notes.clone();

@@ -10,7 +10,6 @@ use crate::disk::writer::Order;
 use crate::merge::crl::Flaw;
 use crate::merge::{TlsFiles, TlsRole, crl};
 use crate::messages::config::ConfigRequest;
-use crate::state::FeatureLevel;
 use lb_proxy::change::deploy::DeployError;
 
 impl Files {
@@ -77,11 +76,6 @@ impl Files {
     /// Like [`Self::names_requested_here`], for all reachable nodes.
     async fn names_requested_anywhere(&self, certificate: &str) -> Vec<String> {
         let mut names = self.names_requested_here(certificate);
-        // An older member cannot decode the request, and the cluster accepts no push while it has one.
-        if self.replica().is_some_and(|replica| replica.member_below(FeatureLevel::V0_8).is_some()) {
-            return names;
-        }
-
         let request = move |offset: usize| ConfigRequest::RequestedNames(certificate.to_owned(), offset);
         for (_, download) in download_from_voters(self, request).await {
             names.extend(download.decode::<Vec<String>>().unwrap_or_default());

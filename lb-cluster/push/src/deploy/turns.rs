@@ -7,7 +7,6 @@ use super::push::download_from_voters;
 use crate::Files;
 use crate::messages::config::ConfigRequest;
 use crate::runtime::{now, since};
-use crate::state::FeatureLevel;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -48,10 +47,6 @@ impl Ticket<'_> {
     pub(super) async fn is_first(&self, files: &Files) -> bool {
         if self.queue.0.lock().keys().next() != Some(&self.number) {
             return false;
-        }
-        // An older member cannot decode the request.
-        if files.replica().is_some_and(|replica| replica.member_below(FeatureLevel::V0_8).is_some()) {
-            return true;
         }
 
         let downloads = download_from_voters(files, ConfigRequest::OldestChange).await;

@@ -143,10 +143,6 @@ pub(super) async fn commit_deferred(node: &Node, shared: &SharedState) {
         }));
         let outcome = if !fits_in_entry(&decision) {
             Outcome::Refused("It is too large.".to_owned())
-        } else if let Err(reason) =
-            shared.check_feature_level(changes.iter().map(|deferred| &deferred.change))
-        {
-            Outcome::Refused(reason)
         } else if let Ok((_, outcome)) = node.commit(decision, now() + COMMIT_TIMEOUT).await {
             outcome
         } else {

@@ -25,7 +25,6 @@ mod differences;
 mod dispatcher;
 mod ended_keys;
 mod failure_log;
-mod feature_gate;
 mod list_history;
 mod list_loads;
 mod load_intent;
@@ -138,7 +137,7 @@ struct ExportedState {
     tls_command_states: CommandStates,
     broadcasts: broadcasts::Inherited,
     deferred: VecDeque<DeferredChange>,
-    /// `None` from a worker without a cluster, or of version 0.7.
+    /// `None` from a worker without a cluster.
     writes: Option<writes::Inherited>,
 }
 
@@ -439,7 +438,6 @@ impl Authority for CommandReplicator {
         by: &Requester,
         deadline: Instant,
     ) -> Result<(), CommitError> {
-        self.shared.check_feature_level([&change]).map_err(CommitError::Refused)?;
         if self.serves_alone() {
             active_plan.with(|plan| self.apply_and_defer(plan, change))?;
             self.wait_until_deferred_stored(deadline).await;
@@ -458,7 +456,6 @@ impl Authority for CommandReplicator {
         by: &Requester,
         deadline: Instant,
     ) -> Result<Option<Applied>, CommitError> {
-        self.shared.check_feature_level(changes).map_err(CommitError::Refused)?;
         if self.serves_alone() {
             return Ok(None);
         }

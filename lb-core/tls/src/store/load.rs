@@ -372,7 +372,7 @@ impl Store {
                 let ca_file = loaded.contents;
                 let certificates =
                     ca_file.certificates.iter().filter_map(|certificate| certificate.to_der().ok());
-                // Nodes compare this hash during a rolling upgrade. lb 0.7 omits the CRLs, so this version
+                // Nodes compare this hash during a rolling upgrade. lb 0.8 omits the CRLs, so this version
                 // must too.
                 self.record_file_hash(Kind::Authorities, &path, certificates);
                 self.files().ca_files.insert(path.into(), Arc::new(ca_file));

@@ -143,7 +143,7 @@ fn poll_until(
     })
 }
 
-/// Another node's response to `wait`. It arrives as the command's text, which is all that a node of 0.7 sends.
+/// Another node's response to `wait`. It arrives as the command's text, which is all that a node of 0.8 sends.
 #[derive(serde::Deserialize)]
 #[serde(from = "Result<String, String>")]
 enum RemoteWait {
