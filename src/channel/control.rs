@@ -36,7 +36,7 @@ pub(crate) struct Envelope {
     pub(crate) id: RequestId,
     is_reply: bool,
     pub(crate) message: Message,
-    /// The version of the push that has caused a request, for the log. Processes of 0.7 send none and ignore it.
+    /// The version of the push that has caused a request, for the log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) push: Option<u64>,
     #[serde(skip)]

@@ -25,7 +25,7 @@ pub(crate) enum Message {
     /// the descriptors of the configuration snapshot and of the new listening sockets.
     Reload {
         hard: bool,
-        /// The reload's number, for the log. A master of 0.7 sends none.
+        /// The reload's number, for the log.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         number: Option<u64>,
     },
@@ -45,8 +45,6 @@ pub(crate) enum Message {
     Release { hard: bool },
     /// To a worker whose successor has failed: resume the runtime API. No reply.
     Resume,
-    /// Like `ReloadFailedWith`, from a master that is older than 0.7. Upgrades by reload keep such a master running.
-    ReloadFailed,
     /// To a worker with [`MasterSettings::reports_causes`]: an operator's reload has failed with this error. No reply.
     ReloadFailedWith(String),
     /// To a worker whose successor is serving: stop gracefully.
@@ -129,9 +127,6 @@ pub(crate) struct MasterSettings {
     /// The running cluster settings on which all nodes must agree. A successor checks its configuration against them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) terms: Option<Box<RejoinSettings>>,
-    /// Always true, because a master of 0.7 otherwise reports no failed reload to the worker.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    tracks_failures: bool,
     /// Whether the worker accepts [`Message::ReloadFailedWith`]. A worker exits on an unknown message.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) reports_causes: bool,
@@ -152,7 +147,6 @@ impl MasterSettings {
             standalone_sources: sources_if(config.cluster.is_none()),
             data_dir: config.cluster.as_ref().map(|cluster| cluster.data_dir.clone()),
             terms: RejoinSettings::from_config(config).map(Box::new),
-            tracks_failures: true,
             reports_causes: true,
         }
     }

@@ -100,7 +100,7 @@ impl Target {
             sources.push(section);
         }
         let (mut config, _) = haproxy_cfg_parser::parse(&sources, &world);
-        // The private socket comes first. Other users, and a node that still runs version 0.7, need the others.
+        // The private socket comes first. Other users need the others.
         if let Some(socket) =
             config.cluster.as_ref().and_then(|cluster| private_socket::for_node(cluster, &config))
         {

@@ -242,10 +242,6 @@ impl Worker<'_> {
                 self.engine.offer_sockets().map_err(|error| cannot("pass the sockets", &error))
             }
             Message::Release { hard } => self.release_for_successor(hard, signals),
-            Message::ReloadFailed => {
-                self.reloader.record_failure("");
-                return true;
-            }
             Message::ReloadFailedWith(error) => {
                 self.reloader.record_failure(&error);
                 return true;
