@@ -35,10 +35,7 @@ impl Parsed {
     pub(super) fn new(text: &[u8]) -> Self {
         let (config, _, statements) = parse_with_statements(&[Source::new("haproxy.cfg", text)], &world());
         let data_dir = config.cluster.as_ref().map(|cluster| cluster.data_dir.clone());
-        let section = data_dir.map(|data_dir| {
-            let copy = kept::extract(&statements, &data_dir);
-            (data_dir, copy)
-        });
+        let section = data_dir.map(|data_dir| (data_dir, kept::extract(&statements)));
         Self { config, section }
     }
 

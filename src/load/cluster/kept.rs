@@ -79,7 +79,7 @@ pub(super) fn restore(file: &Path, sources: &mut Vec<Source>, world: &dyn Machin
         return Restored::NodeRemoved;
     }
 
-    // The files may still have the admin socket, which must not be bound twice.
+    // A copy of an earlier release may have the admin socket. If the files have it too, it must not be bound twice.
     let socket = private_socket::path(&cluster.data_dir);
     let has_socket = |source: &Source| {
         lines_with(&source.bytes, "stats").any(|line| String::from_utf8_lossy(line).contains(&socket))
@@ -121,11 +121,8 @@ impl Restored {
     }
 }
 
-/// Returns the copy for a configuration: its `cluster` section, and any line for the private socket, which a node of
-/// version 0.7 needs.
-pub(crate) fn extract(statements: &[Statement], data_dir: &str) -> Vec<u8> {
-    let socket = format!("unix@{}", private_socket::path(data_dir));
-    let mut global = String::new();
+/// Returns the copy for a configuration, which has its `cluster` section.
+pub(crate) fn extract(statements: &[Statement]) -> Vec<u8> {
     let mut cluster = String::new();
     let mut section = "";
     for line in statements.iter().filter(|line| line.is_active) {
@@ -133,15 +130,13 @@ pub(crate) fn extract(statements: &[Statement], data_dir: &str) -> Vec<u8> {
         if line.is_header {
             section = keyword.as_str();
         }
-        let target = match section {
-            "cluster" if !keyword.starts_with('.') => &mut cluster,
-            "global" if keyword == "stats" && line.words.get(2) == Some(&socket) => &mut global,
-            _ => continue,
-        };
-        let indent = if line.is_header { "" } else { "    " };
-        *target += &format!("{indent}{}\n", line.text());
+        if section == "cluster" && !keyword.starts_with('.') {
+            let indent = if line.is_header { "" } else { "    " };
+            cluster += &format!("{indent}{}\n", line.text());
+        }
     }
-    raw::bytes(&format!("{HEADER}global\n{global}\n{cluster}")).into_owned()
+    // lb 0.8 writes the empty `global` section too, and `detach` needs the same bytes on both nodes.
+    raw::bytes(&format!("{HEADER}global\n\n{cluster}")).into_owned()
 }
 
 /// Stores `text` as the copy for the configuration `file`.

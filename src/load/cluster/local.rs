@@ -53,7 +53,7 @@ impl LocalState {
         }
         let section = match &config.cluster {
             Some(cluster) if cluster.is_invited => {
-                Some(SectionUpdate::Save { file, text: kept::extract(&statements, &cluster.data_dir) })
+                Some(SectionUpdate::Save { file, text: kept::extract(&statements) })
             }
             Some(_) => Some(SectionUpdate::Delete { file }),
             None if matches!(restored, Restored::NodeRemoved) => Some(SectionUpdate::Delete { file }),
