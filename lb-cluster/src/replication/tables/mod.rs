@@ -70,9 +70,8 @@ struct Inner {
 }
 
 impl TableReplicator {
-    /// Creates a replicator with table replication enabled, unlike `Default`. The number of other nodes, `_others`, has
-    /// no effect.
-    pub fn new(_others: usize, events: Events) -> Self {
+    /// Creates a replicator with table replication enabled, unlike `Default`.
+    pub fn new(events: Events) -> Self {
         let inner = Inner {
             secrets: SecretReplicator::default(),
             writes: Arc::new(Writes::new(events.clone())),
@@ -95,8 +94,8 @@ impl TableReplicator {
     }
 
     /// Creates the replication state for a test node that has stick tables but runs no proxy.
-    pub fn of(tables: Arc<Tables>, others: usize) -> Self {
-        let replicator = Self::new(others, Events::default());
+    pub fn of(tables: Arc<Tables>) -> Self {
+        let replicator = Self::new(Events::default());
         start_clock(&tables);
         if let Some(inner) = &replicator.inner {
             inner.test_tables.get_or_init(|| tables);
@@ -282,7 +281,7 @@ mod tests {
     #[tokio::test]
     async fn locked_entry_does_not_block_the_cluster_thread() {
         let (tables, entry) = tables_with_count(1);
-        let replicator = TableReplicator::of(Arc::clone(&tables), 0);
+        let replicator = TableReplicator::of(Arc::clone(&tables));
         let inner = replicator.inner.as_ref().unwrap();
         inner.peers.lock().set_me(NodeId(1));
 

@@ -360,7 +360,7 @@ mod tests {
     #[tokio::test]
     async fn full_sync_completes_although_every_round_has_updates() {
         let (tables, _entry) = tables_with_count(1);
-        let replicator = TableReplicator::of(Arc::clone(&tables), 0);
+        let replicator = TableReplicator::of(Arc::clone(&tables));
         let inner = replicator.inner.as_ref().unwrap();
         let outbox = Outbox::default();
         let mut syncs = FullSyncs { is_requested: true, ..FullSyncs::default() };

@@ -106,16 +106,15 @@ pub(super) fn start(index: usize, process: usize) -> TableReplicator {
         if is_first {
             this.wall = workload.random.u64(WALL_CLOCKS);
         }
-        let others = this.listed.iter().filter(|member| !member.witness && **member != this.member);
-        Some((is_first, others.count()))
+        Some(is_first)
     });
-    let Some((is_first, others)) = machine else { return TableReplicator::default() };
+    let Some(is_first) = machine else { return TableReplicator::default() };
 
     executor::run_as(process, || {
         let tables = replica::new_tables();
         let replica = Replica::new(&tables, index, process, is_first);
         with(|sim| sim.world.machines[index].tables = Some(replica));
-        TableReplicator::of(tables, others)
+        TableReplicator::of(tables)
     })
 }
 

@@ -395,11 +395,10 @@ fn node_settings(cluster: &Cluster, me: &Node, identity: Identity, takeover_dela
     } else {
         Health::unshared(events.clone(), Arc::clone(&counts))
     };
-    let peers = cluster.nodes.iter().filter(|node| !node.witness).count().saturating_sub(1);
     let table_replicator = if me.witness {
         TableReplicator::for_witness(events.clone())
     } else {
-        TableReplicator::new(peers, events.clone())
+        TableReplicator::new(events.clone())
     };
 
     let listed = if cluster.nodes.is_empty() { std::slice::from_ref(me) } else { &cluster.nodes };
