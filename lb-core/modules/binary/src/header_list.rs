@@ -154,6 +154,7 @@ fn insert(build: &mut ActionBuilder<'_, '_>, put: fn(&mut Exchange, Kind, &Heade
                 exchange.request.follow_host();
             } else {
                 put(exchange, kind, &key, value);
+                exchange.guard_computed_header(kind, &key);
             }
         }
         Verdict::Continue

@@ -2,6 +2,7 @@
 
 mod content;
 mod errors;
+mod headers;
 mod http_client;
 mod limits;
 mod reference;

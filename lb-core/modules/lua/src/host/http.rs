@@ -42,7 +42,9 @@ fn get_headers(_: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcome {
 /// Takes the direction and a name, and removes all headers of that name.
 fn del_header(_: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcome {
     let (exchange, kind) = exchange_for_editing(frame, args.flag(0))?;
-    exchange.remove_header(kind, &HeaderKey::new(&args.bytes(1)?));
+    let key = HeaderKey::new(&args.bytes(1)?);
+    exchange.remove_header(kind, &key);
+    exchange.guard_computed_header(kind, &key);
     Ok(Datum::Nil)
 }
 
@@ -218,6 +220,7 @@ fn write_header(
     }
 
     write(exchange, kind, &key, &value);
+    exchange.guard_computed_header(kind, &key);
     on_header_changed(exchange, kind, &key);
     Ok(true.into())
 }
@@ -240,6 +243,7 @@ fn replace_header(_: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcom
         Ok(growth) => growth,
         Err(error) => return Err(super::patterns::fail_request(frame, error)),
     };
+    exchange.guard_computed_header(kind, &key);
     on_header_changed(exchange, kind, &key);
     if !exchange.reserve_rewrite_space(kind, growth) {
         frame.effects.verdict = Some(crate::rule::internal_error(kind, exchange));

@@ -74,10 +74,7 @@ fn protect_claim(write: Box<dyn Action>, build: &ActionBuilder<'_, '_>) -> Build
     act((write, key(build)?), |(write, key), exchange| {
         let verdict = write.run(exchange);
         exchange.request.headers.remove_received(|name| is_same_for_cgi(name, key.name()));
-        if exchange.request.framing != lb_wire::http::message::Framing::None {
-            let key = key.clone();
-            exchange.remove_request_trailers(move |name| is_same_for_cgi(name, key.name()));
-        }
+        exchange.remove_request_trailer(key);
         verdict
     })
 }

@@ -2,15 +2,16 @@
 //!
 //! A client could forge or hide such a header in three ways: many applications read `X_User` as `X-User`, some merge
 //! trailers with the headers, and a later proxy drops the headers that `Connection` lists.
-//! [`Exchange::guard_headers`] and the trailer filter close them for the names in the file.
+//! [`Exchange::guard_headers`] and the trailer filter close them for the names in the file, and
+//! [`Exchange::guard_computed_header`] for the names that scripts compute.
 //!
-//! An edit also removes the other spellings at once. That covers the names that scripts compute, the spellings that
-//! rules still had to read, and the frontend's services and subrequests.
+//! An edit also removes the other spellings at once. That covers the spellings that rules still had to read, and the
+//! frontend's services and subrequests.
 
 use super::Exchange;
 use crate::base::http::header_names::HeaderNames;
 use crate::model::rule::Kind;
-use lb_wire::http::header::is_usual_name;
+use lb_wire::http::header::{is_same_for_cgi, is_usual_name};
 use lb_wire::http::{HeaderId, HeaderKey, Headers};
 use std::sync::Arc;
 
@@ -59,6 +60,21 @@ impl Exchange {
         if headers.first_of(HeaderId::Connection).is_some() {
             headers.remove_received_connection_options(|option| guard.covers(option));
         }
+    }
+
+    /// Protects the request header `key` like one that the configuration names. Code that computes a header's name calls
+    /// this when it edits that header in the message of the rules of `kind`.
+    pub fn guard_computed_header(&mut self, kind: Kind, key: &HeaderKey) {
+        // The codecs check the head-only headers, and `Connection` must be able to list some of them.
+        if kind.is_response() || key.id().is_head_only() || self.is_in_literal_section() {
+            return;
+        }
+        let is_spelling = |name: &[u8]| is_same_for_cgi(name, key.name());
+        if !self.has_name_policy() && is_usual_name(key.name()) {
+            self.request.headers.remove_received(|name| is_spelling(name) && !is_usual_name(name));
+        }
+        self.request.headers.remove_received_connection_options(is_spelling);
+        self.remove_request_trailer(key);
     }
 
     fn headers_mut(&mut self, kind: Kind) -> &mut Headers {

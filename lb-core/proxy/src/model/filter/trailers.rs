@@ -1,19 +1,25 @@
 //! Removes request trailers in which a client could repeat a header that a rule has tested, set or removed.
 
 use crate::model::exchange::{Exchange, HeaderGuard};
+use lb_wire::http::HeaderKey;
+use lb_wire::http::header::is_same_for_cgi;
 use lb_wire::http::message::Framing;
 use std::fmt;
 use std::sync::Arc;
 
 type NameTest = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
-/// The tests for the names of forbidden trailers.
+/// The names of forbidden trailers.
 #[derive(Clone, Default)]
-pub(crate) struct TrailerFilter(Vec<NameTest>);
+pub(crate) struct TrailerFilter {
+    /// The names that are forbidden in any spelling.
+    keys: Vec<HeaderKey>,
+    tests: Vec<NameTest>,
+}
 
 impl fmt::Debug for TrailerFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("TrailerFilter").field(&self.0.len()).finish()
+        f.debug_struct("TrailerFilter").field("keys", &self.keys).field("tests", &self.tests.len()).finish()
     }
 }
 
@@ -22,7 +28,8 @@ impl TrailerFilter {
     pub(crate) fn apply(&self, trailers: &[u8]) -> Vec<u8> {
         let is_allowed = |line: &&[u8]| {
             let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
-            !self.0.iter().any(|is_forbidden| is_forbidden(name))
+            !self.keys.iter().any(|key| is_same_for_cgi(name, key.name()))
+                && !self.tests.iter().any(|is_forbidden| is_forbidden(name))
         };
         trailers.split_inclusive(|byte| *byte == b'\n').filter(is_allowed).flatten().copied().collect()
     }
@@ -33,7 +40,17 @@ impl Exchange {
     pub fn remove_request_trailers(&mut self, matches: impl Fn(&[u8]) -> bool + Send + Sync + 'static) {
         if self.request.framing != Framing::None {
             let chain = self.filters.get_or_insert_default();
-            chain.trailer_filter.get_or_insert_default().0.push(Arc::new(matches));
+            chain.trailer_filter.get_or_insert_default().tests.push(Arc::new(matches));
+        }
+    }
+
+    /// Withholds from servers the request's trailer `key`, in any spelling.
+    pub(crate) fn remove_request_trailer(&mut self, key: &HeaderKey) {
+        if self.request.framing != Framing::None {
+            let filter = self.filters.get_or_insert_default().trailer_filter.get_or_insert_default();
+            if !filter.keys.contains(key) {
+                filter.keys.push(key.clone());
+            }
         }
     }
 
@@ -55,7 +72,7 @@ impl Exchange {
             let is_guarded = move |name: &[u8]| {
                 HeaderGuard { frontend: frontend.as_deref(), backend: backend.as_deref() }.covers(name)
             };
-            filter.get_or_insert_default().0.push(Arc::new(is_guarded));
+            filter.get_or_insert_default().tests.push(Arc::new(is_guarded));
         }
         filter
     }
