@@ -116,3 +116,26 @@ fn a_rule_that_reads_a_failed_value_fails_the_request() {
         assert_eq!(status(&start_with_rules(&origin, rules, "")), Some(500), "{rules}");
     }
 }
+
+#[test]
+fn a_failed_condition_of_a_stored_value_fails_only_its_readers() {
+    const READ_CAPTURE: &str = "http-request deny if { capture.req.hdr(0) -m str banned }";
+    const READ_VARIABLE: &str = "http-request set-header x-user %[var(txn.user)]";
+    let origin = Origin::start(|_| response(200, "", ""));
+    for (rule, reader) in [
+        ("http-request capture src len 10 if { lua.broken -m found }", READ_CAPTURE),
+        ("http-request capture src len 10 unless { path,lua.broken -m found }", READ_CAPTURE),
+        ("tcp-request content capture src len 10 if { lua.broken -m found }", READ_CAPTURE),
+        ("http-request set-var(txn.user) src if { lua.broken -m found }", READ_VARIABLE),
+    ] {
+        assert_eq!(status(&start_with_rules(&origin, rule, "")), Some(200), "{rule}");
+        assert_eq!(status(&start_with_rules(&origin, rule, reader)), Some(500), "{rule}");
+    }
+}
+
+#[test]
+fn a_failed_condition_with_side_effects_fails_the_request() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    let rule = "http-request capture src len 10 if { lua.broken,set-var(txn.user) -m found }";
+    assert_eq!(status(&start_with_rules(&origin, rule, "")), Some(500));
+}

@@ -45,6 +45,7 @@ fn capture(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
         Ok(slot) if !expr.text().contains("set-var(") => Some(VarKey::for_capture(is_response, slot)),
         _ => None,
     };
+    build.deferred_key = key;
     let data = (expr, slot, length, is_response, owner, key);
     act(data, |(expr, slot, length, is_response, owner, key), exchange| {
         if exchange.backend.is_some() && owner.as_ref().is_some_and(|owner| *owner != exchange.frontend.name)

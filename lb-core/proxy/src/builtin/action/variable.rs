@@ -13,6 +13,7 @@ pub(super) const ROWS: &[ActionSpec] = &[
         let key = build.var(0)?;
         let expr = build.expr(1)?;
         let defers = defers_failure(key, expr.text());
+        build.deferred_key = defers.then_some(key);
         act((key, expr, conditions(build, key)?, defers), |(key, expr, conditions, defers), exchange| {
             assign(*key, *defers, exchange, |exchange| {
                 // If the expression yields no value, the variable is left unchanged.
@@ -28,6 +29,7 @@ pub(super) const ROWS: &[ActionSpec] = &[
         let format = build.plain_format(1)?;
         let defers =
             matches!(build.args.get(1), Some(ActionArg::Format(source)) if defers_failure(key, &source.text));
+        build.deferred_key = defers.then_some(key);
         act((key, format, conditions(build, key)?, defers), |(key, format, conditions, defers), exchange| {
             assign(*key, *defers, exchange, |exchange| {
                 let value = Sample::owned(format.text(exchange));

@@ -19,7 +19,15 @@ impl Exchange {
     pub(crate) fn deferring_failure(&mut self, key: VarKey, store: impl FnOnce(&mut Self)) {
         let had_failure = self.has_failure();
         store(self);
-        if !had_failure && self.failure.take().is_some() && !self.unknown_values.contains(&key) {
+        if !had_failure {
+            self.defer_failure(key);
+        }
+    }
+
+    /// Takes any recorded failure, which must come from the rule that writes `key`, and makes that value unknown.
+    #[inline]
+    pub(crate) fn defer_failure(&mut self, key: VarKey) {
+        if self.failure.take().is_some() && !self.unknown_values.contains(&key) {
             self.unknown_values.push(key);
         }
     }

@@ -115,6 +115,7 @@ fn compile_http_error(
         kind,
         place: evaluation_place(kind, proxy),
         context,
+        deferred_key: None,
     }) {
         // `default-errorfiles` selects the built-in page.
         Ok(Payload::Page(_)) => Some(Payload::Fixed(Replies::builtin(status))),

@@ -20,6 +20,7 @@ use crate::model::exchange::{Cause, Exchange, Phase};
 use crate::model::guard::{Forms, Guard, Step};
 use crate::model::plan::Context;
 use crate::model::recorder::StandIns;
+use crate::model::sample::VarKey;
 use crate::model::service::Choice;
 use haproxy_cfg_parser::model::rule::Kind;
 use haproxy_cfg_parser::model::{self, ProxyKind};
@@ -139,11 +140,15 @@ pub struct Ruleset {
     safeguards: Option<Arc<[Rule]>>,
     /// What the guards among the rules read.
     guarded: Reads,
+    /// Whether any rule has a `guard` or a `deferred_key`.
+    has_special_rules: bool,
 }
 
 struct Rule {
     condition: Option<Condition>,
     guard: Option<Box<Guard>>,
+    /// The variable or capture that becomes unknown if the condition has a failure. Without one, the request fails.
+    deferred_key: Option<VarKey>,
     action: Box<dyn Action>,
     name: &'static str,
     kind: Kind,
@@ -164,6 +169,7 @@ impl Rule {
         Some(Self {
             condition: None,
             guard: None,
+            deferred_key: None,
             action: self.action.safeguard()?,
             name: SAFEGUARD,
             kind: self.kind,
@@ -184,6 +190,14 @@ impl Rule {
         let place = self.condition.as_ref().map_or(self.unconditional_place.as_ref(), Condition::place);
         exchange.ended_by(self.place.as_ref());
         refuse(self.kind, place, exchange)
+    }
+
+    /// Returns the value to which the rule's next run defers a failure. A failure that is already recorded has another
+    /// cause, and must still fail the request.
+    #[inline]
+    fn key_for_failure(&self, exchange: &Exchange) -> Option<VarKey> {
+        let key = self.deferred_key?;
+        (self.guard.is_none() && !exchange.has_failure()).then_some(key)
     }
 
     /// Runs the rule as a guard. Returns `None` if it is none, or if the request is plain.
@@ -283,7 +297,9 @@ impl Ruleset {
         let safeguards: Vec<Rule> = rules.iter().filter_map(Rule::safeguard).collect();
         let guards = rules.iter().filter_map(|rule| rule.guard.as_ref());
         let guarded = guards.fold(Reads::NOTHING, |reads, guard| reads | guard.reads());
-        Self { rules, selector, safeguards: (!safeguards.is_empty()).then(|| safeguards.into()), guarded }
+        let has_special_rules = rules.iter().any(|rule| rule.guard.is_some() || rule.deferred_key.is_some());
+        let safeguards = (!safeguards.is_empty()).then(|| safeguards.into());
+        Self { rules, selector, safeguards, guarded, has_special_rules }
     }
 
     fn run_safeguards(&self, verdict: &Verdict, exchange: &mut Exchange) {
@@ -352,15 +368,16 @@ impl Ruleset {
         let holds = Condition::holds_unrecorded;
         let run = |rule: &Rule, exchange: &mut Exchange| rule.action.run(exchange);
         match exchange.recorder {
-            None if self.guarded == Reads::NOTHING => self.run_from::<false>(next, exchange, holds, run),
+            None if !self.has_special_rules => self.run_from::<false>(next, exchange, holds, run),
             None => self.run_from::<true>(next, exchange, holds, run),
             Some(_) => self.run_from::<true>(next, exchange, Condition::holds, Rule::run_recorded),
         }
     }
 
-    /// The loop of [`Self::resume`]. It is generic, so that an exchange pays for guards and recording only if it has them.
+    /// The loop of [`Self::resume`]. It is generic, so that an exchange pays for guards, deferred failures and recording
+    /// only if it has them.
     #[inline(never)]
-    fn run_from<const HAS_GUARDS: bool>(
+    fn run_from<const HAS_SPECIAL_RULES: bool>(
         &self,
         next: &mut usize,
         exchange: &mut Exchange,
@@ -377,7 +394,7 @@ impl Ruleset {
         let selector = self.selector.as_deref();
         let mut forms = Forms::default();
         loop {
-            if HAS_GUARDS && let Some(selector) = selector {
+            if HAS_SPECIAL_RULES && let Some(selector) = selector {
                 selector.find_in_all_readings(self.guarded, &mut selector_cache, &mut forms, exchange);
             }
             let position = selector::next(selector, *next, self.rules.len(), &mut selector_cache, exchange);
@@ -388,7 +405,9 @@ impl Ruleset {
             };
             *next = position + 1;
 
-            let guarded = if HAS_GUARDS { rule.run_as_guard(false, &mut forms, exchange) } else { None };
+            let deferred_key = if HAS_SPECIAL_RULES { rule.key_for_failure(exchange) } else { None };
+            let guarded =
+                if HAS_SPECIAL_RULES { rule.run_as_guard(false, &mut forms, exchange) } else { None };
             let step = guarded.unwrap_or_else(|| {
                 let applies = rule
                     .condition
@@ -396,6 +415,9 @@ impl Ruleset {
                     .is_none_or(|condition| holds(condition, exchange) && !exchange.has_failure());
                 if applies { Step::Ran(run(rule, exchange)) } else { Step::Skipped }
             });
+            if let Some(key) = deferred_key {
+                exchange.defer_failure(key);
+            }
             if exchange.has_failure() {
                 return rule.fail(exchange);
             }
@@ -405,7 +427,7 @@ impl Ruleset {
                 Verdict::Continue if rule.preserves_samples => {}
                 Verdict::Continue => {
                     selector_cache.forget();
-                    if HAS_GUARDS {
+                    if HAS_SPECIAL_RULES {
                         forms = Forms::default();
                     }
                 }
@@ -443,6 +465,7 @@ impl Ruleset {
         // A script or a filter may have fetched an incomplete sample, which must not make the first condition wait.
         exchange.take_unsettled();
         for (index, rule) in self.rules.iter().enumerate().skip(*first) {
+            let deferred_key = rule.key_for_failure(exchange);
             let step = rule.run_as_guard(true, &mut Forms::default(), exchange).unwrap_or_else(|| match rule
                 .condition
                 .as_ref()
@@ -452,6 +475,9 @@ impl Ruleset {
                 Outcome::Holds | Outcome::Fails => Step::Skipped,
                 Outcome::Open => Step::Open,
             });
+            if let Some(key) = deferred_key {
+                exchange.defer_failure(key);
+            }
             let verdict = match step {
                 _ if exchange.has_failure() => return Some(rule.fail(exchange)),
                 Step::Ran(verdict) => verdict,
@@ -492,6 +518,7 @@ fn take_hash_rules(kind: Kind, context: &mut Context<'_>) -> Vec<Rule> {
         // condition, which could wait for data although another alternative already matches.
         condition: if kind == Kind::HttpRequest { rule.condition } else { None },
         guard: None,
+        deferred_key: None,
         action: Box::new(rule.action),
         name: HASH_PASSWORD,
         kind,
@@ -516,9 +543,13 @@ fn compile(rule: &model::Rule, kind: Kind, context: &mut Context<'_>) -> Option<
 
     context.here = rule.place.clone();
     let first_hash_rule = context.hash_rules.pending.len();
-    let mut build = action::ActionBuilder { args: &rule.action.args, kind, place, context };
+    let mut build =
+        action::ActionBuilder { args: &rule.action.args, kind, place, context, deferred_key: None };
     let stand_ins = StandIns::for_config(build.context.config);
     let mut built = (stand_ins.action)(rule, kind, &mut || (spec.build)(&mut build));
+    // A failure could skip a later term's side effect, such as a `set-var` converter.
+    let deferred_key =
+        if condition.as_ref().is_some_and(Condition::is_pure) { build.deferred_key } else { None };
     if kind == Kind::HttpRequest {
         built = built.and_then(|action| credentials::track(rule, action));
     }
@@ -537,6 +568,7 @@ fn compile(rule: &model::Rule, kind: Kind, context: &mut Context<'_>) -> Option<
         unconditional_place: condition.is_none().then(|| rule.place.clone()),
         condition,
         guard: None,
+        deferred_key,
         action,
         name,
         kind,

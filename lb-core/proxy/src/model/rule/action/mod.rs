@@ -132,6 +132,8 @@ pub struct ActionBuilder<'b, 'c> {
     pub place: Place,
     /// Compilation context, which holds the current proxy section and collects errors.
     pub context: &'b mut Context<'c>,
+    /// Set by an action that only writes this variable or capture, and that defers a failure to its readers.
+    pub(crate) deferred_key: Option<VarKey>,
 }
 
 impl<'b> ActionBuilder<'b, '_> {
