@@ -40,6 +40,26 @@ fn a_refusing_test_matches_every_spelling_of_a_path() {
 }
 
 #[test]
+fn a_pattern_with_capitals_and_a_final_slash_matches_in_lower_case() {
+    const TABLE: &str = "403 /WEB-INF/ /web-inf/ /Web-Inf/ \n app /web-inf";
+    let mut site = Site::new();
+    site.write("paths.map", "/WEB-INF/ staff\n");
+    for rules in [
+        "http-request deny if { path /WEB-INF/ }",
+        "http-request deny if { path_beg /WEB-INF/ }",
+        "http-request deny if { base_beg site.test/WEB-INF/ }",
+        "http-request deny if { path,map_beg(paths.map) -m found }",
+        "http-request set-var(txn.path) path
+         http-request deny if { var(txn.path) -m beg /WEB-INF/ }",
+        "use_backend %[path,map_beg(paths.map,app)]
+         backend staff
+             http-request deny",
+    ] {
+        check_in(&mut site, &[(rules, TABLE)]);
+    }
+}
+
+#[test]
 fn urls_hosts_and_queries_have_normal_forms() {
     check(&[
         ("http-request deny if { url_beg /admin }", "403 //admin /Admin http://site.test/admin \n app /x"),

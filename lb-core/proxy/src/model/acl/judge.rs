@@ -162,10 +162,8 @@ impl Acl {
     fn find_match(&self, forms: &mut Forms, exchange: &mut Exchange) -> Option<String> {
         let mut readings = forms.readings(self.reads, exchange);
         let ignores_case = self.has_capitals() || self.text_maps.iter().any(|map| map.has_capitals());
-        if ignores_case
-            && readings.iter().all(|reading| *reading == Reading::Bare)
-            && !self.has_side_effects()
-        {
+        // The sent spelling has so far been compared only with case.
+        if ignores_case && !readings.contains(&Reading::Spelled) && !self.has_side_effects() {
             readings.push(Reading::Spelled);
         }
         for reading in readings {

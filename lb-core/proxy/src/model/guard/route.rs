@@ -224,8 +224,8 @@ impl Pass<'_> {
         let name = |exchange: &mut Exchange| format.text(exchange);
         let mut names = vec![exchange.with_sent_values(name)];
         let mut readings = self.forms.readings(self.reads, exchange);
-        // A plain request is here because a map has keys with capitals.
-        if readings.is_empty() {
+        // The sent spelling finds other keys in a map if case is ignored.
+        if !readings.contains(&Reading::Spelled) {
             readings.push(Reading::Spelled);
         }
         for reading in readings {
