@@ -60,6 +60,21 @@ fn a_pattern_with_capitals_and_a_final_slash_matches_in_lower_case() {
 }
 
 #[test]
+fn every_match_method_sees_through_capitals_and_a_final_slash() {
+    const TABLE: &str = "403 /Wiki/Page/ /wiki/page/ /WIKI/PAGE/ \n app /Wiki/Other/";
+    check(&[
+        ("http-request deny if { path /Wiki/Page }", TABLE),
+        ("http-request deny if { path /wiki/page }", TABLE),
+        ("http-request deny if { path -i /WIKI/page }", TABLE),
+        ("http-request deny if { path_beg /Wiki/Page }", TABLE),
+        ("http-request deny if { path_sub i/Page }", TABLE),
+        ("http-request deny if { path_end /Page }", TABLE),
+        ("http-request deny if { path_dir Page }", TABLE),
+        ("http-request deny if { path_reg /Page$ }", "403 /Wiki/Page/ \n app /wiki/page/"),
+    ]);
+}
+
+#[test]
 fn urls_hosts_and_queries_have_normal_forms() {
     check(&[
         ("http-request deny if { url_beg /admin }", "403 //admin /Admin http://site.test/admin \n app /x"),

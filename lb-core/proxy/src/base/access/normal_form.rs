@@ -7,8 +7,11 @@ use wide::u8x16;
 
 /// Returns `path` without the `;` parameters of its segments.
 pub(crate) fn without_parameters(path: &[u8]) -> Vec<u8> {
-    let mut is_parameter = false;
     let mut bare = path.to_vec();
+    if !path.contains(&b';') {
+        return bare;
+    }
+    let mut is_parameter = false;
     bare.retain(|&byte| {
         is_parameter = byte == b';' || (is_parameter && byte != b'/');
         !is_parameter
@@ -136,6 +139,9 @@ fn is_separator(byte: u8) -> bool {
 /// Decodes the escapes of the bytes that are `wanted`, and encodes the bytes beyond ASCII. A stray `%` and that of `%00`
 /// become `%25`, because `url_dec` would otherwise yield no value.
 fn decode(mut text: &[u8], wanted: impl Fn(u8) -> bool) -> Vec<u8> {
+    if text.is_ascii() && !text.contains(&b'%') {
+        return text.to_vec();
+    }
     let mut decoded = Vec::with_capacity(text.len());
     while let Some(&byte) = text.split_off_first() {
         if byte != b'%' && byte.is_ascii() {

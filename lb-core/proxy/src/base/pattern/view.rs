@@ -354,6 +354,10 @@ impl AclView {
         self.set.as_ref().map_or(&*NO_HOSTS, |set| &set.hosts)
     }
 
+    pub(crate) fn method(&self) -> &'static str {
+        self.matcher
+    }
+
     /// Returns the match method, unless it ignores case.
     pub(crate) fn case_sensitive_matcher(&self) -> Option<&'static str> {
         (!self.options.ignore_case).then_some(self.matcher)

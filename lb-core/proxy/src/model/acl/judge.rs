@@ -168,6 +168,7 @@ impl Acl {
         }
         for reading in readings {
             let found = match &self.patterns {
+                Patterns::Listed(view) if self.is_path && self.is_redundant(reading, view) => None,
                 Patterns::Listed(_) if self.is_path => self.value_if_matching(
                     &Sample::str(forms.path(reading, &exchange.request)),
                     reading,
@@ -181,6 +182,20 @@ impl Acl {
             }
         }
         self.find_doubt(true, exchange)
+    }
+
+    /// Returns whether the patterns of `view` match the path in `reading` only if they also match it in another one.
+    fn is_redundant(&self, reading: Reading, view: &AclView) -> bool {
+        let ignores_case = || view.case_sensitive_matcher().is_none() || self.capitals().is_some();
+        match reading {
+            // `Canonical` is the same text in lower case.
+            Reading::Trimmed => {
+                matches!(view.method(), "str" | "beg" | "end" | "sub" | "dir") && ignores_case()
+            }
+            // `Lower` starts with this text.
+            Reading::Canonical => matches!(view.method(), "beg" | "sub"),
+            Reading::Bare | Reading::Spelled | Reading::Lower | Reading::Referenced => false,
+        }
     }
 
     /// Returns the value of a reading that an exemption must also match, and that does not.

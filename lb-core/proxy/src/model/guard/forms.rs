@@ -61,6 +61,8 @@ struct Built {
     texts: Texts,
     /// One for each of [`Reading::ALL`].
     spellings: [Spelling; 6],
+    /// The first reading of each path that differs from the sent one.
+    path_readings: SmallVec<[Reading; 6]>,
     /// The parts that differ in any reading.
     differing: Reads,
     is_ambiguous: bool,
@@ -137,6 +139,11 @@ impl Forms {
         if self.is_plain(reads, exchange) {
             return readings;
         }
+        if reads & Reads::CHECKED == Reads::PATH
+            && let Some(built) = &self.built
+        {
+            return SmallVec::from_slice(&built.path_readings);
+        }
         let mut seen = [Spelling::SENT; 7];
         for reading in Reading::ALL {
             let spelling = self.spelling(reading, reads);
@@ -178,28 +185,41 @@ impl Built {
     fn new(request: &Request) -> Box<Self> {
         let texts = Texts::new(request);
         let is_absolute = has_path(request) && !request.target().starts_with(b"/");
-        let mut spellings = [Spelling::SENT; 6];
-        let mut paths = SmallVec::<[&[u8]; 7]>::from_slice(&[request.path()]);
+        let has_other_query = texts.query.as_deref() != request.query();
         let mut hosts = SmallVec::<[&[u8]; 7]>::from_slice(&[host(request)]);
+        let with_port = number(&mut hosts, texts.host(Reading::Spelled));
+        let without_port = number(&mut hosts, texts.host(Reading::Lower));
+
+        let mut spellings = [Spelling::SENT; 6];
+        let mut path_readings = SmallVec::<[Reading; 6]>::new();
+        let mut paths = SmallVec::<[&[u8]; 7]>::from_slice(&[request.path()]);
         for (reading, spelling) in Reading::ALL.into_iter().zip(&mut spellings) {
             let path = number(&mut paths, texts.path(reading));
+            if usize::from(path) > path_readings.len() {
+                path_readings.push(reading);
+            }
             *spelling = if reading == Reading::Bare {
                 Spelling([path, 0, 0, 0])
             } else {
-                let query = u8::from(texts.query.as_deref() != request.query());
-                Spelling([path, query, number(&mut hosts, texts.host(reading)), u8::from(is_absolute)])
+                let host = if reading == Reading::Spelled { with_port } else { without_port };
+                Spelling([path, u8::from(has_other_query), host, u8::from(is_absolute)])
             };
         }
 
         let is_ambiguous = normal_form::is_ambiguous(request.path());
-        let mut differing = if is_ambiguous { Reads::PATH } else { Reads::NOTHING };
-        for part in [Reads::PATH, Reads::QUERY, Reads::HOST, Reads::AUTHORITY] {
-            if spellings.iter().any(|spelling| spelling.of(part) != Spelling::SENT) {
+        let mut differing = Reads::NOTHING;
+        for (part, differs) in [
+            (Reads::PATH, is_ambiguous || paths.len() > 1),
+            (Reads::QUERY, has_other_query),
+            (Reads::HOST, hosts.len() > 1),
+            (Reads::AUTHORITY, is_absolute),
+        ] {
+            if differs {
                 differing |= part;
             }
         }
         drop((paths, hosts));
-        Box::new(Self { texts, spellings, differing, is_ambiguous, requests: SmallVec::new() })
+        Box::new(Self { texts, spellings, path_readings, differing, is_ambiguous, requests: SmallVec::new() })
     }
 
     /// Returns the copy of `sent` for `reading`.
