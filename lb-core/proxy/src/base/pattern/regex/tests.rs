@@ -11,6 +11,21 @@ fn is_match(pattern: &str, text: &str) -> Result<bool, MatchError> {
     Pattern::new(pattern, false).unwrap().is_match(text.as_bytes())
 }
 
+/// Like `is_match`, but applies `MAX_SEARCH_TIME` to CPU time, so that the machine's load has no effect.
+fn is_match_in_cpu_time(pattern: &str, text: &str) -> Result<bool, MatchError> {
+    let pattern = Pattern::new(pattern, false).unwrap();
+    if let Ok(found) = pattern.search_quickly(text.as_bytes(), 0) {
+        return Ok(found.is_some());
+    }
+
+    // This deadline only ends a search that would otherwise hang the test.
+    let deadline = Deadline(coarse_time().unwrap() + 100 * MAX_SEARCH_TIME);
+    let cpu_time = || Duration::from(ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap());
+    let start = cpu_time();
+    let found = pattern.search_thoroughly(text.as_bytes(), 0, false, &deadline)?;
+    if cpu_time() - start > MAX_SEARCH_TIME { Err(MatchError) } else { Ok(found.is_some()) }
+}
+
 fn fill_buffer(piece: &str) -> String {
     piece.repeat(BUFFER_SIZE / piece.len())
 }
@@ -34,8 +49,8 @@ fn ordinary_expressions_decide_on_a_full_buffer() {
         (r"^(a)(?:a|%..)*\1!$", "a", "!"),
     ] {
         let text = fill_buffer(piece);
-        assert_eq!(is_match(pattern, &text), Ok(false), "{pattern}");
-        assert_eq!(is_match(pattern, &(text + matching_end)), Ok(true), "{pattern}");
+        assert_eq!(is_match_in_cpu_time(pattern, &text), Ok(false), "{pattern}");
+        assert_eq!(is_match_in_cpu_time(pattern, &(text + matching_end)), Ok(true), "{pattern}");
     }
 }
 
