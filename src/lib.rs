@@ -17,7 +17,7 @@
 //! | `worker` | `user` | The engine and the cluster node. It cannot call `monitor`. |
 //! | `channel` | Both | The messages between the two. Its documentation lists all that a worker can request. |
 //! | `load` | Both | Turns configuration files into a plan, the compiled form that the engine runs. |
-//! | `cli`, `sys` | Both | Flags and printed messages; system calls. |
+//! | `cli`, `sys` | Both | Flags, and the `tracing` subscriber that prints messages; system calls. |
 //!
 //! Within `load`, `restricted` limits what a pushed configuration may do, and `refresh` loads only stored files.
 //! `cluster` fills in this machine's name, addresses and interfaces, and restores a lost `cluster` section.

@@ -1,14 +1,22 @@
 //! Messages to the user on stderr, in HAProxy's format: `[ALERT]    (pid) : text`.
+//!
+//! Each message is a `tracing` event, from [`Messages`] in this crate and from [`process::report`] in any other.
+//! [`Printer`] is the layer that formats and delivers them.
 
+use super::trace::{self, Trace};
 use super::transcript::Transcript;
 use super::version;
 use haproxy_cfg_parser::{Diagnostic, DiagnosticKind, Severity, raw};
 use lb_wire::operation;
+use lb_wire::process::{self, MESSAGE_TARGET};
 use nix::sys::stat::fstat;
 use std::fs::File;
 use std::io::{Seek, Write};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{LazyLock, Mutex, OnceLock};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock};
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::layer::{Context, Layer};
 
 /// A function that returns a message without its secrets.
 pub(crate) type Mask = Box<dyn Fn(&str) -> String + Send + Sync>;
@@ -24,6 +32,8 @@ pub(crate) struct Messages {
     /// Set by the `quiet` keyword.
     quiet_by_config: AtomicBool,
     show_diag: bool,
+    /// Whether the global subscriber delivers its events to this instance.
+    is_installed: AtomicBool,
     banner_printed: AtomicBool,
     warnings: AtomicUsize,
     /// Messages captured during [`Messages::record`]; `None` when not recording.
@@ -41,10 +51,20 @@ impl std::fmt::Debug for Messages {
 }
 
 impl Messages {
-    /// Creates a printer. `quiet` suppresses all output; `show_diag` enables `[DIAG]` messages
-    /// (`-dD`).
-    pub(crate) fn new(quiet: bool, show_diag: bool) -> Self {
-        Self { quiet, show_diag, ..Self::default() }
+    /// Creates the messages of this process, and installs the `tracing` subscriber that delivers them. `quiet`
+    /// suppresses their output; `show_diag` enables `[DIAG]` messages (`-dD`).
+    pub(crate) fn install(quiet: bool, show_diag: bool, trace: Option<Trace>) -> Arc<Self> {
+        let messages = Arc::new(Self { quiet, show_diag, ..Self::default() });
+        let level = if show_diag { Level::DEBUG } else { Level::INFO };
+        let is_installed = trace::install(Printer(Arc::clone(&messages)), level, trace);
+        messages.is_installed.store(is_installed, Ordering::Relaxed);
+        messages
+    }
+
+    /// Creates a collector for the diagnostics of a trial load. They are that load's result, so only
+    /// [`Self::record`] receives them.
+    pub(crate) fn silent() -> Self {
+        Self { quiet: true, ..Self::default() }
     }
 
     /// Applies `mask` to all further alerts, warnings and notices. Only the first call has an effect.
@@ -108,21 +128,37 @@ impl Messages {
     }
 
     /// Like [`Self::emit`], but does not add to [`Self::warnings`].
-    pub(crate) fn emit_uncounted(&self, severity: Severity, text: &str) {
-        if severity == Severity::Diag && !self.show_diag {
-            return;
-        }
-
-        let message = Transcript::from_message(severity, &self.masked(text));
-        self.capture(&message);
-        self.log(severity, &message);
+    fn emit_uncounted(&self, severity: Severity, text: &str) {
+        self.send(severity, &self.masked(text), None);
     }
 
     /// Prints a step of a reload, for which HAProxy has no message. The line on stderr has the reload's number. The
     /// recorded one does not, because it goes to whoever requested that reload.
     pub(crate) fn progress(&self, severity: Severity, text: &str) {
-        self.capture(&Transcript::from_message(severity, text));
-        self.log(severity, &Transcript::from_message(severity, &operation::label(text)));
+        let text = self.masked(text);
+        self.send(severity, &text, Some(&operation::label(&text)));
+    }
+
+    fn send(&self, severity: Severity, text: &str, labelled: Option<&str>) {
+        if self.is_installed.load(Ordering::Relaxed) {
+            process::emit(severity, text, labelled);
+        } else {
+            // This is a silent collector, or a user's build has installed a subscriber, which must not hide an alert.
+            self.deliver(severity, text, labelled);
+        }
+    }
+
+    fn deliver(&self, severity: Severity, text: &str, labelled: Option<&str>) {
+        if severity == Severity::Diag && !self.show_diag {
+            return;
+        }
+
+        let message = Transcript::from_message(severity, text);
+        self.capture(&message);
+        match labelled {
+            Some(text) => self.log(severity, &Transcript::from_message(severity, text)),
+            None => self.log(severity, &message),
+        }
     }
 
     fn capture(&self, message: &Transcript) {
@@ -242,6 +278,49 @@ impl Messages {
     }
 }
 
+/// The layer that delivers the events of [`process::emit`] to stderr and to the records of a start or reload.
+struct Printer(Arc<Messages>);
+
+impl<S: Subscriber> Layer<S> for Printer {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let metadata = event.metadata();
+        if metadata.target() != MESSAGE_TARGET {
+            return;
+        }
+
+        let severity = match *metadata.level() {
+            Level::ERROR => Severity::Alert,
+            Level::WARN => Severity::Warning,
+            Level::INFO => Severity::Notice,
+            _ => Severity::Diag,
+        };
+        let mut fields = MessageFields::default();
+        event.record(&mut fields);
+        self.0.deliver(severity, &fields.message, fields.labelled.as_deref());
+    }
+}
+
+/// The fields of an event of [`process::emit`].
+#[derive(Default)]
+struct MessageFields {
+    message: String,
+    labelled: Option<String>,
+}
+
+impl Visit for MessageFields {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        match field.name() {
+            "message" => self.message = value.to_owned(),
+            "labelled" => self.labelled = Some(value.to_owned()),
+            _ => {}
+        }
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
+        self.record_str(field, &format!("{value:?}"));
+    }
+}
+
 /// Size in bytes at which [`Messages::record`] stops capturing.
 const MAX_RECORD_BYTES: usize = 64 * 1024;
 
@@ -318,7 +397,7 @@ mod tests {
 
     #[test]
     fn a_quiet_warning_still_counts() {
-        let messages = Messages::new(true, false);
+        let messages = Messages::silent();
         messages.warning("x");
         messages.notice("y");
         assert_eq!(messages.warnings(), 1);
@@ -326,7 +405,7 @@ mod tests {
 
     #[test]
     fn the_kind_decides_whether_a_warning_counts() {
-        let messages = Messages::new(true, false);
+        let messages = Messages::silent();
         let advisory = Diagnostic::advisory(None, "x");
         messages.diagnostic(&advisory);
         assert_eq!(messages.warnings(), 0);

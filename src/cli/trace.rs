@@ -1,16 +1,19 @@
-//! Output of lb's internal `tracing` events. This is separate from the traffic log and never has a
-//! line per request.
+//! The process's `tracing` subscriber. It always prints the messages to the operator, and with `--trace` also lb's
+//! internal events. Both are separate from the traffic log.
 
 use lb_engine::stats::json_text;
-use lb_wire::operation::{Operation, Recorder};
+use lb_wire::operation::{self, Operation, Recorder};
+use lb_wire::process::MESSAGE_TARGET;
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tracing::field::{Field, Visit};
-use tracing::{Event, Level, Subscriber};
+use tracing::{Event, Level, Metadata, Subscriber};
+use tracing_subscriber::Registry;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
-use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -43,21 +46,34 @@ impl Trace {
         };
         Some(Self { level, json })
     }
+}
 
-    /// Installs the global `tracing` subscriber.
-    pub(crate) fn start(self) {
-        let plain = tracing_subscriber::fmt().with_writer(std::io::stderr).with_max_level(self.level);
-        // Show only errors from openraft's heartbeat module. lb skips some heartbeats on purpose, and that
-        // module would log a warning for each one.
-        let filter =
-            Targets::new().with_default(self.level).with_target("openraft::core::heartbeat", Level::ERROR);
-        // Ignore the error: it only means that an earlier call has already installed the subscriber.
-        let _ = if self.json {
-            plain.event_format(Json).finish().with(Recorder).with(filter).try_init()
-        } else {
-            plain.finish().with(Recorder).with(filter).try_init()
-        };
+/// Installs the global subscriber, whose layer `printer` receives the messages to the operator down to `level`. Returns
+/// `false` if the process already has a subscriber.
+pub(super) fn install(
+    printer: impl Layer<Registry> + Send + Sync + 'static,
+    level: Level,
+    trace: Option<Trace>,
+) -> bool {
+    let subscriber = Registry::default().with(printer).with(Recorder);
+    let filter =
+        Targets::new().with_target(MESSAGE_TARGET, level).with_target(operation::TARGET, Level::ERROR);
+    let Some(trace) = trace else { return subscriber.with(filter).try_init().is_ok() };
+
+    // Show only errors from openraft's heartbeat module. lb skips some heartbeats on purpose, and that
+    // module would log a warning for each one.
+    let filter = filter.with_default(trace.level).with_target("openraft::core::heartbeat", Level::ERROR);
+    let writer = MakeWriterExt::with_filter(std::io::stderr, is_internal);
+    let plain = tracing_subscriber::fmt::layer().with_writer(writer);
+    if trace.json {
+        subscriber.with(plain.event_format(Json)).with(filter).try_init().is_ok()
+    } else {
+        subscriber.with(plain).with(filter).try_init().is_ok()
     }
+}
+
+fn is_internal(metadata: &Metadata<'_>) -> bool {
+    metadata.target() != MESSAGE_TARGET
 }
 
 /// Formats each event as a JSON line with `time` (seconds since the Unix epoch), `level`, `target`,

@@ -30,7 +30,7 @@ pub(super) fn run(mut words: Vec<String>) -> u8 {
         Ok(options) => run_action(&Arc::new(options), master.as_deref()),
         Err(CliError::Usage) => show_usage(),
         Err(CliError::Invalid(text)) => {
-            Messages::default().alert(&text);
+            Messages::install(false, false, None).alert(&text);
             1
         }
     }
@@ -38,7 +38,8 @@ pub(super) fn run(mut words: Vec<String>) -> u8 {
 
 /// `master` is the descriptor of the channel to the master, if this process is to replace a worker.
 fn run_action(options: &Arc<Options>, master: Option<&str>) -> u8 {
-    let messages = Arc::new(Messages::new(options.is_quiet(), options.diagnostic));
+    let debug_trace = (options.debug || options.verbose).then_some(Trace::ALL);
+    let messages = Messages::install(options.is_quiet(), options.diagnostic, options.trace.or(debug_trace));
     match &options.action {
         Action::Version(form) => show(&version::text(*form)),
         Action::MemoryHelp => show(
@@ -57,11 +58,6 @@ fn load_and_run(options: &Arc<Options>, master: Option<&str>, messages: &Arc<Mes
     if options.memory_mib.is_some() {
         limits::reexec_without_arena_reserve();
         crate::sys::memory::tls_library::share_allocator();
-    }
-    let debug_trace = (options.debug || options.verbose).then_some(Trace::ALL);
-    match options.trace.or(debug_trace) {
-        Some(trace) => trace.start(),
-        None => lb_wire::operation::track(),
     }
 
     // For `show startup-logs`.

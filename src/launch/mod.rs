@@ -103,9 +103,6 @@ impl Role {
 
 /// Runs the proxy and returns the exit code.
 pub(crate) fn run(options: &Arc<Options>, mut role: Role, loaded: Loaded, messages: &Arc<Messages>) -> u8 {
-    // Binding can already produce warnings. `process::report` counts them itself.
-    let reporter = Arc::clone(messages);
-    process::set_reporter(move |severity, text| reporter.emit_uncounted(severity, text));
     process::trimming::set_trimmer(crate::sys::memory::release_freed);
 
     let old_socket = match role {

@@ -162,7 +162,7 @@ impl Reloader {
         kind: &LoadKind,
         previous: Option<&Plan>,
     ) -> Result<String, Transcript> {
-        let messages = Messages::new(true, false);
+        let messages = Messages::silent();
         let (is_valid, logs) = messages.record(|| {
             let result = run_yielding(|| self.validate_push(changes, kind, previous, &messages));
             if let Err(error) = &result {
@@ -197,7 +197,7 @@ impl Reloader {
     /// Nobody has requested that these files run, so a configuration with scripts or commands is only parsed.
     pub(crate) fn check_installed(&self) -> FilesVerdict {
         let world = HostWorld::new(&self.options);
-        let messages = Messages::new(true, false);
+        let messages = Messages::silent();
         let check = || {
             let Ok(sources) = load::sources(&self.options, &world) else {
                 return FilesVerdict::Invalid(String::new());

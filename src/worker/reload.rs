@@ -85,7 +85,7 @@ impl WorkerReloader {
             let snapshot = Snapshot::from_file(file)?;
             let replay = Replay::new(snapshot, HostWorld::new(&reloader.options));
             // The monitor has already printed the diagnostics.
-            let silent = Messages::new(true, false);
+            let silent = Messages::silent();
             let (loaded, logs) = silent.record(|| -> Result<Loaded, ReloadError> {
                 let parsed = reloader.parse(&replay)?;
                 let loaded = reloader.compile(parsed, &replay, &replay, Some(&running), &silent)?;

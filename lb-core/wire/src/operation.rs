@@ -14,7 +14,7 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 
 /// The target of the spans. They have the highest level, so that enabling them enables no span on the request path.
-const TARGET: &str = module_path!();
+pub const TARGET: &str = module_path!();
 const RELOAD: &str = "reload";
 const PUSH: &str = "push";
 

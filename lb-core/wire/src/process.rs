@@ -58,22 +58,25 @@ pub fn facts() -> &'static Facts {
     })
 }
 
-type Reporter = Box<dyn Fn(Severity, &str) + Send + Sync>;
+/// The `tracing` target of the messages to the operator, which the program prints in HAProxy's format.
+pub const MESSAGE_TARGET: &str = "lb::message";
 
-static REPORTER: OnceLock<Reporter> = OnceLock::new();
-
-/// Installs the handler for runtime messages to the operator. Only the first call has an effect.
-pub fn set_reporter(reporter: impl Fn(Severity, &str) + Send + Sync + 'static) {
-    REPORTER.get_or_init(|| Box::new(reporter));
-}
-
-/// Reports a message to the operator. Discards it unless [`set_reporter`] has been called.
+/// Emits a message to the operator, and counts a warning for `show info`.
 pub fn report(severity: Severity, text: &str) {
     if severity == Severity::Warning {
         live().warnings.fetch_add(1, Ordering::Relaxed);
     }
-    if let Some(reporter) = REPORTER.get() {
-        reporter(severity, text);
+    emit(severity, text, None);
+}
+
+/// Emits a `tracing` event for a message to the operator. `labelled` is the text with the labels of its spans, if only
+/// standard error is to show them.
+pub fn emit(severity: Severity, text: &str, labelled: Option<&str>) {
+    match severity {
+        Severity::Alert => tracing::error!(target: MESSAGE_TARGET, message = text, labelled = labelled),
+        Severity::Warning => tracing::warn!(target: MESSAGE_TARGET, message = text, labelled = labelled),
+        Severity::Notice => tracing::info!(target: MESSAGE_TARGET, message = text, labelled = labelled),
+        Severity::Diag => tracing::debug!(target: MESSAGE_TARGET, message = text, labelled = labelled),
     }
 }
 

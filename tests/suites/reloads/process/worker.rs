@@ -97,6 +97,22 @@ fn json_events_have_the_number_of_their_reload() {
 }
 
 #[test]
+fn a_trace_neither_hides_nor_repeats_a_message() {
+    if !needs_lb() {
+        return;
+    }
+
+    for level in ["error", "debug,json"] {
+        let sandbox = Sandbox::new();
+        let file = sandbox.write("lb.cfg", &config(&sandbox, "", "one"));
+        let master = sandbox.start(["-W", "--trace", level, "-f", file.to_str().unwrap()]);
+        wait::for_text(") : Loading success.\n", || master.stderr());
+        let log = master.stderr();
+        assert_eq!(log.matches("Initializing new worker").count(), 1, "{log}");
+    }
+}
+
+#[test]
 fn a_new_worker_keeps_runtime_changes_and_reloads_in_place() {
     if !needs_lb() {
         return;
