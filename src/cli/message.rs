@@ -13,7 +13,7 @@ use nix::sys::stat::fstat;
 use std::fs::File;
 use std::io::{Seek, Write};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, OnceLock};
+use std::sync::{Arc, LazyLock, Mutex};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
@@ -40,8 +40,8 @@ pub(crate) struct Messages {
     record: Mutex<Option<Transcript>>,
     /// A file that also receives the messages during startup; see [`Messages::copy_until_started`].
     startup_log: Mutex<Option<File>>,
-    /// Set by `-c`, whose output often ends up in the log of a pipeline.
-    mask: OnceLock<Mask>,
+    /// Set during a load, whose messages quote the configuration and often end up in the log of a pipeline.
+    mask: Mutex<Option<Mask>>,
 }
 
 impl std::fmt::Debug for Messages {
@@ -67,16 +67,18 @@ impl Messages {
         Self { quiet: true, ..Self::default() }
     }
 
-    /// Applies `mask` to all further alerts, warnings and notices. Only the first call has an effect.
+    /// Applies `mask` to this instance's messages until [`Self::end_record`] ends the start or reload.
     pub(crate) fn set_mask(&self, mask: Mask) {
-        self.mask.get_or_init(|| mask);
+        if let Ok(mut current) = self.mask.lock() {
+            *current = Some(mask);
+        }
     }
 
     /// Returns `text` after the mask, if there is one.
     pub(crate) fn masked(&self, text: &str) -> String {
-        match self.mask.get() {
-            Some(mask) => mask(text),
-            None => text.to_owned(),
+        match self.mask.lock().as_deref() {
+            Ok(Some(mask)) => mask(text),
+            _ => text.to_owned(),
         }
     }
 
@@ -212,8 +214,11 @@ impl Messages {
         }
     }
 
-    /// Stops capturing, and returns the messages since [`Self::begin_record`].
+    /// Stops capturing and masking, and returns the messages since [`Self::begin_record`].
     pub(crate) fn end_record(&self) -> Transcript {
+        if let Ok(mut mask) = self.mask.lock() {
+            *mask = None;
+        }
         self.record.lock().ok().and_then(|mut record| record.take()).unwrap_or_default()
     }
 

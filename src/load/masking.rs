@@ -1,11 +1,12 @@
-//! Masks the values of environment variables in the output of `-c`.
+//! Masks the values of environment variables in the messages of a check, a start, a reload and a push.
 
+use super::world::inherited_variables;
 use crate::cli::message::Mask;
 use haproxy_cfg_parser::Source;
 
-/// Returns a mask that shows `${NAME}` in place of each variable of `environment` that `sources` use.
-pub(super) fn of_variables(sources: &[Source], environment: Vec<(String, String)>) -> Mask {
-    let mask = lb_rehearsal::variable_masker(sources, &environment.into_iter().collect());
+/// Returns a mask that shows `${NAME}` in place of each inherited variable that `sources` use.
+pub(super) fn of_variables(sources: &[Source]) -> Mask {
+    let mask = lb_rehearsal::variable_masker(sources, inherited_variables());
 
     // Editors and pipelines follow a message's location, so a file keeps its name even if that contains a value.
     let mut file_names = Vec::new();

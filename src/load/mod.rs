@@ -147,8 +147,6 @@ pub(crate) fn load(
     messages: &Messages,
     replaced: Option<Replaced<'_>>,
 ) -> Result<Loaded, LoadError> {
-    // The variables that `prepare` adds are not secret.
-    let inherited = SystemWorld::default().env();
     prepare(options)?;
     if options.action == Action::Run
         && let Some(file) = options.files.first()
@@ -165,9 +163,7 @@ pub(crate) fn load(
         _ => saved.iter().map(|(name, text)| parser::Source::new(name.as_str(), text.clone())).collect(),
     };
 
-    if options.action == Action::Check {
-        messages.set_mask(masking::of_variables(&sources, inherited));
-    }
+    messages.set_mask(masking::of_variables(&sources));
 
     let parsed = match replaced {
         None if will_run => parse_at_start(options, sources, world, messages),
@@ -218,6 +214,8 @@ pub(crate) fn prepare(options: &Options) -> Result<(), LoadError> {
         std::env::set_current_dir(directory)
             .map_err(|source| LoadError::ChangeDirectory { path: directory.clone(), source })?;
     }
+    // Record the inherited variables first, because the predefined ones are not secret.
+    world::inherited_variables();
     set_predefined_variables(options).map_err(LoadError::Environment)?;
     ENVIRONMENT.get_or_init(|| SystemWorld::default().env());
     Ok(())

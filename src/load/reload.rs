@@ -12,7 +12,7 @@ use super::fixed::FixedSettings;
 use super::identity::Identity as Privileges;
 use super::overlay::Overlay;
 use super::restricted::{Policy, Protected, SecretFinder, is_further_source};
-use super::{HostWorld, Loaded, Machine, Parsed, PushError, ReloadError, Stage, cluster};
+use super::{HostWorld, Loaded, Machine, Parsed, PushError, ReloadError, Stage, cluster, masking};
 use crate::cli::Options;
 use crate::cli::message::Messages;
 use crate::cli::transcript::Transcript;
@@ -58,8 +58,10 @@ impl Reloader {
         !self.privileges.is_unchanged()
     }
 
-    pub(crate) fn parse(&self, world: &dyn Machine) -> Result<Parsed, ReloadError> {
+    /// Reads and parses the files, and masks their variables in `messages`.
+    pub(crate) fn parse(&self, world: &dyn Machine, messages: &Messages) -> Result<Parsed, ReloadError> {
         let sources = load::sources(&self.options, world)?;
+        messages.set_mask(masking::of_variables(&sources));
         let parsed = load::parse(&self.options, sources, world);
         if parsed.is_valid() {
             let data_dir = self.fixed.cluster.as_ref().map(|cluster| cluster.data_dir.as_str());
@@ -262,6 +264,7 @@ impl Reloader {
         let unrestricted = Overlay { policy: None, refused: Default::default(), ..world };
         let mut sources = load::sources(&self.options, &unrestricted).map_err(ReloadError::Load)?;
         sources[0] = haproxy_cfg_parser::Source::new(&*sources[0].name, bundle.config);
+        messages.set_mask(masking::of_variables(&sources));
         if let Some(policy) = &policy {
             let secrets = SecretFinder::new(&world);
             let mut violations =

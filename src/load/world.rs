@@ -6,6 +6,7 @@ use super::{Fact, LoadKind, Machine, copies, restricted};
 use crate::cli::{Options, version};
 use haproxy_cfg_parser::{SystemWorld, World};
 use lb_push::disk::config_file::LoadedFile;
+use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
@@ -14,6 +15,13 @@ use std::sync::OnceLock;
 /// The environment variables as they were at startup. Every reload is parsed with these, so that it does
 /// not see the `setenv` lines of an earlier configuration.
 pub(super) static ENVIRONMENT: OnceLock<Vec<(String, String)>> = OnceLock::new();
+
+/// Returns the variables with which this process was started, any of which may be a secret. The first call must
+/// precede every change to the environment.
+pub(super) fn inherited_variables() -> &'static HashMap<String, String> {
+    static INHERITED: OnceLock<HashMap<String, String>> = OnceLock::new();
+    INHERITED.get_or_init(|| SystemWorld::default().env().into_iter().collect())
+}
 
 /// Options for which the configuration condition `enabled(OPTION)` is true, unless a command-line flag
 /// disables them.

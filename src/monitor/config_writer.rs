@@ -10,7 +10,6 @@
 //! but serves no traffic, and receives only part of the configuration.
 
 mod fetch;
-mod masking;
 mod shared_lines;
 mod startup_check;
 
@@ -57,8 +56,6 @@ pub(crate) struct ConfigWriter {
     /// Set while a rollback has restored the files but failed to load them. The newer version still runs, so its
     /// status is reported instead of that of the files.
     pending_rollback: Option<(FileStatus, Load)>,
-    /// The configuration files of the version that the current order concerns. Its response masks their variables.
-    pushed_sources: Vec<Vec<u8>>,
     ledger_path: std::path::PathBuf,
     /// This node's name in the cluster, which rehearsals need.
     node: Option<String>,
@@ -130,7 +127,6 @@ impl ConfigWriter {
             is_in_cluster: config.cluster.is_some(),
             validated: None,
             pending_rollback: None,
-            pushed_sources: Vec::new(),
             ledger_path: std::path::absolute(state_directory.join(LEDGER_FILE))?,
             node: enrolled.or_else(|| options.local_peer.clone()),
             sources: options.files.clone(),
@@ -290,11 +286,6 @@ impl ConfigWriter {
     fn plan(&mut self, digest: &Digest, participation: Participation) -> Result<Plan, Error> {
         let plan = self.file()?.plan(digest, participation)?;
         self.require_shareable(plan.names())?;
-        let Bundle { config, files } = plan.changes();
-        let is_source =
-            |name: &String| restricted::is_further_source(&self.sources, &self.tree.path_of(name));
-        let further = files.into_iter().filter(|(name, _)| is_source(name)).filter_map(|(_, text)| text);
-        self.pushed_sources = further.chain([config]).collect();
         Ok(plan)
     }
 
@@ -502,15 +493,11 @@ impl ConfigWriter {
 impl PushHandler for ConfigWriter {
     fn serve(&mut self, host: &mut dyn ConfigHost) -> bool {
         let Ok(order) = writer::receive(&self.socket) else { return false };
-        let mut report = match self.perform(order, host) {
+        let report = match self.perform(order, host) {
             Ok(report) => report,
             Err(Error::Missing(digests)) => Report::Missing(digests),
             Err(Error::Failed(failure)) => Report::Failed(failure),
         };
-        let pushed = std::mem::take(&mut self.pushed_sources);
-        if !pushed.is_empty() {
-            masking::mask(&mut report, pushed, &self.running_sources);
-        }
         if let Some(file) = &self.file {
             file.archive().release();
         }

@@ -146,9 +146,11 @@ impl WorkerMonitor<'_> {
             Message::Reloaded { success, logs } => return Ok(Some(ReloadOutcome { success, logs })),
             Message::Reload { hard, number } => {
                 let _reload = number.map(|number| operation::reload(number).entered());
-                let (result, logs) = self
-                    .messages
-                    .record(|| self.supervisor.reload(&self.channel, kind, hard, &mut self.signals));
+                let (result, logs) = self.messages.record(|| {
+                    let result = self.supervisor.reload(&self.channel, kind, hard, &mut self.signals);
+                    // The master prints the error, but has not read the files.
+                    result.map_err(|error| self.messages.masked(&error))
+                });
                 Message::Attempted { result, logs }
             }
             Message::JoinHelpers => {

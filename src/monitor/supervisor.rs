@@ -109,7 +109,7 @@ fn load_and_record(
     kind: &LoadKind,
 ) -> Result<ControlFlow<String, (Loaded, Snapshot)>, ReloadError> {
     let recorder = Recorder::new(HostWorld::new(&reloader.options).with_kind(kind).keeping_copies());
-    let parsed = reloader.parse(&recorder)?;
+    let parsed = reloader.parse(&recorder, &reloader.messages)?;
     if let Some(reason) = reloader.reason_for_new_worker(&parsed.config)
         && parsed.is_valid()
     {

@@ -286,7 +286,7 @@ impl Worker<'_> {
             Ok(ControlFlow::Continue(())) => Ok(()),
             Err(error) => Err(error),
         };
-        trace_reload(&result);
+        trace_reload(&result, self.messages);
         match result {
             Ok(()) => notice.map_or(Message::Done, Message::Kept),
             Err(error) => Message::Failed(error.to_string()),
@@ -484,7 +484,7 @@ impl InProcessHost<'_> {
     fn reload_and_log(&mut self, kind: &LoadKind) -> Result<(), ReloadError> {
         let messages = Arc::clone(&self.reloader.shared.messages);
         let outcome = self.reloader.reload_in_process(self.engine, kind);
-        trace_reload(&outcome);
+        trace_reload(&outcome, &messages);
         self.reclaimer.reloaded();
         match &outcome {
             Ok(()) => messages.notice("Loading success."),
@@ -516,10 +516,12 @@ impl ConfigHost for InProcessHost<'_> {
 }
 
 /// Emits a `tracing` event for the outcome of a reload.
-fn trace_reload(outcome: &Result<(), ReloadError>) {
+fn trace_reload(outcome: &Result<(), ReloadError>, messages: &Messages) {
     match outcome {
         Ok(()) => tracing::info!("reloaded"),
-        Err(error) => tracing::error!(why = error.to_string(), "configuration reload failed"),
+        Err(error) => {
+            tracing::error!(why = messages.masked(&error.to_string()), "configuration reload failed")
+        }
     }
 }
 

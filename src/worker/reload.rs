@@ -53,7 +53,7 @@ impl WorkerReloader {
         let running = engine.plan();
         let loaded = run_yielding(|| {
             let world = &HostWorld::new(&reloader.options).with_kind(kind).keeping_copies();
-            let parsed = reloader.parse(world)?;
+            let parsed = reloader.parse(world, &reloader.messages)?;
             reloader.compile(parsed, world, world, Some(&running), &reloader.messages)
         })?;
 
@@ -87,7 +87,7 @@ impl WorkerReloader {
             // The monitor has already printed the diagnostics.
             let silent = Messages::silent();
             let (loaded, logs) = silent.record(|| -> Result<Loaded, ReloadError> {
-                let parsed = reloader.parse(&replay)?;
+                let parsed = reloader.parse(&replay, &silent)?;
                 let loaded = reloader.compile(parsed, &replay, &replay, Some(&running), &silent)?;
                 limits::apply(&loaded.limits, &loaded.config, &silent)?;
                 Ok(loaded)

@@ -323,7 +323,7 @@ impl Monitor<'_> {
             match &result {
                 Ok(_) => messages.notice("Loading success."),
                 Err(error) => {
-                    tracing::error!(why = error.as_str(), "configuration reload failed");
+                    tracing::error!(why = messages.masked(error), "configuration reload failed");
                     messages.alert(error);
                     messages.warning("Loading failure!");
                 }

@@ -127,7 +127,7 @@ fn a_push_prints_no_stored_key() {
 fn a_rejected_push_prints_no_variable() {
     let mut site = Site::new();
     let config = "global
-            shared-config restricted
+            shared-config on
             stats socket unix@push.sock level admin cluster-write
         frontend web
             bind <0>";
@@ -194,6 +194,42 @@ fn a_check_prints_no_variable() {
         assert!(text.contains("${PARTNER}") && !text.contains("SECRET"), "{text}");
         assert!(text.contains("[haproxy.cfg:"), "{text}");
     }
+}
+
+#[test]
+fn a_start_and_a_reload_print_no_variable() {
+    let config = |node: &str, line: &str| {
+        format!(
+            r#"global
+                node {node}
+                .warning "the key is ${{PARTNER}}"
+            frontend web
+                bind <0>
+                {line}"#
+        )
+    };
+    let assert_masked =
+        |text: &str| assert!(text.contains("${PARTNER}") && !text.contains("SECRET"), "{text}");
+
+    let mut site = Site::new();
+    site.start_with(&config("a", ""), |launch| launch.env("PARTNER", "SECRET"));
+    assert_masked(&site.messages());
+    assert_masked(&site.cli("show startup-logs"));
+
+    let master = |line: &str| lb_harness::command(&site.path("master.sock"), line, TIMEOUT).unwrap();
+    // Another name needs a new worker, whose own monitor performs the later reloads.
+    for node in ["a", "b", "b"] {
+        for (line, outcome) in
+            [(r#"http-request set-header x-key Bearer "${PARTNER}""#, "Success=0"), ("", "Success=1")]
+        {
+            site.configure(&config(node, line));
+            let response = master("reload");
+            assert!(response.contains(outcome), "{response}");
+            assert_masked(&response);
+            assert_masked(&master("show startup-logs"));
+        }
+    }
+    assert_masked(&site.messages());
 }
 
 #[test]
