@@ -2,11 +2,15 @@
 //! subsequent lines.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The variables that describe the line in which they are used (manual 2.3).
 pub(crate) const PSEUDO_VARIABLES: [&str; 3] = [".FILE", ".LINE", ".SECTION"];
+
+/// The file, the line number and the variable's name of each read.
+type Reads = BTreeSet<(Arc<str>, u32, String)>;
 
 /// Names and values of environment variables.
 #[derive(Clone, Debug, Default)]
@@ -18,6 +22,8 @@ pub(crate) struct Environment {
     line: u32,
     /// The value of `.SECTION`, which is unset before a file's first section.
     pub(crate) section: Option<String>,
+    /// The reads of variables so far, or `None` if they are not recorded.
+    pub(crate) reads: Option<RefCell<Reads>>,
 }
 
 impl Environment {
@@ -29,8 +35,20 @@ impl Environment {
         self.variables.get(name).map(String::as_str)
     }
 
-    /// Returns the value of a variable or of one of the [`PSEUDO_VARIABLES`]. The latter exist only in quoted words.
+    pub(crate) fn record_read(&self, file: &Arc<str>, line: u32, name: &str) {
+        if let Some(reads) = &self.reads {
+            reads.borrow_mut().insert((Arc::clone(file), line, name.to_owned()));
+        }
+    }
+
+    /// Returns the value of a variable or of one of the [`PSEUDO_VARIABLES`], and records that the current line reads
+    /// it. Pseudo-variables exist only in quoted words.
     pub(crate) fn expand(&self, name: &str) -> Option<Cow<'_, str>> {
+        self.record_read(&self.file, self.line, name);
+        self.value(name)
+    }
+
+    fn value(&self, name: &str) -> Option<Cow<'_, str>> {
         match name {
             ".FILE" => Some(Cow::Borrowed(&*self.file)),
             ".LINE" => Some(Cow::Owned(self.line.to_string())),
@@ -54,7 +72,7 @@ impl Environment {
     pub(crate) fn expansion(&self, line: &str) -> usize {
         let length = |rest: &str| {
             let (name, _) = split_name(rest.trim_start_matches('{'));
-            self.expand(name).map_or(0, |value| value.len())
+            self.value(name).map_or(0, |value| value.len())
         };
         line.split('$').skip(1).map(length).sum()
     }

@@ -92,9 +92,10 @@ pub use render::{errors_found, render, render_caret, render_carets};
 pub use source::{LoadError, Source, load};
 pub use world::{SystemWorld, World};
 pub use {
-    parse::AddedServer, parse::ParsedCondition, parse::parse_added_server, parse::parse_condition,
-    parse::parse_with_statements, parse::statements, print::dump, rebased::Rebased, render::PID_SUFFIX,
-    value::parse_size, value::parse_time, value::parse_time_with_unit, world::WorldWrapper,
+    parse::AddedServer, parse::ParsedCondition, parse::VariableRead, parse::parse_added_server,
+    parse::parse_condition, parse::parse_with_statements, parse::statements, parse::variable_reads,
+    print::dump, rebased::Rebased, render::PID_SUFFIX, value::parse_size, value::parse_time,
+    value::parse_time_with_unit, world::WorldWrapper,
 };
 
 /// Checks the arguments of a fetch or converter that a script calls, and converts them to their types.

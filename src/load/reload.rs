@@ -11,7 +11,7 @@ use super::LoadKind;
 use super::fixed::FixedSettings;
 use super::identity::Identity as Privileges;
 use super::overlay::Overlay;
-use super::restricted::{Policy, Protected, SecretFinder, is_further_source};
+use super::restricted::{Policy, Protected, SecretFinder, is_further_source, variable_violations};
 use super::{HostWorld, Loaded, Machine, Parsed, PushError, ReloadError, Stage, cluster, masking};
 use crate::cli::Options;
 use crate::cli::message::Messages;
@@ -266,9 +266,15 @@ impl Reloader {
         sources[0] = haproxy_cfg_parser::Source::new(&*sources[0].name, bundle.config);
         messages.set_mask(masking::of_variables(&sources));
         if let Some(policy) = &policy {
+            // This check comes first, because the others resolve names and quote paths, which may contain a value.
+            let pushed = with_cluster_section(&sources);
+            let violations = variable_violations(&pushed, &world, &with_cluster_section(&on_disk), real);
+            if !violations.is_empty() {
+                return Err(PushError::Restricted { violations });
+            }
+
             let secrets = SecretFinder::new(&world);
-            let mut violations =
-                policy.check_push(&statements(&with_cluster_section(&sources), &secrets), &data_files);
+            let mut violations = policy.check_push(&statements(&pushed, &secrets), &data_files);
             violations.extend(secrets.violations(&installed_secrets));
             violations.extend(world.refused.take());
             if !violations.is_empty() {

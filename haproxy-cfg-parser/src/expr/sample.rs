@@ -109,6 +109,11 @@ pub(super) fn sample_with_alias(
     {
         return Err(ExprError::InvalidValue(name.into(), "Expects 'true', 'false', '0' or '1'".into()));
     }
+    if call.name == "env"
+        && let Some(Arg::Str(variable)) = call.args.first()
+    {
+        cx.env.record_read(&cx.place.file, cx.place.line, variable.display());
+    }
     cx.named_acls.check(&call).map_err(|reason| ExprError::InvalidValue(name.into(), reason))?;
 
     references::record(cx, expression_context, None, row.name, &Signature::parse(row.args), &call.args);

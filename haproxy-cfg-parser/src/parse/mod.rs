@@ -11,6 +11,8 @@ use crate::model::{Condition, Place, Proxy, Statement};
 use crate::section::Sections;
 use crate::section::preprocessor::preprocessor_directive;
 use crate::{Config, Diagnostic, Severity, Source, World, raw};
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Maximum size of one configuration file, in bytes. The same limit applies to the total text that
@@ -89,6 +91,35 @@ pub fn parse_with_statements(
     let statements = cx.statements.take().unwrap_or_default();
     let (config, diagnostics) = cx.finish();
     (config, diagnostics, statements)
+}
+
+/// A use of an environment variable's value: `$NAME` in a word or an address, or the fetch `env`.
+#[derive(Debug)]
+pub struct VariableRead {
+    /// The variable's name.
+    pub name: String,
+    /// The line that reads the variable. For an `lf-file`, that is the line that names the file.
+    pub place: Place,
+    /// The words of that line. `None` in a filter's own configuration file, or if the line has no valid words.
+    pub statement: Option<Statement>,
+}
+
+/// Parses `sources` and lists the variables that they read, also through the files that they name.
+pub fn variable_reads(sources: &[Source], world: &dyn World) -> Vec<VariableRead> {
+    let mut cx = Cx::new(sources, world);
+    cx.statements = Some(Vec::new());
+    cx.env.reads = Some(RefCell::default());
+    parse_sources(&mut cx, sources);
+
+    let statements = cx.statements.take().unwrap_or_default();
+    let by_place: HashMap<&Place, &Statement> = statements.iter().map(|line| (&line.place, line)).collect();
+    let mut reads = Vec::new();
+    for (file, line, name) in cx.env.reads.take().unwrap_or_default().into_inner() {
+        let place = Place { file, line };
+        let statement = by_place.get(&place).copied().cloned();
+        reads.push(VariableRead { name, place, statement });
+    }
+    reads
 }
 
 fn run<'w>(sources: &[Source], world: &'w dyn World) -> Cx<'w> {

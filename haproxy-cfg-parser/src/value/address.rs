@@ -240,7 +240,7 @@ fn expand(text: &str, env: &Environment) -> Result<String, AddressError> {
         if name.contains(|c: char| !c.is_ascii_alphanumeric() && c != '_') {
             return Err(AddressError::Variable(text.into()));
         }
-        out.push_str(env.get(name).unwrap_or_default());
+        out.push_str(&env.expand(name).unwrap_or_default());
         rest = tail;
     }
     out.push_str(rest);

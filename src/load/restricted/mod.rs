@@ -11,8 +11,10 @@
 
 mod lines;
 mod secrets;
+mod variables;
 
 pub(super) use secrets::SecretFinder;
+pub(super) use variables::variable_violations;
 
 use super::Fact;
 use haproxy_cfg_parser::model::{Config, Statement, Trust};

@@ -177,6 +177,57 @@ fn a_restricted_push_cannot_publish_a_key() {
 }
 
 #[test]
+fn a_restricted_push_cannot_publish_a_variable() {
+    let mut site = Site::new();
+    site.write("page.txt", "%[env(PARTNER)]");
+    site.write("agents.txt", "spoe-message m\n args \"key=str(${PARTNER})\"\n");
+    let config = r#"global
+            shared-config restricted
+            stats socket unix@push.sock level admin cluster-write
+            setenv COPY "${PARTNER}"
+            setenv PUBLIC text
+        listen web
+            bind <0>
+            server kept "${ORIGIN}"
+            http-request deny unless { req.hdr(x-key) -m str "${PARTNER}" }
+            http-request set-var(txn.key) env(PARTNER)"#;
+    let origin = site.at[1].to_string();
+    site.start_with(config, |launch| launch.env("PARTNER", "SECRET").env("ORIGIN", &origin));
+    let config = std::fs::read_to_string(site.path("haproxy.cfg")).unwrap();
+    let push = |line: &str| {
+        let command = format!("cluster config push dry-run <<END\n{config} {line}\nEND");
+        lb_harness::command(&site.path("push.sock"), &command, TIMEOUT).unwrap()
+    };
+
+    for line in [
+        "http-request return hdr x %[env(PARTNER)]",
+        r#"http-request return hdr x '%[env("PARTNER")]'"#,
+        r#"http-request return hdr x "${PARTNER}""#,
+        r#"http-request return hdr x "${COPY}""#,
+        "http-request return content-type text/plain lf-file page.txt",
+        "http-request deny if { env(PARTNER) -m beg S }",
+        "filter spoe config agents.txt",
+        "source unix@$PARTNER",
+        r#"server other "${ORIGIN}" cookie "${PARTNER}""#,
+        r#".notice "${PARTNER}""#,
+    ] {
+        let report = push(line);
+        assert!(report.contains("a line that reads ${") && !report.contains("SECRET"), "{line}: {report}");
+    }
+
+    for line in [
+        "# ${PARTNER}",
+        r#"server other "${ORIGIN}" backup"#,
+        r#"http-request return hdr x "${PUBLIC}%[env(UNSET)]""#,
+        r#"log-format "${HAPROXY_HTTP_LOG_FMT}""#,
+    ] {
+        let report = push(line);
+        let is_compared = report.contains("requests differ") || report.contains("No difference");
+        assert!(is_compared, "{line}: {report}");
+    }
+}
+
+#[test]
 fn a_check_prints_no_variable() {
     let site = Site::new();
     site.configure(
