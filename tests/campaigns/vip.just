@@ -32,6 +32,6 @@ suites-on-pair FILTER="":
 planned-moves ROUNDS="20":
     LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::moves::
 
-# Build lb 0.7, then upgrade a cluster under load and a single node by a reload (needs root; takes minutes).
+# Build lb 0.8, then upgrade a cluster under load and a single node by a reload (needs root; takes minutes).
 rolling-upgrades:
     {{campaign}} vip::rolling_upgrades:: reloads::files_and_commands::versions::

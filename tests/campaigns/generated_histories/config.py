@@ -1,6 +1,6 @@
 """Writes the configuration of one proxy, of an lb cluster, or of HAProxys with keepalived and peers.
 
-A cluster gets HAProxy's file and a `cluster` section. Only one that starts on 0.7 gets the options which that needed.
+A cluster gets HAProxy's file and a `cluster` section.
 """
 from enum import Enum
 from pathlib import Path
@@ -69,8 +69,6 @@ def main_file(kind: Kind, scenario: Scenario, parts: list[Part]) -> str:
     text = section("global", sorted({line for part in parts for line in part.global_lines})) + COMMON
     if kind is Kind.CLUSTER:
         text += cluster_section(scenario)
-    if kind is Kind.CLUSTER and scenario.is_upgrade:
-        text = text.replace("level admin", "level admin cluster-write")
     if kind is Kind.KEEPALIVED or any(part.peers == "edge" for part in parts):
         text += section("peers edge", [f"peer {node} {node_address(node)}:{PEERS_PORT}" for node in scenario.nodes])
     if kind is not Kind.KEEPALIVED and any(part.peers == "own" for part in parts):
@@ -79,7 +77,7 @@ def main_file(kind: Kind, scenario: Scenario, parts: list[Part]) -> str:
     text += section("frontend holder", [*(f"bind {vip}:{HOLDER_PORT}" for vip in scenario.vips), SIGNATURE, OK])
     if scenario.has_load:
         lines = [f"bind {address}:{LOAD_PORT}" for address in scenario.addresses]
-        lines.append(f"stick-table type string size 10k expire 10s store http_req_rate(10s) {sharing(kind, scenario, None)}")
+        lines.append(f"stick-table type string size 10k expire 10s store http_req_rate(10s) {sharing(kind, None)}")
         text += section("frontend load", [*lines, "http-request track-sc0 path", OK])
     return text + "".join(part_section(kind, part) for part in parts)
 
@@ -95,12 +93,10 @@ def cluster_section(scenario: Scenario) -> str:
     return section("cluster edge", [*lines, "data-dir data", "secret-file secret"])
 
 
-def sharing(kind: Kind, scenario: Scenario, peers: str | None) -> str:
+def sharing(kind: Kind, peers: str | None) -> str:
     """Returns the end of a `stick-table` line."""
     if kind is Kind.KEEPALIVED:
         return "peers edge"
-    if kind is Kind.CLUSTER and scenario.is_upgrade:
-        return "cluster"
     return f"peers {peers}" if peers else ""
 
 
@@ -112,7 +108,7 @@ def part_section(kind: Kind, part: Part) -> str:
         lines.append(SIGNATURE)
 
     text = section(f"listen {part.name}", lines + part.lines)
-    text = text.replace("SHARED", sharing(kind, part.scenario, part.peers))
+    text = text.replace("SHARED", sharing(kind, part.peers))
     return text.replace("TICKETS", "tls-ticket-keys tickets" if kind is Kind.KEEPALIVED else "")
 
 

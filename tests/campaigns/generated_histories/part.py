@@ -72,7 +72,7 @@ class Part:
         # Peers overwrite each other's counts, as in HAProxy.
         may_use_peers &= not self.scenario.has_several_active_nodes
         choices = ["no-peers"] * 4 + ["local-peer", "peers" if may_use_peers else "no-peers"]
-        self.peers = {"local-peer": "own", "peers": "edge"}.get(self.pick(*choices[: 1 if self.scenario.is_upgrade else None]))
+        self.peers = {"local-peer": "own", "peers": "edge"}.get(self.pick(*choices))
         self.has_entry_per_user = key == "ip" and bool(store)
         self.lines.append(f"stick-table type {key} size {size} expire {expire} {store} SHARED")
 

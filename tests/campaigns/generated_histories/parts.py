@@ -14,12 +14,10 @@ def draw(scenario: Scenario, seed: int) -> list[Part]:
     weights: dict[Feature, int] = {rate: 4, ban: 6, sticky: 3, tls: 2, expiry: 2}
     if scenario.keeps_connections:
         weights |= {streams: 3, connections: 2, slots: 1, cache: 1}
-    # Nodes of 0.7 lose some of this state.
-    if not scenario.is_upgrade:
-        weights |= {values: 3, template: 2, settings: 6, client_certificates: 1, full: 1}
-        weights |= {large: 6 if scenario.is_slow else 1}
-        if scenario.keeps_connections:
-            weights |= {sessions: 1, stapling: 1}
+    weights |= {values: 3, template: 2, settings: 6, client_certificates: 1, full: 1}
+    weights |= {large: 6 if scenario.is_slow else 1}
+    if scenario.keeps_connections:
+        weights |= {sessions: 1, stapling: 1}
 
     features = [feature for feature, weight in weights.items() for _ in range(weight)]
     return [Part(scenario, seed, index, features) for index in range(random.Random(seed).choice([2, 3]))]

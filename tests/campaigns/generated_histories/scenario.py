@@ -37,7 +37,6 @@ class Scenario:
     loss: int  # percent of the packets between nodes
     is_slow: bool  # whether a node receives only 10 Mbit/s from the others
     has_load: bool
-    is_upgrade: bool
     events: tuple[Event, ...]
 
     def __str__(self) -> str:
@@ -90,7 +89,7 @@ def draw(group: int, layout: str | None, network: str | None, is_upgrade: bool) 
         events = [replace(event, kind="maintenance") if event.kind == "step-down" else event for event in events]
         events = [replace(event, overlaps=event.kind in (*FAULTS, "reload", "push")) for event in events]
     delay, loss = delay * ("delay" in network), loss * ("loss" in network)
-    return Scenario(group, layout, delay, loss, network == "slow", has_load, is_upgrade, tuple(events))
+    return Scenario(group, layout, delay, loss, network == "slow", has_load, tuple(events))
 
 
 def weighted(rng: random.Random, weights: dict[str, int]) -> str:

@@ -19,7 +19,7 @@ def sticky(part: Part, rng: random.Random) -> None:
     way = part.pick("stick-on", "stick-on", "store-response", "cookie", "dynamic-cookie", "consistent-hash")
     part.lines += ["balance source" if way == "consistent-hash" else "balance hash req.hdr(x-pick)", "hash-type consistent"]
     part.lines.append(f"option httpchk GET /health/{part.name}")
-    lua_share = 0 if part.scenario.is_upgrade else {"by-command": 0, "by-lua": 1, "by-any": 0.5}[part.pick("by-command", "by-lua", "by-any")]
+    lua_share = {"by-command": 0, "by-lua": 1, "by-any": 0.5}[part.pick("by-command", "by-lua", "by-any")]
     if lua_share:
         part.use_lua()
     if way in ("stick-on", "store-response"):

@@ -209,7 +209,7 @@ class Steps:
         """Returns the responses. A command responds once it is in force, so the next step follows at once."""
         time.sleep(self._lag())  # the command follows the user's requests, also on another node
         outcome = commands.send(self.nodes, where, list(lines))
-        if self.part.scenario.is_upgrade or self.nodes.kind is Kind.KEEPALIVED:
+        if self.nodes.kind is Kind.KEEPALIVED:
             time.sleep(self._lag())
         return outcome
 

@@ -51,15 +51,13 @@ def replacement(kind: str, file: str, entry: str) -> list[str]:
 
 def ban(part: Part, rng: random.Random) -> None:
     """Marks and unmarks addresses. A mark bans, or grants access."""
-    is_upgrade = part.scenario.is_upgrade
-    kind = part.pick("gpc0", "gpc0", "gpt0", "gpt0", "in_table", "acl", "acl", "acl", "map", "map", *["variable"] * 2 * (not is_upgrade))
+    kind = part.pick("gpc0", "gpc0", "gpt0", "gpt0", "in_table", "acl", "acl", "acl", "map", "map", "variable", "variable")
     file = f"{part.name}.list"
     store = stores(part.name, file)[kind]
     is_list = kind in ("acl", "map")
 
-    # 0.7 shares only the commands that change a list.
     ways = ["by-command"] + ["by-rule"] * bool(store.actions.mark) + ["by-lua"] * bool(store.scripts.mark)
-    way = part.pick("by-command") if is_upgrade and is_list else part.pick(*ways, "by-any")
+    way = part.pick(*ways, "by-any")
     if way != "by-any":
         ways = [way]
     sense = part.pick("bans", "bans", "grants")

@@ -2,5 +2,5 @@
 machines *SCENARIOS: _build
     tests/campaigns/machines/run {{SCENARIOS}}
 
-# Run the scenario of `machines` that upgrades the packages of 0.7 under load.
+# Run the scenario of `machines` that upgrades the packages of 0.8 under load.
 upgrade: (machines "upgrade")

@@ -18,7 +18,7 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 const LIMITED: &str = "\
     frontend limited
         bind :81
-        stick-table type string size 1k store server_id,gpt0,http_req_cnt cluster
+        stick-table type string size 1k store server_id,gpt0,http_req_cnt
         http-request track-sc0 path
         http-request deny if { sc_get_gpt0(0) eq 1 }
         http-request return status 429 if { sc_http_req_cnt(0) gt 5 }
@@ -26,23 +26,19 @@ const LIMITED: &str = "\
 
 struct Upgrade {
     site: Lan,
-    /// The names of the steps so far. Each has left bans and counts.
+    /// The names of the steps so far. Each has left bans, counts and a pushed backend.
     steps: Vec<String>,
-    /// The names of the steps that have also pushed a backend.
-    pushed: Vec<String>,
-    /// Whether each host runs this build.
-    is_upgraded: [bool; 3],
 }
 
 #[test]
-#[ignore = "builds version 0.7, which takes minutes; `just vip rolling-upgrades` runs it"]
+#[ignore = "builds version 0.8, which takes minutes; `just vip rolling-upgrades` runs it"]
 fn a_rolling_upgrade_keeps_traffic_bans_counts_pushes_and_failover() {
     let old = build_earlier_release();
     let new = Path::new(crate::lb());
     let failover = Failover::SharedFile { long_timeouts: true, more: LIMITED };
     let Some(mut site) = Lan::start_with_binary("u", failover, &old) else { return };
     site.repeats_commands = true;
-    let mut upgrade = Upgrade { site, steps: Vec::new(), pushed: Vec::new(), is_upgraded: [false; 3] };
+    let mut upgrade = Upgrade { site, steps: Vec::new() };
     let [first, second, last] = [0, 1, 2];
 
     upgrade.without_failed_request(|upgrade| {
@@ -52,6 +48,8 @@ fn a_rolling_upgrade_keeps_traffic_bans_counts_pushes_and_failover() {
         upgrade.change_through(first);
         upgrade.move_vip_to(first);
         upgrade.change_through(last);
+        upgrade.push_and_roll_back(last, first);
+        upgrade.push_and_roll_back(first, last);
     });
     // Only old nodes can replace this holder, and only new ones the next.
     upgrade.crash_holder(first, new);
@@ -101,7 +99,6 @@ impl Upgrade {
 
     fn start(&mut self, host: usize, program: &Path) {
         self.site.program = program.to_owned();
-        self.is_upgraded[host] = program == Path::new(crate::lb());
         self.site.start_host(host);
         self.site.wait_until_following(host);
         self.await_all_changes();
@@ -137,38 +134,13 @@ impl Upgrade {
         for node in [0, 1, 2, 0, 1, 2] {
             status(&self.site, node, &format!("/{step}-count"));
         }
-        self.steps.push(step.clone());
-        self.push_backend(host, step);
+        self.steps.push(step);
+        self.site.push_config(host, &self.config()).unwrap();
         self.await_all_changes();
     }
 
-    /// Pushes a new backend through `host`, which must be refused while the versions are mixed.
-    fn push_backend(&mut self, host: usize, name: String) {
-        let config = format!("{}backend {name}\n", self.config());
-        let is_mixed = self.is_upgraded.contains(&true) && self.is_upgraded.contains(&false);
-        if is_mixed {
-            let refusal = self.site.push_config(host, &config).unwrap_err();
-            if self.is_upgraded[host] {
-                assert!(refusal.contains("needs a newer version of lb"), "{refusal}");
-                // A pipeline that repeats its last push still succeeds.
-                self.site.push_config(host, &self.config()).unwrap();
-            }
-            return;
-        }
-
-        // The nodes may not have received the version of the last upgraded member yet.
-        self.site.wait_until("the push", || match self.site.push_config(host, &config) {
-            Ok(()) => true,
-            Err(refusal) => {
-                assert!(refusal.contains("needs a newer version of lb"), "{refusal}");
-                false
-            }
-        });
-        self.pushed.push(name);
-    }
-
     fn config(&self) -> String {
-        let backends: Vec<_> = self.pushed.iter().map(|step| format!("backend {step}\n")).collect();
+        let backends: Vec<_> = self.steps.iter().map(|step| format!("backend {step}\n")).collect();
         self.site.shared_config() + &backends.concat()
     }
 
@@ -196,7 +168,7 @@ impl Upgrade {
                 let list = format!("show acl {}", site.path(DENIED).display());
                 site.wait_for_output(host, &list, &format!(" /{step}\n"));
                 let has_backend = || site.command(host, "show backend").contains(&format!("\n{step}\n"));
-                site.wait_until("the pushed backends", || has_backend() == self.pushed.contains(step));
+                site.wait_until("the pushed backend", has_backend);
             }
 
             let request = format!("GET /{step}");

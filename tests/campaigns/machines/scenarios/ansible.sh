@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# Runs examples/recipes/ansible over SSH: forms a cluster with version 0.7, and upgrades it under traffic.
+# Runs examples/recipes/ansible over SSH: forms a cluster with version 0.8, and upgrades it under traffic.
 fresh_machines "${nodes[@]}"
 
 project=$scratch/ansible
@@ -17,7 +17,7 @@ play() {
 }
 changes_nothing() { play packages && ! grep 'changed=[1-9]' "$LB_LAB/ansible.log"; }
 
-must "the role forms a cluster" play releases/0.7
+must "the role forms a cluster" play releases/0.8
 try "  the VIP serves HTTPS" get --cacert "$scratch/site.pem" --resolve "example.com:443:$vip" https://example.com/
 try "the role upgrades the cluster" no_request_fails play packages
 for node in "${nodes[@]}"; do

@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154
-# Upgrades three nodes with a VIP from the Debian package of 0.7, by the steps in docs/upgrading.md,
+# Upgrades three nodes with a VIP from the Debian package of 0.8, by the steps in docs/upgrading.md,
 # and then a single node. No request may fail.
-old=/lab/releases/0.7
+old=/lab/releases/0.8
 
 admin() { echo "$2" | on "$1" socat -t 60 - /run/haproxy/admin.sock; }
 # shows NODE COMMAND PATTERN: checks the response to a runtime API command.

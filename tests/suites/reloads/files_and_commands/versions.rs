@@ -9,7 +9,7 @@ const COMMANDED: &str = "10.1.0.2";
 const WRONG_BAN: &str = "10.1.0.3";
 
 #[test]
-#[ignore = "builds version 0.7, which takes minutes; `just vip rolling-upgrades` runs it"]
+#[ignore = "builds version 0.8, which takes minutes; `just vip rolling-upgrades` runs it"]
 fn a_binary_upgrade_keeps_the_history_and_commands() {
     let fleet = Fleet::start_with(1, &build_earlier_release());
     let node = &fleet.nodes[0];
