@@ -29,8 +29,6 @@ Obsoletes: lb-aws-lc < 0.8
 Requires(pre): libssl.so.3()(64bit)
 Provides: lb = %{version}-%{release}
 Conflicts: lb
-# rpm keeps an obsoleted package if its successor refuses to be installed. Later versions ensure that themselves.
-Obsoletes: lb < 0.8
 %endif
 
 %description
@@ -65,8 +63,6 @@ if [ -x /usr/sbin/lb ]; then
     trap 'rm -rf "$work"' EXIT
     if ! check_upgrade "$work"; then
         echo $PPID >%{refused}
-        # dnf still erases a package of 0.7 with another name. It leaves the files, and with this also the service.
-        echo %{name} >/run/lb.package
         exit 1
     fi
 fi
