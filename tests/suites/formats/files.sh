@@ -3,7 +3,7 @@
 # Recording needs Pebble.
 net=127.49.$format
 
-applies() { [ "$format" -lt 9 ]; }
+applies() { [ "$format" -ne 9 ] && [ "$format" -ne 10 ]; }
 
 # configuration [GLOBAL_LINE...]
 configuration() {

@@ -1,6 +1,7 @@
 # shellcheck shell=bash disable=SC2154
 # The data directories of three listed nodes: members, runtime commands in a snapshot and in the log after it, a node in
-# maintenance, the Raft groups of spread VIPs, a pushed configuration, timers, and a command that waits for a quorum.
+# maintenance, the Raft groups of spread VIPs, a pushed configuration, timers, a command that waits for a quorum, and added
+# and deleted backends.
 net=127.48.$format
 
 applies() { [ "$format" -ne 10 ]; }
@@ -22,6 +23,24 @@ backend app
     server moved 127.0.0.1:3
     server deleted 127.0.0.1:4
     server busy 127.0.0.1:5
+END
+    [ "$format" -lt 11 ] || cat <<END
+backend secure
+    server early 127.0.0.1:8 ssl verify none
+    server late 127.0.0.1:9 ssl verify none
+    server unchanged 127.0.0.1:10 ssl verify none
+backend early-deleted
+backend late-deleted
+frontend early-closed
+    bind "\$OWN:8081"
+frontend late-closed
+    bind "\$OWN:8082"
+defaults pattern
+    mode http
+    timeout connect 5s
+    timeout server 30s
+END
+    cat <<END
 cluster edge
     node lb1 $net.1:7000
     node lb2 $net.2:7000
@@ -82,6 +101,7 @@ END
 --for 36500d add acl denied.acl /early-temporary
 --for 36500d set server app/early state drain
 END
+    [ "$format" -lt 11 ] || change_proxies early
     # Raft takes a snapshot after 1,000 entries, and then drops the oldest. lb3 misses them, and receives the snapshot.
     stop_all
     start_node 1
@@ -99,12 +119,33 @@ del acl denied.acl /lifted
 add acl denied.acl /late-ban
 experimental-mode on; set var proc.colour str(blue)
 END
+    [ "$format" -lt 11 ] || change_proxies late
     [ "$format" -lt 2 ] ||
         admin 1 "cluster config push min-up 0 watch 1 <<EOF"$'\n'"$(configuration pushed)"$'\nEOF'
     [ "$format" -lt 3 ] || admin 1 "cluster maintenance on lb3"
     [ "$format" -lt 9 ] || store_timers
     await_log 1 2 3
     [ "$format" -lt 9 ] || store_deferred_ban
+}
+
+# change_proxies early|late: runs the commands that are stored since format 11, on the objects with that prefix.
+change_proxies() {
+    run_commands <<END
+experimental-mode on; add backend $1-added from pattern
+add server $1-added/first 127.0.0.1:11 weight 6
+publish backend $1-added
+unpublish backend $1-deleted
+experimental-mode on; del backend $1-deleted
+set server secure/$1 ssl off
+shutdown frontend $1-closed
+END
+}
+
+# proxy_facts NODE: prints the results of `change_proxies`.
+proxy_facts() {
+    admin "$1" "show backend" | sed -n 's/^[a-z].*/backend &/p'
+    admin "$1" "show servers state secure" | awk '/^[0-9]+ / { print $2 "/" $4 ": ssl " $21 }'
+    statistics "$1" status | grep /FRONTEND
 }
 
 # Appends a running timer and an expired one to the log.
@@ -148,5 +189,6 @@ facts() {
         [ "$format" -lt 2 ] || admin $node "show cluster config json" | grep -oE '"(version|running)": ?[0-9]+' | tr -d ' '
         [ "$format" -lt 3 ] || admin $node "show cluster" | grep -oE '^maintenance: lb.'
         [ "$format" -lt 9 ] || admin $node "show changes" | sed -n 's/^--for [0-9]*s /temporary: /p'
+        [ "$format" -lt 11 ] || proxy_facts $node
     done
 }

@@ -6,13 +6,15 @@
 //!
 //! | Format | Commit | Format | Commit |
 //! |---|---|---|---|
-//! | 1 | ff331d1 (0.1) | 5 | 10cc358e (0.5) |
-//! | 2 | 4525bb8 (0.2) | 6 | 279bfe6d (before 0.6) |
-//! | 3 | b1ff2f0f (0.3) | 7 | 157c3a90 (before 0.6) |
-//! | 4 | efb92b9e (0.4) | 8 | 3a8c16d37 (0.7) |
+//! | 1 | ff331d1 (0.1) | 7 | 157c3a90 (before 0.6) |
+//! | 2 | 4525bb8 (0.2) | 8 | 3a8c16d37 (0.7) |
+//! | 3 | b1ff2f0f (0.3) | 9 | 560fb2597 (before 0.8) |
+//! | 4 | efb92b9e (0.4) | 10 | 06c2e7394 (before 0.8) |
+//! | 5 | 10cc358e (0.5) | 11 | b4cbfe4cf (0.8) |
+//! | 6 | 279bfe6d (before 0.6) | | |
 //!
-//! Formats 9 and 10 are from after 0.7, and have only the recordings of what they have changed: `listed` for format 9,
-//! and `history` and `invited` for format 10.
+//! Formats 9 and 10 have only the recordings of what they have changed: `listed` for format 9, and `history` and
+//! `invited` for format 10.
 
 use lb_harness::wait;
 use std::fs;

@@ -22,6 +22,10 @@ frontend site
     http-request deny if { path_beg /private/ } !{ path -f lists/guests }
     http-request return status 200 content-type text/plain string original
 END
+    [ "$format" -ge 11 ] || return 0
+
+    echo "/role configured" >lb1/lists/roles
+    sed -i '$i\    http-request set-var(txn.role) path,map(lists/roles)' lb1/haproxy.cfg
 }
 
 # deploy COMMAND...: runs `lb cluster` until it has created a version, because a node may not have caught up yet.
@@ -29,7 +33,7 @@ deploy() {
     eventually prints '^Version [0-9]+ (runs|is stored)|^Stored' on 1 "$program" cluster "$@"
 }
 
-push() { deploy push "${QUICK[@]}" checkout/haproxy.cfg; }
+push() { deploy push "${QUICK[@]}" "$@" checkout/haproxy.cfg; }
 roll_back() { deploy rollback "${QUICK[@]}" "$@"; }
 
 store_ban() {
@@ -58,6 +62,14 @@ abandon_push() {
     rm lb1/checkout/abandoned.cfg
 }
 
+# Overwrites a store with a push that has a message.
+force_push() {
+    echo "/role stored" >lb1/lists/roles
+    deploy store lists/roles
+    echo "/role forced" >lb1/checkout/lists/roles
+    push --force --message "Overwrite the role"
+}
+
 write_history() {
     local node
     # The checkout's files never follow those on the nodes.
@@ -70,6 +82,7 @@ write_history() {
     sed -i s/original/pushed/ lb1/checkout/haproxy.cfg
     push
     abandon_push
+    [ "$format" -lt 11 ] || force_push
 
     if [ "$format" -ge 5 ]; then
         store_ban /stored
@@ -112,6 +125,9 @@ history_facts() {
         echo "GET /mistake: $(get "$node" /mistake)"
         echo "GET /private/mistake: $(get "$node" /private/mistake)"
         on "$node" "$program" cluster history | awk '/^[0-9]/ { print "version " $1 ": " $2, $3, $4, $5 }'
+        [ "$format" -ge 11 ] || continue
+        entries "$node" map lists/roles
+        on "$node" "$program" cluster history | sed -nE 's/^([0-9]+) .*  ((push|store).*)/change \1: \2/p'
     done
     for version in 0 1; do
         echo "file of version $version: $(on 1 "$program" cluster history $version | cksum)"
