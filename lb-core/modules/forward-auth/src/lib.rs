@@ -157,7 +157,7 @@ fn run(rule: &Arc<Rule>, exchange: &mut Exchange) -> Verdict {
 
     // The subrequest has an exchange of its own, which is detached from the client's connection.
     let mut detached = Detached::new(exchange, backend);
-    detached.exchange.vars.clone_from(&exchange.vars);
+    detached.exchange.copy_vars_from(exchange);
     headers::write_subrequest(rule, exchange, &mut detached.exchange.request);
 
     let rule = Arc::clone(rule);

@@ -45,7 +45,7 @@ impl Recorder {
         let pending = rule.counters.admit(rule.max_pending)?;
         let mut detached = Detached::new(exchange, backend);
         detached.exchange.request.clone_from(request);
-        detached.exchange.vars.clone_from(&exchange.vars);
+        detached.exchange.copy_vars_from(exchange);
         Ok(RequestCopy { detached, body: Vec::new(), trailers: Vec::new(), pending })
     }
 

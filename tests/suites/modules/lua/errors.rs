@@ -2,6 +2,7 @@
 
 use super::start;
 use crate::support::client::{Connection, get};
+use crate::support::compare::{EXPORTER, metric};
 use crate::support::message::response;
 use crate::support::origin::Origin;
 use crate::support::site::Site;
@@ -138,4 +139,28 @@ fn a_failed_condition_with_side_effects_fails_the_request() {
     let origin = Origin::start(|_| response(200, "", ""));
     let rule = "http-request capture src len 10 if { lua.broken,set-var(txn.user) -m found }";
     assert_eq!(status(&start_with_rules(&origin, rule, "")), Some(500));
+}
+
+#[test]
+fn a_failed_variable_fails_the_rules_of_a_subrequest() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    let mut site = Site::new();
+    let proxies = format!(
+        "{EXPORTER}listen l
+             bind <0>
+             http-request set-var(txn.user) lua.broken
+             http-request forward-auth guarded if {{ path /auth }}
+             http-request mirror guarded if {{ path /copy }}
+             server s {address}
+         backend guarded
+             http-request deny if {{ var(txn.user) -m str banned }}
+             server s {address}",
+        address = origin.address
+    );
+    start(&mut site, SCRIPT, &proxies);
+
+    assert_eq!(get(site.at[0], "/auth", &[]).status, 500);
+    assert_eq!(get(site.at[0], "/copy", &[]).status, 200);
+    let denied = r#"lb_mirror_requests_total{backend="guarded",result="denied"}"#;
+    wait::until("the copy's refusal", || metric(&site, denied) == 1);
 }

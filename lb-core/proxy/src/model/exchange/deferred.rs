@@ -32,6 +32,12 @@ impl Exchange {
         }
     }
 
+    /// Replaces the variables with those of `parent`. A variable whose rule has failed there also fails its readers here.
+    pub fn copy_vars_from(&mut self, parent: &Self) {
+        self.vars.clone_from(&parent.vars);
+        self.unknown_values.clone_from(&parent.unknown_values);
+    }
+
     /// Records a failure if the variable or capture `key` is unknown.
     #[inline]
     pub(crate) fn require_known(&self, key: VarKey) {
