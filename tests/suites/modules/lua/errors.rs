@@ -12,6 +12,17 @@ const SCRIPT: &str = r#"
     local function broken() error("broken") end
     core.register_action("broken", { "tcp-req", "http-req", "http-res" }, broken)
     core.register_action("late", { "tcp-req", "http-req" }, function() core.msleep(1) broken() end)
+    core.register_action("greet", { "http-req" }, function(txn)
+        core.msleep(1)
+        if not txn:get_var("txn.user") then txn:done({ status = 200 }) end
+    end)
+    core.register_action("greet_by_fetch", { "http-req" }, function(txn)
+        core.msleep(1)
+        if not txn.f:var("txn.user") then txn:done({ status = 200 }) end
+    end)
+    core.register_service("greet", "tcp", function(applet)
+        if not applet:get_var("txn.user") then applet:send("HTTP/1.1 204 No Content\r\n\r\n") end
+    end)
     core.register_fetches("broken", broken)
     core.register_converters("broken", broken)"#;
 
@@ -163,4 +174,25 @@ fn a_failed_variable_fails_the_rules_of_a_subrequest() {
     assert_eq!(get(site.at[0], "/copy", &[]).status, 200);
     let denied = r#"lb_mirror_requests_total{backend="guarded",result="denied"}"#;
     wait::until("the copy's refusal", || metric(&site, denied) == 1);
+}
+
+#[test]
+fn a_script_that_reads_a_failed_variable_cannot_respond() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    for action in ["greet", "greet_by_fetch"] {
+        let rules = format!(
+            "http-request set-var(txn.user) lua.broken
+             http-request lua.{action}"
+        );
+        assert_eq!(status(&start_with_rules(&origin, &rules, "")), Some(500), "{action}");
+    }
+
+    let mut site = Site::new();
+    let proxies = "listen l
+         mode tcp
+         bind <0>
+         tcp-request content set-var(txn.user) lua.broken
+         tcp-request content use-service lua.greet";
+    start(&mut site, SCRIPT, proxies);
+    assert_eq!(status(&site), None);
 }

@@ -155,6 +155,17 @@ impl Environment {
     }
 }
 
+/// Calls `read`, and returns an error if that records a failure. The script must not continue as if the value were
+/// absent, because a service, or an action that has waited, can respond before anything takes the failure.
+fn read_checked<T>(exchange: &Exchange, read: impl FnOnce() -> T) -> Result<T, String> {
+    let had_failure = exchange.has_failure();
+    let value = read();
+    if exchange.has_failure() && !had_failure {
+        return Err("the value could not be computed".to_owned());
+    }
+    Ok(value)
+}
+
 impl Frame<'_> {
     fn exchange(&self) -> Result<&Exchange, String> {
         self.inputs.exchange().ok_or_else(|| "the transaction has ended".to_owned())

@@ -3,7 +3,7 @@
 //! Each combination of a keyword and its arguments is compiled at its first use, and then cached.
 
 use super::memory::regex_size;
-use super::{Args, Environment, Immediate, Outcome};
+use super::{Args, Environment, Immediate, Outcome, read_checked};
 use crate::run::{Call, Frame};
 use crate::value::{Datum, Scalar, Text};
 use haproxy_cfg_parser::model::Class;
@@ -87,9 +87,10 @@ fn evaluate(environment: &Environment, frame: &Frame<'_>, args: &Args, args_star
             None
         }
         Compiled::Fetch(_, Needs::Response) if exchange.has_no_request() => None,
-        Compiled::Fetch(fetch, _) => fetch.eval(exchange),
+        Compiled::Fetch(fetch, _) => read_checked(exchange, || fetch.eval(exchange))?,
         Compiled::Converter(converter, input) => {
-            args.scalar(INPUT).into_sample().cast(*input).and_then(|input| converter.apply(input, exchange))
+            let input = args.scalar(INPUT).into_sample().cast(*input);
+            read_checked(exchange, || input.and_then(|input| converter.apply(input, exchange)))?
         }
     };
 

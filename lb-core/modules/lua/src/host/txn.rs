@@ -4,7 +4,7 @@
 //! buffered payload of a TCP session, and is `None` for HTTP.
 
 use super::http::message;
-use super::{Args, Environment, Immediate, Outcome};
+use super::{Args, Environment, Immediate, Outcome, read_checked};
 use crate::run::{Access, Frame};
 use crate::value::{Datum, Scalar};
 use lb_proxy::base::sample::Sample;
@@ -38,10 +38,11 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
 
 /// Takes a variable's name, and returns its value or nil. Outside a transaction, only process variables exist.
 fn get_var(environment: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcome {
-    let value = variable(environment, args)?.and_then(|name| match frame.inputs.exchange() {
-        Some(exchange) => exchange.var(name.key()),
-        None => environment.shared.process_variable(name.key()),
-    });
+    let value = match (variable(environment, args)?, frame.inputs.exchange()) {
+        (Some(name), Some(exchange)) => read_checked(exchange, || exchange.var(name.key()))?,
+        (Some(name), None) => environment.shared.process_variable(name.key()),
+        (None, _) => None,
+    };
     Ok(value.map(|value| Datum::from_sample(value, environment.shared.settings.keeps_booleans)).into())
 }
 

@@ -31,7 +31,7 @@ impl Exchange {
 
     /// Returns whether a failure has been recorded, and not taken yet.
     #[inline]
-    pub(crate) fn has_failure(&self) -> bool {
+    pub fn has_failure(&self) -> bool {
         self.failure.get().is_some()
     }
 
