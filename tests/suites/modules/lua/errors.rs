@@ -20,6 +20,7 @@ const SCRIPT: &str = r#"
         core.msleep(1)
         if not txn.f:var("txn.user") then txn:done({ status = 200 }) end
     end)
+    core.register_action("inspect", { "tcp-res" }, function(txn) core.msleep(1) txn:get_var("txn.user") end)
     core.register_service("greet", "tcp", function(applet)
         if not applet:get_var("txn.user") then applet:send("HTTP/1.1 204 No Content\r\n\r\n") end
     end)
@@ -194,5 +195,23 @@ fn a_script_that_reads_a_failed_variable_cannot_respond() {
          tcp-request content set-var(txn.user) lua.broken
          tcp-request content use-service lua.greet";
     start(&mut site, SCRIPT, proxies);
+    assert_eq!(status(&site), None);
+}
+
+#[test]
+fn the_last_content_rule_fails_if_it_reads_a_failed_variable_after_a_wait() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    let mut site = Site::new();
+    let proxies = format!(
+        "listen l
+             mode tcp
+             bind <0>
+             tcp-request content set-var(txn.user) lua.broken
+             tcp-response inspect-delay 1h
+             tcp-response content lua.inspect
+             server s {}",
+        origin.address
+    );
+    start(&mut site, SCRIPT, &proxies);
     assert_eq!(status(&site), None);
 }

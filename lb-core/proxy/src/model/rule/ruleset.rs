@@ -504,7 +504,12 @@ impl Ruleset {
                 }
             }
         }
-        Some(Verdict::Continue)
+
+        // The last rule may have recorded a failure while it waited.
+        match self.rules.first() {
+            Some(rule) if exchange.has_failure() => Some(refuse(rule.kind, None, exchange)),
+            _ => Some(Verdict::Continue),
+        }
     }
 }
 
