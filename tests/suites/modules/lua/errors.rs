@@ -215,3 +215,25 @@ fn the_last_content_rule_fails_if_it_reads_a_failed_variable_after_a_wait() {
     start(&mut site, SCRIPT, &proxies);
     assert_eq!(status(&site), None);
 }
+
+#[test]
+fn a_failed_request_leaves_no_value_for_later_ones() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    for scope in ["sess", "proc"] {
+        for rule in [
+            format!("set-var({scope}.user) var(txn.user,guest)"),
+            format!("set-var-fmt({scope}.user) user-%[var(txn.user)]"),
+            format!("set-header x-user %[var(txn.user,guest),set-var({scope}.user)]"),
+        ] {
+            let rules = format!(
+                "http-request set-var(txn.user) lua.broken
+                 http-request {rule} if {{ path /login }}
+                 http-request deny unless {{ var({scope}.user) -m found }}"
+            );
+            let site = start_with_rules(&origin, &rules, "");
+            let mut connection = Connection::open(site.at[0], true, None).unwrap();
+            let statuses = ["/login", "/"].map(|path| connection.get(path, &[]).unwrap().status);
+            assert_eq!(statuses, [500, 403], "{rule}");
+        }
+    }
+}

@@ -461,6 +461,15 @@ impl crate::model::exchange::Exchange {
         fits
     }
 
+    /// Returns whether a write to `key` must be dropped. After a failure, the value may derive from a missing sample, and
+    /// later requests would trust it. Nothing takes the failure of an exchange without a client.
+    #[inline]
+    fn drops_write_to(&self, key: VarKey) -> bool {
+        (key.is_process() || key.is_session())
+            && self.has_failure()
+            && !self.session.listener.is_placeholder()
+    }
+
     /// Returns the value of a variable of any scope.
     pub fn var(&self, key: VarKey) -> Option<Sample<'_>> {
         if key.is_process() {
@@ -485,6 +494,9 @@ impl crate::model::exchange::Exchange {
 
     /// Sets a variable of any scope, or removes it with `None`.
     pub fn set_var(&mut self, key: VarKey, mut value: Option<Sample<'static>>) {
+        if self.drops_write_to(key) {
+            return;
+        }
         if !self.check_limits(key, &value) {
             value = None;
         }
@@ -500,7 +512,7 @@ impl crate::model::exchange::Exchange {
     /// Sets a variable of any scope, or removes it with `None`. This takes `&self` because converters have no
     /// mutable access to the exchange.
     pub(crate) fn set_var_later(&self, key: VarKey, mut value: Option<Sample<'static>>) {
-        if self.is_in_other_reading() {
+        if self.is_in_other_reading() || self.drops_write_to(key) {
             return;
         }
         if !self.check_limits(key, &value) {

@@ -72,6 +72,9 @@ impl Exchange {
     #[doc(hidden)]
     pub fn set_named_var_later(&self, name: &RuntimeName, value: Value) -> Result<(), VarError> {
         let key = name.key;
+        if self.drops_write_to(key) {
+            return Err(VarError::Refused);
+        }
         if self.refuses(key, &value) {
             self.set_var_later(key, None);
             return Err(VarError::Refused);
