@@ -252,6 +252,18 @@ fn check_sni(expression: &str) -> Result<()> {
     Err(Error::invalid(format!("'sni' may only use these converters: {}.", CONVERTERS.join(", "))))
 }
 
+/// Refuses a server that reads an environment variable, regardless of `shared-config restricted`. The value would reach
+/// that server, or the error message. The members with the shape [`Name`] cannot contain `$`.
+fn check_reads_no_environment(server: &Value) -> Result<()> {
+    if text(server, "sni").split(['(', ',']).next() == Some("env") {
+        return Err(Error::invalid("'sni' may not read an environment variable."));
+    }
+    if text(server, "source").contains('$') {
+        return Err(Error::invalid("'source' may not read an environment variable."));
+    }
+    Ok(())
+}
+
 /// Returns the argument with which a `server` line names the loaded `file`.
 ///
 /// The line's arguments are relative to `crt-base` or `ca-base`. With the file's own name, `add server` could therefore
@@ -276,6 +288,7 @@ fn loaded_file_argument(call: &Call, kind: Kind, file: &str) -> Result<String> {
 
 async fn add(call: &Call) -> Result {
     check_sni(text(&call.json, "sni"))?;
+    check_reads_no_environment(&call.json)?;
     let name = text(&call.json, "name");
     let host = text(&call.json, "address");
     let server = format!("{}/{name}", backend(call, call.name(0))?.name);

@@ -50,6 +50,29 @@ fn servers_maps_and_tables_change_with_any_name() {
 }
 
 #[test]
+fn a_new_server_cannot_read_the_environment() {
+    let mut site = Site::new();
+    let proxies = "frontend api
+            bind <0>
+            http-request use-service api
+        backend app_pool";
+    site.start_with(&format!("{USERS}{proxies}"), |launch| launch.env("PARTNER", "SECRET"));
+    let admin = Client::new(&site, "admin");
+
+    for (member, value) in [
+        ("sni", "env(PARTNER)"),
+        ("sni", "env(PARTNER),lower"),
+        ("source", "127.0.0.1:$PARTNER"),
+        ("address", "$PARTNER"),
+    ] {
+        let mut server = json!({ "name": "two", "address": "127.0.0.1", "ssl": "enabled", "verify": "none" });
+        server[member] = value.into();
+        let error = admin.expect(400, &format!("POST {SERVERS}"), &server.to_string()).text();
+        assert!(error.contains(&format!("'{member}'")) && !error.contains("SECRET"), "{error}");
+    }
+}
+
+#[test]
 fn tls_files_come_from_uploads_and_never_from_the_disk() {
     let (site, ca) = start();
     let admin = Client::new(&site, "admin");
