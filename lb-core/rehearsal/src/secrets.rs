@@ -5,7 +5,7 @@
 
 use crate::Report;
 use crate::request::basic;
-use crate::written::{self, Lines};
+use crate::written::{self, Line};
 use haproxy_cfg_parser::Source;
 use haproxy_cfg_parser::model::{Config, Statement};
 use haproxy_cfg_parser::raw;
@@ -15,7 +15,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// A shorter secret would mask unrelated text.
 const MIN_SECRET_LENGTH: usize = 4;
@@ -30,12 +30,24 @@ const STRUCTURAL_FIELDS: &[&str] =
 pub(crate) struct Secrets {
     /// The text that replaces each value, or something computed from it.
     masks: Mutex<BTreeMap<String, String>>,
-    /// The words in the configuration's text. With `MODE=http`, a report can still show `http-request`.
-    written_words: HashSet<String>,
+    /// The configuration's files, if there are secrets.
+    sources: Vec<Source>,
+    /// The words in `sources`. With `MODE=http`, a report can still show `http-request`. They are collected at their
+    /// first use, which most reloads never reach.
+    written_words: OnceLock<HashSet<String>>,
 }
 
 fn is_in_word(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '-' | '_')
+}
+
+fn words_of(sources: &[Source]) -> HashSet<String> {
+    let mut words = HashSet::new();
+    for source in sources {
+        let text = String::from_utf8_lossy(&source.bytes);
+        words.extend(text.split(|c: char| !is_in_word(c)).filter(|word| !word.is_empty()).map(str::to_owned));
+    }
+    words
 }
 
 /// Extends `range` of `text` in both directions, over the characters that satisfy `belongs`.
@@ -57,11 +69,13 @@ fn splits_address(text: &str, range: &Range<usize>) -> bool {
 }
 
 /// Lists the environment variables whose values can reach a report, each with whether it expands to several words.
-fn used_variables<'a>(lines: &'a Lines, statements: &'a [Statement]) -> BTreeSet<(&'a str, bool)> {
+fn used_variables<'a>(lines: &[&'a Line], statements: &'a [Statement]) -> BTreeSet<(&'a str, bool)> {
     let mut names = BTreeSet::new();
     // A directive such as `.if` only tests a value.
-    for line in
-        lines.values().filter(|line| !matches!(line.text.split_whitespace().next(), Some(".if" | ".elif")))
+    for line in lines
+        .iter()
+        .copied()
+        .filter(|line| !matches!(line.text.split_whitespace().next(), Some(".if" | ".elif")))
     {
         for variable in &line.variables {
             let is_split = line.text.get(variable.span.clone()).is_some_and(|text| text.contains("[*]"));
@@ -95,7 +109,8 @@ pub fn variable_masker(
     sources: &[Source],
     environment: &HashMap<String, String>,
 ) -> impl Fn(&str) -> String + use<> {
-    let secrets = Secrets::find(sources, &written::lines(sources), &[], &Config::default(), environment);
+    let lines = written::lines_with_variables(sources);
+    let secrets = Secrets::find(sources, &Vec::from_iter(&lines), &[], &Config::default(), environment);
     move |text: &str| secrets.mask_text(text)
 }
 
@@ -103,7 +118,7 @@ impl Secrets {
     /// Finds the values of the variables that `sources` use. The other arguments are derived from `sources`.
     pub(crate) fn find(
         sources: &[Source],
-        lines: &Lines,
+        lines: &[&Line],
         statements: &[Statement],
         config: &Config,
         environment: &HashMap<String, String>,
@@ -125,10 +140,7 @@ impl Secrets {
         }
 
         if !secrets.is_empty() {
-            for source in sources {
-                let text = String::from_utf8_lossy(&source.bytes);
-                secrets.written_words.extend(text.split(|c: char| !is_in_word(c)).map(str::to_owned));
-            }
+            secrets.sources = sources.to_vec();
         }
         secrets
     }
@@ -235,7 +247,7 @@ impl Secrets {
     /// Returns whether `range` of `text` is only a part of a word that the configuration has literally.
     fn is_in_written_word(&self, text: &str, range: &Range<usize>) -> bool {
         let word = extend(text, range, is_in_word);
-        word.len() > range.len() && self.written_words.contains(word)
+        word.len() > range.len() && self.written_words.get_or_init(|| words_of(&self.sources)).contains(word)
     }
 
     fn mask_json(&self, value: &mut Value) {

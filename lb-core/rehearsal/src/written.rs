@@ -3,6 +3,7 @@
 use haproxy_cfg_parser::Source;
 use haproxy_cfg_parser::lex::Document;
 use haproxy_cfg_parser::model::Place;
+use haproxy_cfg_parser::raw;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -62,6 +63,22 @@ impl Line {
         };
         Self { text: text[..end].into(), comment: text[end..].into(), variables }
     }
+}
+
+/// Returns the lines that contain `$`. Every reload calls this, so it does not split the other text into lines.
+pub(crate) fn lines_with_variables(sources: &[Source]) -> Vec<Line> {
+    let mut found = Vec::new();
+    for source in sources.iter().filter(|source| source.bytes.contains(&b'$')) {
+        let text = raw::text(&source.bytes);
+        let mut rest: &str = &text;
+        while let Some(dollar) = rest.find('$') {
+            let start = rest[..dollar].rfind('\n').map_or(0, |newline| newline + 1);
+            let (line, after) = rest[start..].split_once('\n').unwrap_or((&rest[start..], ""));
+            found.push(Line::read(line));
+            rest = after;
+        }
+    }
+    found
 }
 
 /// Returns the lines that have a comment or a variable.

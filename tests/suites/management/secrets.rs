@@ -228,6 +228,26 @@ fn a_restricted_push_cannot_publish_a_variable() {
 }
 
 #[test]
+fn masking_does_not_index_the_words_of_a_large_file() {
+    let comments = String::from_iter((0..100_000).map(|number| format!("# a{number} b{number} c{number}\n")));
+    let peak_after_reload = |description: &str| {
+        let config = format!(
+            r#"{comments}frontend web
+                bind <0>
+                description "{description}""#
+        );
+        let mut site = Site::new();
+        site.start_with(&config, |launch| launch.env("PARTNER", "SECRET"));
+        site.reload(&config);
+        site.peak_memory()
+    };
+
+    let plain = peak_after_reload("text");
+    let masked = peak_after_reload("${PARTNER}");
+    assert!(masked < plain + 10_000, "{plain} KiB without a variable, and {masked} KiB with one");
+}
+
+#[test]
 fn a_check_prints_no_variable() {
     let site = Site::new();
     site.configure(

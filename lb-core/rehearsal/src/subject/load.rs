@@ -219,7 +219,8 @@ impl Subject {
         }
 
         let Attempt { config, plan, active, host_assumptions, warnings, .. } = loaded;
-        let secrets = Secrets::find(sources, &raw_lines, &original_statements, &config, &environment);
+        let written_lines = Vec::from_iter(raw_lines.values());
+        let secrets = Secrets::find(sources, &written_lines, &original_statements, &config, &environment);
         let plan = plan.map_err(|all| secrets.mask_text(&alerts(&all)))?;
 
         let mut placeholders = world.placeholders.take();
