@@ -379,9 +379,12 @@ impl Worker<'_> {
         messages.progress(Severity::Notice, "Reloading.");
         let mut host =
             InProcessHost { reloader: self.reloader, engine: self.engine, reclaimer: &mut self.reclaimer };
-        let (result, logs) = messages.record(|| host.reload_and_log(&LoadKind::Full));
+        let (result, logs) = messages.record(|| {
+            // The status quotes the error, and the mask ends with the record.
+            host.reload_and_log(&LoadKind::Full).map_err(|error| messages.masked(&error.to_string()))
+        });
         if let Err(error) = &result {
-            self.reloader.record_failure(&error.to_string());
+            self.reloader.record_failure(error);
         } else if let Some(handler) = self.push_handler {
             handler.loaded();
         }

@@ -328,7 +328,8 @@ impl Monitor<'_> {
                     messages.warning("Loading failure!");
                 }
             }
-            result
+            // The status quotes the error, and the mask ends with the record.
+            result.map_err(|error| messages.masked(&error))
         });
 
         let success = result.is_ok();

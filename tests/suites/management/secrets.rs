@@ -248,6 +248,24 @@ fn masking_does_not_index_the_words_of_a_large_file() {
 }
 
 #[test]
+fn the_status_after_a_failed_reload_shows_no_variable() {
+    let mut site = Site::new();
+    let config = "frontend web
+            bind <0>";
+    site.start_with(config, |launch| launch.env("PARTNER", "SECRET"));
+    site.configure(&format!(
+        r#"{config}
+        program "${{PARTNER}}"
+            command /bin/true
+            user no-such-user"#
+    ));
+    lb_harness::command(&site.path("master.sock"), "reload", TIMEOUT).unwrap();
+
+    let report = wait::for_text("Its last message was", || site.cli("show problems"));
+    assert!(report.contains("${PARTNER}") && !report.contains("SECRET"), "{report}");
+}
+
+#[test]
 fn a_check_prints_no_variable() {
     let site = Site::new();
     site.configure(
