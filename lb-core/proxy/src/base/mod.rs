@@ -3,13 +3,15 @@
 pub(crate) mod access;
 pub(crate) mod balance;
 pub mod check;
+pub(crate) mod crypt;
 pub mod discover;
 pub mod first_items;
 pub mod gate;
 pub(crate) mod hash;
 pub mod http;
 pub mod log;
-pub(crate) mod md5_crypt;
+mod md5_crypt;
+pub(crate) mod password_cache;
 pub mod pattern;
 pub mod peeked;
 pub mod privileged;

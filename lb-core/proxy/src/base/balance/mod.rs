@@ -1,10 +1,12 @@
-//! The data structures of the balancing algorithms. They identify a server by its index, and store no other state of it.
+//! The data structures and options of the balancing algorithms. They identify a server by its index, and store no other
+//! state of it.
 
 pub(crate) mod bitset;
 pub(crate) mod classes;
 pub(crate) mod map;
 pub(crate) mod ring;
 pub(crate) mod schedule;
+pub(crate) mod uri;
 
 /// A server that is eligible for selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

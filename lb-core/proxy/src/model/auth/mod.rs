@@ -1,13 +1,10 @@
 //! Userlists and the credentials of HTTP authentication (HAProxy manual 3.4).
 
 pub mod credentials;
-mod crypt;
 pub(crate) mod offload;
 pub(crate) mod password;
-mod password_cache;
 
-pub(crate) use crypt::constant_time_eq;
-
+use crate::base::password_cache;
 use crate::base::sample::encoding::BASE64;
 use crate::model::exchange::Exchange;
 use crate::model::plan::Context;

@@ -4,8 +4,9 @@
 //! The implicit rule waits for the hash and caches the result, where the fetch then finds it. It decides nothing:
 //! a fetch that finds no result computes the hash itself.
 
-use super::crypt::Hash;
-use super::{Users, basic, password_cache};
+use super::{Users, basic};
+use crate::base::crypt::Hash;
+use crate::base::password_cache;
 use crate::model::acl::Condition;
 use crate::model::exchange::{Cause, Exchange, Phase};
 use crate::model::rule::action::Action;

@@ -1,7 +1,7 @@
 //! Userlist passwords, in plain text or as `crypt(3)` hashes.
 
-use super::crypt::{Error, Hash, constant_time_eq};
-use super::password_cache;
+use crate::base::crypt::{Error, Hash, constant_time_eq};
+use crate::base::password_cache;
 use crate::model::plan::Context;
 use haproxy_cfg_parser::model::User;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Settings of a proxy's statistics page (HAProxy manual 4.2, `stats enable` and related keywords).
 
+use crate::base::crypt::constant_time_eq;
 use crate::model::acl::Condition;
-use crate::model::auth::{self, constant_time_eq};
+use crate::model::auth;
 use crate::model::exchange::{Cause, Exchange, Phase};
 use crate::model::rule::{Reply, Ruleset, error_reply};
 use haproxy_cfg_parser::ByteString;

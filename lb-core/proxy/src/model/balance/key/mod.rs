@@ -3,12 +3,12 @@
 mod expression;
 mod header;
 mod source;
-mod uri;
 mod url_param;
 
 pub(crate) use expression::key_of;
 pub(crate) use expression::log_key_of;
 
+use crate::base::balance::uri;
 use crate::base::hash::Function;
 use crate::model::exchange::Exchange;
 use haproxy_cfg_parser::ByteString;

@@ -23,8 +23,8 @@ const ENCODED_LEN_512: usize = 86;
 const DIGITS: &[u8] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
 /// A parsed password hash.
-pub(super) struct Hash {
-    pub(super) text: Box<str>,
+pub(crate) struct Hash {
+    pub(crate) text: Box<str>,
     scheme: Scheme,
 }
 
@@ -51,7 +51,7 @@ enum Scheme {
 }
 
 /// The reason why a text cannot be used as a hash.
-pub(super) enum Error {
+pub(crate) enum Error {
     Malformed,
     UnknownScheme,
     TooMuchMemory,
@@ -59,7 +59,7 @@ pub(super) enum Error {
 
 impl Hash {
     /// Parses `$ID$SETTINGS$DIGEST`, or a DES hash, which has no ID.
-    pub(super) fn parse(text: &str) -> Result<Self, Error> {
+    pub(crate) fn parse(text: &str) -> Result<Self, Error> {
         let (id, rest) = text.strip_prefix('$').and_then(|text| text.split_once('$')).unwrap_or_default();
         let scheme = match id {
             "5" => parse_sha256(rest),
@@ -84,7 +84,7 @@ impl Hash {
     }
 
     /// Returns whether this is a hash of `password`. Takes up to seconds, depending on the hash's cost.
-    pub(super) fn matches(&self, password: &[u8]) -> bool {
+    pub(crate) fn matches(&self, password: &[u8]) -> bool {
         let computed = match &self.scheme {
             Scheme::Md5 { prefix, salt } => md5_crypt::checksum(password, prefix.as_bytes(), salt),
             Scheme::Sha256 { params, salt } => sha_crypt::sha256_crypt_b64(password, salt, params).ok(),

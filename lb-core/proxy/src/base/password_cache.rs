@@ -25,7 +25,7 @@ thread_local! {
 }
 
 /// Returns whether the password `candidate` matches `hash`, or `None` if this thread has no result.
-pub(super) fn get(hash: &str, candidate: &[u8]) -> Option<bool> {
+pub(crate) fn get(hash: &str, candidate: &[u8]) -> Option<bool> {
     CACHE.with_borrow(|cache| {
         let cache = cache.as_ref()?;
         let digest = cache.digest(hash, candidate);
@@ -40,7 +40,7 @@ pub(super) fn get(hash: &str, candidate: &[u8]) -> Option<bool> {
 }
 
 /// Stores whether the password `candidate` matches `hash`.
-pub(super) fn insert(hash: &str, candidate: &[u8], is_correct: bool) {
+pub(crate) fn insert(hash: &str, candidate: &[u8], is_correct: bool) {
     CACHE.with_borrow_mut(|cache| {
         let Some(cache) = cache else { return };
         let digest = cache.digest(hash, candidate);

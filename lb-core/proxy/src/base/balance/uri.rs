@@ -15,7 +15,7 @@ pub(crate) struct UriOptions {
 
 impl UriOptions {
     /// Parses the arguments of `balance uri`.
-    pub(super) fn parse(args: &[&str]) -> Result<Self, String> {
+    pub(crate) fn parse(args: &[&str]) -> Result<Self, String> {
         let mut options = Self::default();
         let mut words = args.iter();
         while let Some(word) = words.next() {
@@ -39,7 +39,7 @@ impl UriOptions {
     }
 
     /// Returns the part of `target` to hash.
-    pub(super) fn hashed_part(self, target: &[u8]) -> &[u8] {
+    pub(crate) fn hashed_part(self, target: &[u8]) -> &[u8] {
         let mut part = if self.path_only { path(target) } else { target };
         if self.len > 0 {
             part = part.get(..self.len).unwrap_or(part);
