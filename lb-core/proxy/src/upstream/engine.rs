@@ -49,6 +49,7 @@ pub(crate) fn describe<'a>(
         },
         is_private: policy == HttpReuse::Never,
         shares_at_once: policy == HttpReuse::Always,
+        max_reserved: if policy == HttpReuse::Safe { super::shared::MAX_RESERVED } else { 0 },
         authenticates: connection_auth::has_credentials(&exchange.request),
         is_reused: false,
         max_idle: if disables_pooling { 0 } else { pool::demand(server).max(min_idle).min(pool::MAX_IDLE) },

@@ -30,7 +30,7 @@ use std::time::Instant;
 
 /// Maximum number of a thread's busy connections to one server that `http-reuse safe` reserves for their current
 /// clients. Connections beyond this number are shared, which bounds the search for a usable connection.
-const MAX_RESERVED: usize = 64;
+pub(super) const MAX_RESERVED: usize = 64;
 
 /// Restriction on which exchanges may use a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -40,6 +40,8 @@ pub(super) struct Usage {
     is_private: bool,
     /// Whether NTLM or Negotiate has authenticated the connection.
     pub(super) is_authenticated: bool,
+    /// The number of the client connection that has sent the latest request.
+    last_user: u64,
     requests: u32,
     responses: u32,
     /// Number of requests in progress.
@@ -61,6 +63,7 @@ impl Usage {
             client: None,
             is_private,
             is_authenticated: false,
+            last_user: request.exchange.session.number,
             requests: 0,
             responses: 0,
             active: 0,
@@ -84,6 +87,11 @@ impl Usage {
             && self.class == request.class
             && request.needs_http2.is_none_or(|needed| needed == is_http2)
             && !(is_http2 && self.is_exhausted(request.server))
+    }
+
+    /// Returns whether the connection is shared, and busy with the request of another client.
+    fn serves_other_client(&self, request: &EngineRequest<'_>) -> bool {
+        self.owner.is_none() && self.active > 0 && self.last_user != request.exchange.session.number
     }
 
     /// Returns whether an HTTP/2 connection has reached `max-reuse`.
@@ -134,6 +142,7 @@ impl Lease {
         let mut usage = connection.usage.lock();
         usage.idle = None;
         usage.active += 1;
+        usage.last_user = request.exchange.session.number;
         usage.requests = usage.requests.saturating_add(1);
         usage.is_authenticated |= request.authenticates;
         usage.is_private |= request.authenticates;
@@ -216,6 +225,7 @@ impl Pool {
         }
 
         self.with_entries(request.server, |entries| {
+            let mut reserved = 0;
             for position in (0..entries.len()).rev() {
                 let Some(connection) = entries.get(position).and_then(Weak::upgrade) else {
                     entries.remove(position);
@@ -224,6 +234,11 @@ impl Pool {
                 if !Arc::ptr_eq(&connection.server, request.server)
                     || !connection.usage.lock().allows(request, connection.is_http2)
                 {
+                    continue;
+                }
+
+                if reserved < request.max_reserved && connection.usage.lock().serves_other_client(request) {
+                    reserved += 1;
                     continue;
                 }
 

@@ -39,6 +39,8 @@ pub struct EngineRequest<'a> {
     pub is_private: bool,
     /// Whether other clients may join a new HTTP/2 connection before its first response.
     pub shares_at_once: bool,
+    /// Number of busy HTTP/2 connections that the request leaves to their clients, before it joins one.
+    pub max_reserved: usize,
     /// Whether the request has NTLM or Negotiate credentials, which authenticate the connection.
     pub authenticates: bool,
     /// Whether the connection given to [`Engine::open`] has carried a request before.
