@@ -26,6 +26,7 @@ fn main() {
         .cpp_link_stdlib(None)
         .std("c++14")
         .include(&include)
+        .include(&sources)
         .define("BORINGSSL_IMPLEMENTATION", None)
         .define("BORINGSSL_PREFIX", prefix.as_str())
         .flags(["-fno-exceptions", "-fno-rtti", "-fvisibility=hidden", "-Wno-unused-parameter"]);
@@ -36,14 +37,24 @@ fn main() {
         .clone()
         .files(tls_1_3)
         .file("key_usage.cc")
-        .include(&sources)
         .define("ssl_cert_check_key_usage", "accept_any_key_usage")
         .compile_intermediates();
-    build.files(others).objects(lenient).compile("aws_lc_tls");
+    let header = precompile_header(build.clone());
+    build.flag("-include").flag(header).files(others).objects(lenient).compile("aws_lc_tls");
     println!("cargo:include={}", include.display());
     println!("cargo:conf={}", build_metadata(&prefix, "CONF"));
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rerun-if-changed=key_usage.cc");
+    println!("cargo:rerun-if-changed=common.h");
+}
+
+/// Precompiles `common.h`, which halves the time of an unoptimised build. Returns the path to include.
+fn precompile_header(mut build: cc::Build) -> PathBuf {
+    let header = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR")).join("common.h");
+    fs::copy("common.h", &header).expect("OUT_DIR is writable");
+    let compiled = build.flags(["-x", "c++-header"]).file(&header).compile_intermediates();
+    fs::rename(&compiled[0], header.with_extension("h.gch")).expect("OUT_DIR is writable");
+    header
 }
 
 /// Returns libcrypto's symbol prefix and the path of its Rust bindings. The prefix is the Cargo `links` name
