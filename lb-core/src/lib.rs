@@ -9,6 +9,8 @@
 //! This crate has no logic. It also links the built-in modules.
 
 mod modules;
+#[cfg(test)]
+mod tests;
 
 pub use lb_proxy::register;
 

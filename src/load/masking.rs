@@ -26,3 +26,25 @@ pub(super) fn of_variables(sources: &[Source]) -> Mask {
         text
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn masking_leaves_another_address_that_contains_a_value_intact() {
+        let variables = [("OWN", "10.0.0.1"), ("OWN6", "fd00::1"), ("NET", "10.9.8"), ("PIN", "4711")];
+        let environment = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let text = r#"global
+            description "${OWN}" "${OWN6}" "${NET}" "${PIN}"
+        "#;
+        let mask = lb_rehearsal::variable_masker(&[Source::new("haproxy.cfg", text)], &environment);
+
+        let others = "10.0.0.12:80: 110.0.0.1, [fd00::1a]:80 and 10.9.87.6.";
+        assert_eq!(mask(others), others);
+        assert_eq!(
+            mask("10.0.0.1:80: [fd00::1]:80, 10.9.8.7 and 047112"),
+            "${OWN}:80: [${OWN6}]:80, ${NET}.7 and 0${PIN}2"
+        );
+    }
+}

@@ -4,6 +4,7 @@
 
 mod cluster;
 mod conformance;
+mod examples;
 mod formats;
 mod http;
 mod management;
@@ -18,8 +19,4 @@ mod support;
 mod tls;
 mod vip;
 
-/// Returns the path of the lb under test.
-fn lb() -> &'static str {
-    static PATH: std::sync::OnceLock<String> = std::sync::OnceLock::new();
-    PATH.get_or_init(|| lb_harness::program_under_test(env!("CARGO_BIN_EXE_lb")))
-}
+use support::programs::{built, lb};

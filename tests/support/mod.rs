@@ -12,6 +12,7 @@ pub(crate) mod origin;
 pub(crate) mod pace;
 pub(crate) mod pki;
 pub(crate) mod program;
+pub(crate) mod programs;
 pub(crate) mod releases;
 pub(crate) mod site;
 pub(crate) mod stepwise;
@@ -46,7 +47,7 @@ pub(crate) fn require_http3() -> bool {
     static BUILD: LazyLock<Build> = LazyLock::new(|| Build::of(Path::new(crate::lb())).unwrap());
     let has_http3 = BUILD.features.iter().any(|feature| feature == "QUIC");
     if !has_http3 {
-        skip::because(skip::NO_HTTP3);
+        skip::because("this TLS library lacks HTTP/3, which needs OpenSSL 3.5");
     }
     has_http3
 }

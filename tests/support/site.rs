@@ -21,6 +21,9 @@ defaults
 /// The arguments of `engine`.
 pub(crate) const ENGINES: [&str; 2] = ["native", "pingora"];
 
+/// The lines for a backend that needs lb's own engine, whatever `LB_ENGINE` selects. HAProxy skips them.
+pub(crate) const NATIVE: &str = ".if feature(PINGORA)\n engine native\n .endif\n";
+
 pub(crate) struct Site {
     proxy: Option<Proxy>,
     directory: TempDir,
@@ -80,6 +83,12 @@ impl Site {
         let status = Command::new("install").arg(self.path(&source)).arg(&path).status().unwrap();
         assert!(status.success());
         path
+    }
+
+    /// Returns the number of the configuration's first line that contains `text`.
+    pub(crate) fn line_of(&self, text: &str) -> usize {
+        let config = std::fs::read_to_string(self.path("haproxy.cfg")).unwrap();
+        config.lines().position(|line| line.contains(text)).unwrap() + 1
     }
 
     pub(crate) fn configure(&self, config: &str) {

@@ -12,12 +12,10 @@
 //! the parser's output, if it differs
 //! ```
 //!
-//! If HAProxy 3.2 is installed (`tests/oracle` at the repository root fetches it), the recorded
-//! output is also compared with the real binary. With `LB_DEMAND_TOOLS=1`, a missing binary is a
-//! failure.
+//! `.ci/haproxy` compares the recorded output with the real binary.
 //!
-//! `LB_MESSAGES_RECORD=1` re-records the outputs and keeps the reasons. A new difference gets the
-//! reason `?`, which fails the test.
+//! With `--include-ignored`, `LB_MESSAGES_RECORD=1` re-records the outputs and keeps the reasons. A new
+//! difference gets the reason `?`, which fails the test.
 
 mod oracle;
 
@@ -172,7 +170,7 @@ fn parser_output_matches_the_recording() {
 }
 
 #[test]
-#[ignore = "runs with ./tests/run --all"]
+#[ignore = "tests HAProxy itself; runs with .ci/haproxy"]
 fn haproxy_output_matches_the_recording() {
     let Some(program) = haproxy() else { return };
     let folder = tempfile::tempdir().unwrap();

@@ -7,6 +7,8 @@ mod configuration;
 mod program;
 mod roff;
 mod shells;
+#[cfg(test)]
+mod tests;
 
 use crate::cli::Page;
 

@@ -18,7 +18,7 @@ const METRICS_PAGE: &str = "docs/metrics.md";
 const METRIC_PREFIX: &str = "lb_cluster_";
 
 fn repository_path(file: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(file)
+    Path::new(env!("LB_ROOT")).join(file)
 }
 
 fn read(file: &str) -> String {

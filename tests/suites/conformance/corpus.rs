@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/campaigns/real_configurations");
+const DIRECTORY: &str = concat!(env!("LB_ROOT"), "/tests/campaigns/real_configurations");
 
 #[track_caller]
 fn expect(lb: &Path, corpus: &Path, status: i32, texts: &[&str]) {

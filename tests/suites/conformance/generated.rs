@@ -6,12 +6,11 @@ use lb_harness::host::Need;
 use lb_harness::skip;
 use std::process::Command;
 
-const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/campaigns/generated");
+const DIRECTORY: &str = concat!(env!("LB_ROOT"), "/tests/campaigns/generated");
 const PYTHON: Tool = Tool { program: "python3", package: "python3" };
 const OPENSSL: Tool = Tool { program: "openssl", package: "openssl" };
 /// A race with two outcomes passes for a difference in at most one of 8,192 runs.
 const CONFIRMING_PLAYS: &str = "7";
-const EXIT_INCONCLUSIVE: i32 = 3;
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
@@ -108,10 +107,5 @@ fn run(arguments: &[&str]) {
     command.args(["--lb", crate::lb(), "--plays", CONFIRMING_PLAYS]);
     let output = command.output().unwrap();
     println!("{}", String::from_utf8_lossy(&output.stdout));
-
-    if output.status.code() == Some(EXIT_INCONCLUSIVE) {
-        skip::because("every case was unstable or unplayable, as on an overloaded machine");
-        return;
-    }
     assert!(output.status.success(), "{command:?} failed\n{}", String::from_utf8_lossy(&output.stderr));
 }

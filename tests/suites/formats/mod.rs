@@ -24,7 +24,7 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/formats");
+const DIRECTORY: &str = concat!(env!("LB_ROOT"), "/tests/suites/formats");
 /// Number of formats that a test opens at once. Each Raft log reserves 16 MiB of the temporary directory.
 const MAX_CONCURRENT_FORMATS: usize = 4;
 /// How long another test may run a scenario on all formats, which exceeds the usual limit of a wait on a busy machine.

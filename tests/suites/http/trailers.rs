@@ -100,9 +100,10 @@ fn trailers_survive_http3_and_retries() {
     let mut site = Site::new();
     certify(&site);
     start_echo(site.at[1], 1);
-    for hop in
-        ["", "server s quic4@<2> ssl verify none\nlisten h3\n bind quic4@<2> ssl crt site.test.pem alpn h3"]
-    {
+    for hop in [
+        "",
+        "engine native\n server s quic4@<2> ssl verify none\nlisten h3\n bind quic4@<2> ssl crt site.test.pem alpn h3",
+    ] {
         if hop.contains("quic4@") && !crate::support::require_http3() {
             continue;
         }

@@ -184,6 +184,7 @@ fn tolerated_violations_end_a_connection_at_the_threshold() {
              tune.h1.be.glitches-threshold 1
          listen l
              bind <0>
+             engine native
              option accept-unsafe-violations-in-http-request
              option accept-unsafe-violations-in-http-response
              server s {}",

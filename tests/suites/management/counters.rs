@@ -49,7 +49,7 @@ fn clear_counters_all_resets_the_protocol_counters() {
 #[test]
 fn ocsp_columns_count_stapled_and_missing_responses() {
     let mut site = Site::new();
-    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("lb-core/tls/src/testdata");
+    let recorded = Path::new(env!("LB_ROOT")).join("lb-core/tls/src/testdata");
     for suffix in ["", ".issuer", ".ocsp"] {
         let file = format!("vouched.pem{suffix}");
         std::fs::copy(recorded.join(&file), site.path(&file)).unwrap();

@@ -6,7 +6,7 @@ use lb_harness::host::Need;
 use lb_harness::skip;
 use std::process::Command;
 
-const RUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/campaigns/generated_outages/run");
+const RUN: &str = concat!(env!("LB_ROOT"), "/tests/campaigns/generated_outages/run");
 const OPENSSL: Tool = Tool { program: "openssl", package: "openssl" };
 /// A busy machine can spoil one play of a seed, but hardly each.
 const PLAYS: &str = "3";

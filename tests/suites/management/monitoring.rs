@@ -10,10 +10,10 @@ use std::path::Path;
 use std::process::Command;
 use tempfile::TempDir;
 
-const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/monitoring/traffic-alerts.yml");
-const ALERT_TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/monitoring/traffic-alerts.test.yml");
-const DASHBOARD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/monitoring/traffic-dashboard.json");
-const RUNBOOK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/alerts.md");
+const ALERTS: &str = concat!(env!("LB_ROOT"), "/examples/monitoring/traffic-alerts.yml");
+const ALERT_TESTS: &str = concat!(env!("LB_ROOT"), "/examples/monitoring/traffic-alerts.test.yml");
+const DASHBOARD: &str = concat!(env!("LB_ROOT"), "/examples/monitoring/traffic-dashboard.json");
+const RUNBOOK: &str = concat!(env!("LB_ROOT"), "/docs/alerts.md");
 /// Values that Grafana substitutes before it sends a query.
 const VARIABLES: [(&str, &str); 5] = [
     ("$__rate_interval", "5m"),

@@ -28,7 +28,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use std::{env, fs};
 
-const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const ROOT: &str = env!("LB_ROOT");
 
 const CHANGING_CONFIGURATION: &str = "docs/changing-configuration.md";
 const EVERYDAY_TASKS: &str = "docs/everyday-tasks.md";

@@ -8,7 +8,7 @@ use std::process::Command;
 #[test]
 fn examples_pass_the_config_check_without_warnings() {
     let programs: Vec<_> = debian::reference().into_iter().chain([crate::lb().into()]).collect();
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
+    let folder = Path::new(env!("LB_ROOT")).join("examples");
     let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let files: Vec<_> = files.filter(|path| path.extension().is_some_and(|end| end == "cfg")).collect();
     assert!(!files.is_empty());
@@ -23,7 +23,7 @@ fn examples_pass_the_config_check_without_warnings() {
 
 #[test]
 fn examples_and_recipes_pass_the_lint() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
+    let root = Path::new(env!("LB_ROOT")).join("examples");
     let recipes = std::fs::read_dir(root.join("recipes")).unwrap().map(|entry| entry.unwrap().path());
     let files = Vec::from_iter(
         recipes.chain([root]).map(|path| path.join("haproxy.cfg")).filter(|file| file.exists()),
@@ -41,7 +41,7 @@ fn examples_and_recipes_pass_the_lint() {
 
 #[test]
 fn package_assets_exist() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = Path::new(env!("LB_ROOT"));
     let list = std::fs::read_to_string(root.join("packaging/files")).unwrap();
     let rows: Vec<&str> = list.lines().filter(|line| !line.starts_with('#')).collect();
     assert!(rows.len() > 5, "{rows:?}");
@@ -62,7 +62,7 @@ const UNIT_SUBSTITUTIONS: [(&str, &str); 4] = [
 
 #[test]
 fn haproxy_unit_matches_lb_unit_except_for_names() {
-    let packaging = Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/shipped");
+    let packaging = Path::new(env!("LB_ROOT")).join("packaging/shipped");
     let unit = std::fs::read_to_string(packaging.join("lb.service")).unwrap();
     let expected = UNIT_SUBSTITUTIONS.iter().fold(unit, |unit, (lb, haproxy)| unit.replace(lb, haproxy));
     assert_eq!(std::fs::read_to_string(packaging.join("as-haproxy/haproxy.service")).unwrap(), expected);
@@ -72,7 +72,7 @@ fn haproxy_unit_matches_lb_unit_except_for_names() {
 /// that command must print an error and fail before the reload is requested.
 #[test]
 fn systemd_unit_validates_the_config_before_reloading() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = Path::new(env!("LB_ROOT"));
     let unit = std::fs::read_to_string(root.join("packaging/shipped/lb.service")).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let wrong = folder.path().join("wrong.cfg");

@@ -125,12 +125,15 @@ const CRATES: &[(&str, &[&str])] = &[
     ),
 ];
 
+fn in_root(path: &str) -> PathBuf {
+    Path::new(env!("LB_ROOT")).join(path)
+}
+
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn no_module_depends_on_a_higher_layer() {
-    let found = |(folder, layers): &(&str, &[&str])| {
-        violations(&Path::new(folder).join("src/lib.rs"), layers).unwrap()
-    };
+    let found =
+        |(folder, layers): &(&str, &[&str])| violations(&in_root(folder).join("src/lib.rs"), layers).unwrap();
     let found: Vec<String> = CRATES.iter().flat_map(found).collect();
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
@@ -150,9 +153,9 @@ fn lines(path: &Path) -> usize {
 
 #[test]
 fn mutually_dependent_modules_are_at_most_a_third_of_lb_proxy() {
-    let source = Path::new("lb-core/proxy/src");
+    let source = in_root("lb-core/proxy/src");
     let model = lines(&source.join("model"));
-    let all = lines(source);
+    let all = lines(&source);
     assert!(model > 0 && model * 3 <= all, "`model` has {model} of {all} lines; move code to another layer");
 }
 
@@ -171,8 +174,9 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
 /// Returns the directories of the crates behind the facade, except the four at the bottom, with their allowed
 /// dependencies.
 fn inner_crates() -> Vec<(PathBuf, &'static [&'static str])> {
-    let modules = std::fs::read_dir("lb-core/modules").unwrap().map(|entry| (entry.unwrap().path(), &[][..]));
-    DEPENDENCIES.iter().map(|(directory, allowed)| (directory.into(), *allowed)).chain(modules).collect()
+    let modules =
+        std::fs::read_dir(in_root("lb-core/modules")).unwrap().map(|entry| (entry.unwrap().path(), &[][..]));
+    DEPENDENCIES.iter().map(|(directory, allowed)| (in_root(directory), *allowed)).chain(modules).collect()
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! The manual, the examples and the layout of the source.
 
-mod compatibility;
 mod demo;
 mod docs;
 mod examples;

@@ -26,6 +26,7 @@ fn the_source_has_no_banned_idiom() {
     for Ban { pattern, advice } in BANS {
         let mut grep = Command::new("grep");
         grep.args(["-rnE", "--include=*.rs", "--exclude-dir=target", pattern]).args(SOURCES);
+        grep.current_dir(env!("LB_ROOT"));
         let output = grep.output().unwrap();
 
         // grep exits with 1 if nothing matches, and with 2 after an error.
@@ -61,6 +62,7 @@ fn messages_go_through_tracing() {
         "--exclude=tests.rs",
     ]);
     grep.arg(r"\beprint(ln)?!|\bio::stderr\b|\bstderr\(\)|STDERR_FILENO");
+    grep.current_dir(env!("LB_ROOT"));
     let output = grep.args(["haproxy-cfg-parser/src", "lb-cluster", "lb-core", "src"]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
 

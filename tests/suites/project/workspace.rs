@@ -10,7 +10,7 @@ fn resolve(edges: &str, has_default_features: bool) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
         .args(["tree", "--frozen", "--workspace", "--prefix=none", "--format={p} {f}", "--edges", edges])
         .args((!has_default_features).then_some("--no-default-features"))
-        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .current_dir(env!("LB_ROOT"))
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -32,6 +32,21 @@ fn binary_and_tests_share_one_feature_set() {
     );
 }
 
+/// Cargo would rebuild the suites after each edit to the product.
+#[test]
+fn suites_depend_on_no_crate_of_the_product() {
+    let output = Command::new(env!("CARGO"))
+        .args(["tree", "--frozen", "--package=lb-suites", "--no-default-features", "--prefix=none"])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let tree = String::from_utf8_lossy(&output.stdout);
+    let names = tree.lines().filter_map(|line| line.split(' ').next());
+    let own: BTreeSet<_> =
+        names.filter(|name| name.starts_with("lb") || name.starts_with("haproxy")).collect();
+    assert_eq!(own, BTreeSet::from(["lb-harness", "lb-suites"]));
+}
+
 /// A member that depended on lb's default features would bring AWS-LC into every build of the workspace.
 #[test]
 fn no_default_features_selects_the_systems_openssl() {
@@ -40,7 +55,7 @@ fn no_default_features_selects_the_systems_openssl() {
     assert!(!packages.iter().any(|package| package.contains("aws-lc-sys")), "{packages:?}");
 }
 
-/// `Cargo.toml` sets `autotests = false`, so Cargo silently ignores a file that no module or manifest names.
+/// Cargo silently ignores a file that no module or manifest names.
 #[test]
 fn every_suite_is_compiled() {
     fn check(parent: &Path) {
@@ -49,7 +64,7 @@ fn every_suite_is_compiled() {
             let main = path.join("main.rs");
             let module = path.join("mod.rs");
             if main.exists() {
-                assert!(include_str!("../../../Cargo.toml").contains(main.to_str().unwrap()), "{path:?}");
+                assert!(include_str!("../../Cargo.toml").contains(main.to_str().unwrap()), "{path:?}");
             } else if module.exists() || path != parent && path.extension() == Some("rs".as_ref()) {
                 assert!(
                     declarations.contains(&format!("mod {};", path.file_stem().unwrap().display())),
@@ -61,10 +76,10 @@ fn every_suite_is_compiled() {
             }
         }
     }
-    check("tests/suites/main.rs".as_ref());
-    check("tests/support/mod.rs".as_ref());
+    check("suites/main.rs".as_ref());
+    check("support/mod.rs".as_ref());
 
-    for entry in std::fs::read_dir("tests").unwrap() {
+    for entry in std::fs::read_dir(".").unwrap() {
         let path = entry.unwrap().path();
         let is_module = path.extension() == Some("rs".as_ref()) || path.join("mod.rs").exists();
         let is_rust = is_module || path.join("main.rs").exists();
@@ -86,6 +101,7 @@ fn every_crate_is_a_member_or_excluded() {
 
     let mut find = Command::new("find");
     find.args(["examples", "fuzz", "haproxy-cfg-parser", "lb-cluster", "lb-core", "tests"]);
+    find.current_dir(env!("LB_ROOT"));
     find.args(["-name", "target", "-prune", "-o", "-name", "Cargo.toml", "-print"]);
     let found = find.output().unwrap();
     assert!(found.status.success(), "{found:?}");

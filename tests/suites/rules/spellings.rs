@@ -4,7 +4,7 @@
 use lb_harness::debian::{self, Tool};
 use std::process::Command;
 
-const RUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/campaigns/spellings/run");
+const RUN: &str = concat!(env!("LB_ROOT"), "/tests/campaigns/spellings/run");
 const APACHE: Tool = Tool { program: "apache2", package: "apache2-bin" };
 const NODE: Tool = Tool { program: "node", package: "nodejs" };
 

@@ -147,7 +147,7 @@ const SCT_EXTENSION: &str = "18";
 #[test]
 fn ocsp_and_sctl_files_are_sent_with_their_certificate() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("lb-core/tls/src/testdata");
+    let recorded = Path::new(env!("LB_ROOT")).join("lb-core/tls/src/testdata");
     for end in ["", ".ocsp", ".issuer"] {
         let file = format!("vouched.pem{end}");
         std::fs::copy(recorded.join(&file), folder.path().join(&file))?;
@@ -276,7 +276,7 @@ fn session_resumes_on_a_listener_with_the_same_ticket_keys() -> TestResult {
 #[test]
 fn ocsp_update_fetches_and_staples_a_response() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("lb-core/tls/src/testdata");
+    let recorded = Path::new(env!("LB_ROOT")).join("lb-core/tls/src/testdata");
     let directory = folder.path().join("certs");
     std::fs::create_dir(&directory)?;
     std::fs::copy(recorded.join("asked.pem"), directory.join("asked.pem"))?;

@@ -6,12 +6,11 @@ use lb_harness::host::Need;
 use lb_harness::skip;
 use std::process::Command;
 
-const RUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/campaigns/generated_histories/run");
+const RUN: &str = concat!(env!("LB_ROOT"), "/tests/campaigns/generated_histories/run");
 const OPENSSL: Tool = Tool { program: "openssl", package: "openssl" };
 const UNSHARE: Tool = Tool { program: "unshare", package: "util-linux" };
 /// Chance, such as the loss of several packets in a row, can cause a difference in one play, but hardly in each.
 const CONFIRMING_PLAYS: &str = "3";
-const UNDECIDED_STATUS: i32 = 3;
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
@@ -39,8 +38,5 @@ fn compare_group(first: &str) {
     command.args(["--first", first, "--seeds", "5", "--plays", CONFIRMING_PLAYS]);
     let output = command.output().unwrap();
     println!("{}", String::from_utf8_lossy(&output.stdout));
-    if output.status.code() == Some(UNDECIDED_STATUS) {
-        return skip::because("the machine stalled in each play of a history");
-    }
     assert!(output.status.success(), "{command:?} failed\n{}", String::from_utf8_lossy(&output.stderr));
 }

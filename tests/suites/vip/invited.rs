@@ -123,7 +123,7 @@ fn a_deployment_through_a_follower_fails_no_request_across_a_failover() {
     let holder = fs::read_to_string(first.path("data/lb.pid")).unwrap();
     let replace = format!("rm $1\n(sleep 1; printf new > $1) &\n[ $1 != s2 ] || kill {holder}\n");
     fs::write(third.path("replace"), replace).unwrap();
-    let deploy = concat!("DEPLOY_TIMEOUT=40 '", env!("CARGO_MANIFEST_DIR"), "/examples/deploy' web");
+    let deploy = concat!("DEPLOY_TIMEOUT=40 '", env!("LB_ROOT"), "/examples/deploy' web");
     third.expect(&format!("{deploy} sh replace"), 0, "s3: restored");
     third.wait_for("lb ctl show cluster", 0, "holder: lb2");
 

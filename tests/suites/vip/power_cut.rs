@@ -15,7 +15,7 @@ fn a_transaction_survives_the_power_cut_of_the_example() {
     if debian::CURL.require().is_none() || World::new("pc", 2).is_none() {
         return;
     }
-    let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/power-cut"))
+    let output = Command::new(concat!(env!("LB_ROOT"), "/examples/power-cut"))
         .env("LB_PROGRAM", crate::lb())
         .env("LB_ELECTION_TIMEOUT", "1s 3s")
         .output()

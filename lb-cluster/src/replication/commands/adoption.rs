@@ -1,5 +1,4 @@
-//! Gives the cluster the runtime changes of a running lb that becomes one of its nodes, and what rules have
-//! written on a node of version 0.7.
+//! Gives the cluster the runtime changes of a running lb that becomes one of its nodes.
 
 use super::CommandReplicator;
 use lb_engine::admin::management;

@@ -7,7 +7,7 @@ pub(crate) struct KnownDifferences(Vec<String>);
 
 impl KnownDifferences {
     pub(crate) fn load() -> Self {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/conformance/conversations/known.txt");
+        let path = concat!(env!("LB_ROOT"), "/tests/suites/conformance/conversations/known.txt");
         let text = std::fs::read_to_string(path).expect("tests/suites/conformance/conversations/known.txt");
         let patterns = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         Self(patterns.map(str::to_owned).collect())

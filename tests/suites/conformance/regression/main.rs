@@ -6,6 +6,9 @@
 //! The QUIC tests need the source of HAProxy 3.3 or later. Run them from its `reg-tests` directory:
 //! `OPENSSL_CONF=/dev/null HAPROXY_PROGRAM=/path/to/lb HAPROXY_ARGS=-dW vtest -k -b 8m quic/*.vtc`.
 
+#[allow(clippy::unwrap_used)]
+#[path = "../../../support/programs.rs"]
+mod programs;
 mod ratchet;
 
 use std::fs;
@@ -94,7 +97,7 @@ fn run(options: &Options) -> io::Result<bool> {
     }
 
     let Some(program) = debian::VTEST.require() else { return Ok(true) };
-    let lb = PathBuf::from(lb_harness::program_under_test(env!("CARGO_BIN_EXE_lb")));
+    let lb = PathBuf::from(programs::lb());
     let runner = Vtest {
         program,
         proxy: options.program.clone().unwrap_or(lb),

@@ -8,7 +8,7 @@ use lb_harness::suite::Outcomes;
 use lb_harness::vtest::Outcome;
 
 /// Path of `passing.txt`, which holds one test name per line, in sorted order. `#` starts a comment.
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/conformance/regression/passing.txt");
+const FILE: &str = concat!(env!("LB_ROOT"), "/tests/suites/conformance/regression/passing.txt");
 
 const HEADING: &str =
     "# HAProxy's regression tests that lb passes. Rewritten by `just compare regression --update`.\n";

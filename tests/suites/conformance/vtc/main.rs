@@ -2,6 +2,10 @@
 //! 3.2, giving two tests: `lb::FILE` and `haproxy::FILE`. Files in `pending.txt` are skipped on lb. The logs
 //! are in `target/tmp/vtc-logs`. See also `tests/README.md`.
 
+#[allow(clippy::unwrap_used)]
+#[path = "../../../support/programs.rs"]
+mod programs;
+
 use std::error::Error;
 use std::fs;
 use std::io;
@@ -15,7 +19,7 @@ use lb_harness::suite::{self, Options, Outcomes};
 use lb_harness::vtest::{self, Outcome, Vtest};
 
 /// Directory of the `.vtc` files.
-const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/conformance/vtc");
+const DIRECTORY: &str = concat!(env!("LB_ROOT"), "/tests/suites/conformance/vtc");
 
 /// Time limit per file. It is generous because the machine may be busy.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -57,7 +61,7 @@ fn run() -> Result<bool, Box<dyn Error>> {
 
         let proxy = match side {
             "haproxy" => debian::HAPROXY.require(),
-            "lb" => Some(lb_harness::program_under_test(env!("CARGO_BIN_EXE_lb")).into()),
+            "lb" => Some(programs::lb().into()),
             _ => options.program.clone(),
         };
         let Some(vtest) = debian::VTEST.require() else { continue };

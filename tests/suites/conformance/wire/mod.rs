@@ -5,7 +5,7 @@
 //! The tests replay each case against lb and require the same bytes, connection states and log
 //! fields.
 //!
-//! | Variable | Effect on `./tests/run conformance::wire::` |
+//! | Variable | Effect on `./tests/run --include-ignored conformance::wire::` |
 //! |---|---|
 //! | `LB_WIRE_RECORD=1` | Re-records all cases from HAProxy; `=new` records only those without a recording |
 //! | `LB_WIRE_CASE=text` | Runs only the cases whose name contains the text, including pending ones |
@@ -111,7 +111,7 @@ fn replay_mismatches(program: &Program<'_>, records: &Records, cases: &[&case::C
 }
 
 #[test]
-#[ignore = "runs with ./tests/run --all"]
+#[ignore = "tests HAProxy itself; runs with .ci/haproxy"]
 fn haproxy_matches_the_recording() {
     let record = env_flag("LB_WIRE_RECORD");
     let Some(program) = haproxy_path() else { return };

@@ -18,7 +18,7 @@ pub(crate) struct Records {
 
 /// Returns the path of `name` under `tests/suites/conformance/wire/`.
 pub(crate) fn path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/suites/conformance/wire").join(name)
+    Path::new(env!("LB_ROOT")).join("tests/suites/conformance/wire").join(name)
 }
 
 impl Records {

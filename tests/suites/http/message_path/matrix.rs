@@ -4,7 +4,7 @@ use crate::modules::quic::{Bridge, certify};
 use crate::modules::{fastcgi, spoe};
 use crate::support::client::{Connection, Tls};
 use crate::support::message::{Message, response};
-use crate::support::{LATE, origin::Origin, site::Site};
+use crate::support::{LATE, origin::Origin, site::NATIVE, site::Site};
 use lb_harness::{debian, loopback, wait};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -136,7 +136,7 @@ fn configuration(site: &Site, server: SocketAddr, frontends: &[(&str, SocketAddr
             "http2" => format!("server s {server} proto h2"),
             "pingora1" => format!("{PINGORA} server s {server}"),
             "pingora2" => format!("{PINGORA} server s {server} proto h2"),
-            "fastcgi" => "use-fcgi-app php\n server s <3> proto fcgi".into(),
+            "fastcgi" => format!("{NATIVE} use-fcgi-app php\n server s <3> proto fcgi"),
             "cache" => format!(
                 "http-request set-uri %[pathq]\n http-request cache-use pages\n http-response cache-store pages\n server s {server}"
             ),

@@ -2,7 +2,7 @@
 
 use crate::support::client::get;
 use crate::support::compare::{Collector, GET, connect, exchange, on_both, read_until};
-use crate::support::{message::response, origin::Origin, site::Site};
+use crate::support::{message::response, origin::Origin, site::NATIVE, site::Site};
 use lb_harness::wait;
 use std::io::Write;
 use std::net::TcpListener;
@@ -49,7 +49,7 @@ fn the_log_names_a_rule_that_denies_after_a_wait() {
         login.address
     ));
     get(site.at[0], "/", &[]);
-    assert_eq!(log.next(), "403:13");
+    assert_eq!(log.next(), format!("403:{}", site.line_of("forward-auth")));
 }
 
 #[test]
@@ -68,9 +68,9 @@ fn the_log_names_a_rule_whose_wait_times_out() {
             origin.address
         ));
         exchange(&mut connect(site.at[0]), "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\n");
-        assert_eq!(log.next(), "408:13");
+        assert_eq!(log.next(), format!("408:{}", site.line_of("http-request")));
         exchange(&mut connect(site.at[0]), GET);
-        assert_eq!(log.next(), "504:14");
+        assert_eq!(log.next(), format!("504:{}", site.line_of("http-response")));
     });
 }
 
@@ -179,16 +179,21 @@ fn the_timeout_of_one_side_closes_only_its_half_of_a_tunnel() {
     on_both(|mut site| {
         let log = Collector::on(site.at[1]);
         let listener = TcpListener::bind(site.at[2]).unwrap();
-        site.start(
+        site.start(&format!(
             "listen l
                  bind <0>
                  log <1> format raw local0
                  log-format %ts
                  timeout tunnel 0
+                 use_backend tunnels if METH_CONNECT
                  server s <2>
-                 http-response set-timeout client 200ms if { status 101 }
-                 http-response set-timeout server 200ms if { status 200 }",
-        );
+                 http-response set-timeout client 200ms if {{ status 101 }}
+             backend tunnels
+                 {NATIVE}
+                 timeout tunnel 0
+                 server s <2>
+                 http-response set-timeout server 200ms if {{ status 200 }}"
+        ));
 
         for (request, status, headers, state) in
             [("GET /", 101, UPGRADE, "cD"), ("CONNECT a:1", 200, "\r\n", "sD")]

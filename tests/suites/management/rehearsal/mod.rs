@@ -125,7 +125,7 @@ fn rehearsals_agree_with_the_running_proxy() {
     let Some(_git) = (Tool { program: "git", package: "git" }).require() else { return };
     let network = Network::reserve().unwrap().host(0).to_string();
     let output = Command::new(python)
-        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/management/rehearsal/agreement"))
+        .arg(concat!(env!("LB_ROOT"), "/tests/suites/management/rehearsal/agreement"))
         .arg(crate::lb())
         .args(["20", "0", network.strip_suffix(".0").unwrap()])
         .output()

@@ -20,7 +20,7 @@ fn browser_client_calls_a_grpc_server() {
     );
 
     let output = Command::new(node)
-        .arg("tests/suites/modules/grpc_web/calls.cjs")
+        .arg(concat!(env!("LB_ROOT"), "/tests/suites/modules/grpc_web/calls.cjs"))
         .args([1, 0].map(|index| site.at[index].to_string()))
         .output()
         .unwrap();

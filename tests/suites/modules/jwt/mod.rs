@@ -29,7 +29,7 @@ fn tokens_of_oidc_provider_are_accepted_through_rotations_and_an_outage() {
     let address = site.at[2];
     let provider = Program::start(
         Command::new(node)
-            .arg("tests/suites/modules/jwt/provider.cjs")
+            .arg(concat!(env!("LB_ROOT"), "/tests/suites/modules/jwt/provider.cjs"))
             .arg(address.to_string())
             .stderr(Stdio::null()),
         address,

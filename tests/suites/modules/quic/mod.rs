@@ -27,7 +27,7 @@ fn script(name: &str) -> Option<Command> {
         return None;
     }
     let mut command = Command::new(debian::AIOQUIC_PYTHON.require()?);
-    command.arg("-B").arg(format!("{}/tests/suites/modules/quic/{name}.py", env!("CARGO_MANIFEST_DIR")));
+    command.arg("-B").arg(format!("{}/tests/suites/modules/quic/{name}.py", env!("LB_ROOT")));
     Some(command)
 }
 

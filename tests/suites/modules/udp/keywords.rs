@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-const MANUAL: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/protocols.md"));
+const MANUAL: &str = include_str!(concat!(env!("LB_ROOT"), "/docs/protocols.md"));
 
 /// A function that observes the effect of `keywords`.
 struct Case {

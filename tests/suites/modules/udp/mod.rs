@@ -468,7 +468,7 @@ fn slow_clients_leave_room_in_the_send_buffer() {
     }
     let site = Site::new();
     site.configure("udp-lb u\n dgram-bind :53\n timeout client 5m\n server s 127.0.0.1:54");
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/modules/udp_shaped.py");
+    let script = concat!(env!("LB_ROOT"), "/tests/suites/modules/udp_shaped.py");
     let mut command = Command::new("unshare");
     command.args(["-n", "python3", script, crate::lb(), "-db", "-f", "haproxy.cfg"]);
     let output = command.current_dir(site.directory()).output().unwrap();

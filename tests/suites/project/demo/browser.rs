@@ -10,7 +10,7 @@ use serde_json::json;
 #[ignore = "runs with ./tests/run --all"]
 fn notes_can_be_created_listed_and_deleted_in_a_browser() {
     let Some(browser) = Browser::start() else { return };
-    let Some(demo) = Demo::start(&proxy()) else { return };
+    let demo = Demo::start(&proxy());
     let site = demo.address("SITE");
     browser.command("POST", "/url", &json!({"url": format!("http://{site}/")}));
     let titles = || browser.texts("#notes h2");
@@ -61,7 +61,7 @@ fn notes_can_be_created_listed_and_deleted_in_a_browser() {
 #[ignore = "runs with ./tests/run --all"]
 fn a_note_is_saved_once_and_typed_text_stays_while_the_database_is_down() {
     let Some(browser) = Browser::start() else { return };
-    let Some(demo) = Demo::start_with(&proxy(), &["--restart-after", "600"]) else { return };
+    let demo = Demo::start_with(&proxy(), &["--restart-after", "600"]);
     browser.command("POST", "/url", &json!({"url": format!("http://{}/", demo.address("SITE"))}));
     let title = "#draft [name=title]";
     let typed = || browser.evaluate(&format!("document.querySelector('{title}').value"));
@@ -111,7 +111,7 @@ fn a_note_is_saved_once_and_typed_text_stays_while_the_database_is_down() {
 #[ignore = "runs with ./tests/run --all"]
 fn stats_page_fits_a_laptop_and_shows_status_on_a_phone() {
     let Some(browser) = Browser::start() else { return };
-    let Some(demo) = Demo::start(&proxy()) else { return };
+    let demo = Demo::start(&proxy());
     browser.command("POST", "/url", &json!({"url": format!("http://{}/stats", demo.address("ADMIN"))}));
     let execute =
         |script: &str| browser.command("POST", "/execute/sync", &json!({"script": script, "args": []}));
@@ -139,9 +139,7 @@ fn stats_page_fits_a_laptop_and_shows_status_on_a_phone() {
 #[ignore = "runs with ./tests/run --all"]
 fn control_page_fits_a_phone_and_its_buttons_move_the_vip() {
     let Some(browser) = Browser::start() else { return };
-    let Some(mut demo) = Demo::start_with(&proxy(), &["--rate", "10", "--restart-after", "600"]) else {
-        return;
-    };
+    let mut demo = Demo::start_with(&proxy(), &["--rate", "10", "--restart-after", "600"]);
     browser.command("POST", "/window/rect", &json!({"width": 390, "height": 900}));
     browser.command("POST", "/url", &json!({"url": demo.url("control page")}));
     let text = |selector: &str| browser.texts(selector).into_iter().next();

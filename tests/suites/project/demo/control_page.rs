@@ -10,10 +10,10 @@ use std::net::SocketAddr;
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn control_page_shows_a_rollback_and_survives_all_nodes() {
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/haproxy.cfg");
+    let source = concat!(env!("LB_ROOT"), "/examples/haproxy.cfg");
     let modified = || fs::metadata(source).unwrap().modified().unwrap();
     let before = modified();
-    let Some(demo) = Demo::start_with(&proxy(), &["--rate", "20"]) else { return };
+    let demo = Demo::start_with(&proxy(), &["--rate", "20"]);
     let page = Page::of(&demo);
     assert_refuses_strangers(&page);
     assert_console_accepts_the_printed_password(&demo);
@@ -54,7 +54,7 @@ fn control_page_shows_a_rollback_and_survives_all_nodes() {
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn no_note_is_lost_or_doubled_when_each_tier_crashes() {
-    let Some(demo) = Demo::start_with(&proxy(), &["--rate", "50"]) else { return };
+    let demo = Demo::start_with(&proxy(), &["--rate", "50"]);
     let page = Page::of(&demo);
     let writer = || page.state()["clients"][2].clone();
     let await_writes = || {

@@ -1,6 +1,6 @@
 //! Runs `lb-example-demo`, which starts the rest of the demo stack, as a child process.
 
-use lb_harness::{Launch, Proxy, debian, loopback::Network, skip, wait};
+use lb_harness::{Launch, Proxy, debian, loopback::Network, wait};
 use nix::sys::signal::Signal;
 use openssl::ssl::{SslConnector, SslMethod};
 use std::collections::HashMap;
@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 /// Returns the program under test: lb, or the one that `STACK_TEST_PROGRAM` names.
 pub fn proxy() -> PathBuf {
-    std::env::var_os("STACK_TEST_PROGRAM").unwrap_or_else(|| env!("CARGO_BIN_EXE_lb").into()).into()
+    std::env::var_os("STACK_TEST_PROGRAM").map_or_else(|| crate::built("lb"), PathBuf::from)
 }
 
 /// Returns [`proxy`] and, unless `STACK_TEST_PROGRAM` is set, HAProxy.
@@ -37,22 +37,14 @@ pub struct Demo {
 }
 
 impl Demo {
-    /// Starts the demo with `proxy` as its load balancer. Skips the test if the example binaries
-    /// are missing; only a workspace-wide test build produces them.
-    pub fn start(proxy: &Path) -> Option<Self> {
+    /// Starts the demo with `proxy` as its load balancer.
+    pub fn start(proxy: &Path) -> Self {
         Self::start_with(proxy, &[])
     }
 
     /// Starts the demo with extra command-line options.
-    pub fn start_with(proxy: &Path, options: &[&str]) -> Option<Self> {
-        let executable = Path::new(env!("CARGO_BIN_EXE_lb")).with_file_name("lb-example-demo");
-        for program in ["demo", "db", "postgres", "app", "web"] {
-            if !executable.with_file_name(format!("lb-example-{program}")).is_file() {
-                skip::missing_tool(format_args!("lb-example-{program} is not built (./tests/run builds it)"));
-                return None;
-            }
-        }
-
+    pub fn start_with(proxy: &Path, options: &[&str]) -> Self {
+        let executable = crate::built("lb-example-demo");
         let data = tempfile::Builder::new().prefix("lb-demo-").tempdir().unwrap();
         // Under root, PostgreSQL runs as another user, which needs access to its data directory.
         fs::set_permissions(data.path(), fs::Permissions::from_mode(0o711)).unwrap();
@@ -64,7 +56,7 @@ impl Demo {
         launch = launch.env("SLOW_FAILOVER", "1");
         // The demo starts three lb nodes by default, so `--proxy` is needed only to run a different
         // program.
-        if proxy != Path::new(env!("CARGO_BIN_EXE_lb")) {
+        if proxy != crate::built("lb") {
             launch = launch.arg("--proxy").arg(proxy);
         }
         for option in options {
@@ -86,7 +78,7 @@ impl Demo {
             (name.to_owned(), value.parse().unwrap())
         };
         demo.addresses = addresses.lines().map(pair).collect();
-        Some(demo)
+        demo
     }
 
     pub fn address(&self, name: &str) -> SocketAddr {

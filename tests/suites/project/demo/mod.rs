@@ -17,7 +17,7 @@ use std::path::Path;
 #[test]
 fn demo_starts_serves_requests_and_cleans_up() {
     for proxy in proxies() {
-        let Some(mut demo) = Demo::start(&proxy) else { return };
+        let mut demo = Demo::start(&proxy);
         let site = demo.address("SITE");
         let admin = demo.address("ADMIN");
         let page = http_request(site, "GET /", &[], "").unwrap();
@@ -62,7 +62,7 @@ fn demo_starts_serves_requests_and_cleans_up() {
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn stopped_tier_loses_no_requests_and_killed_tier_few() {
-    let Some(demo) = Demo::start(&proxy()) else { return };
+    let demo = Demo::start(&proxy());
     let load = Load::start(demo.address("SITE"));
     for tier in ["web1", "app1"] {
         demo.restart_tier("--stop", tier);
@@ -79,7 +79,7 @@ fn stopped_tier_loses_no_requests_and_killed_tier_few() {
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn restart_of_a_whole_tier_fails_no_request() {
-    let Some(demo) = Demo::start(&proxy()) else { return };
+    let demo = Demo::start(&proxy());
     let site = demo.address("SITE");
     let load = Load::with_pace(site, Pace::Adaptive);
     let writers = notes::Writers::start(site);
@@ -115,7 +115,7 @@ fn restart_of_a_whole_tier_fails_no_request() {
 #[test]
 fn vip_fails_over_when_its_holder_is_killed() {
     // A node that restarted during the election could win it.
-    let Some(demo) = Demo::start_with(&proxy(), &["--restart-after", "600"]) else { return };
+    let demo = Demo::start_with(&proxy(), &["--restart-after", "600"]);
     let first = wait::for_some("the nodes agree on a holder", || demo.holder());
     demo.control("--kill", &first);
     wait::until("the VIP moves", || demo.holder().is_some_and(|holder| holder != first));
@@ -150,7 +150,7 @@ fn vip_fails_over_when_its_holder_is_killed() {
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn nothing_acknowledged_is_lost_when_the_database_is_killed() {
-    let Some(demo) = Demo::start_with(&proxy(), &["--restart-after", "600"]) else { return };
+    let demo = Demo::start_with(&proxy(), &["--restart-after", "600"]);
     let site = demo.address("SITE");
     let writers = notes::Writers::start(site);
     wait::until("writes succeed", || writers.acknowledged() >= 50);

@@ -15,7 +15,7 @@ fn nothing_acknowledged_is_lost_when_the_primary_is_killed() {
     }
 
     for proxy in proxies() {
-        let Some(demo) = Demo::start_with(&proxy, &["--postgres"]) else { return };
+        let demo = Demo::start_with(&proxy, &["--postgres"]);
         let site = demo.address("SITE");
         let mut written = Vec::new();
         for (primary, standby) in [("db1", "db2"), ("db2", "db1")] {

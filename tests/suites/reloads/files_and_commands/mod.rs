@@ -33,7 +33,7 @@ fn assert_model_holds(options: &[&str]) {
     let Some(_) = OPENSSL.require() else { return };
     let network = Network::reserve().unwrap().host(0).to_string();
     let output = Command::new(python)
-        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/campaigns/files_and_commands/run"))
+        .arg(concat!(env!("LB_ROOT"), "/tests/campaigns/files_and_commands/run"))
         .arg(crate::lb())
         .args(options)
         .args(["--crashes", "0", "--logs", "--network", network.strip_suffix(".0").unwrap()])

@@ -35,13 +35,6 @@ pub struct Launch {
     listening: Vec<SocketAddr>,
 }
 
-/// Returns the path of the lb binary to test: the `LB_PROGRAM` environment variable if set, otherwise
-/// `built`. The path must be absolute.
-#[must_use]
-pub fn program_under_test(built: &str) -> String {
-    std::env::var("LB_PROGRAM").unwrap_or_else(|_| built.to_owned())
-}
-
 impl Launch {
     /// Prepares to start a proxy binary, either lb or HAProxy.
     #[must_use]

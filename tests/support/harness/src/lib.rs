@@ -17,6 +17,7 @@
 //! - [`Syslog`]: a UDP log target that stores its messages, and [`HttpLog`]: a parser for
 //!   `option httplog` lines;
 //! - [`escape`]: converts between bytes and readable text;
+//! - [`manual`]: checks the manual's generated files;
 //! - [`layers`]: finds modules that depend on a higher layer.
 //!
 //! Every wait has a timeout and nothing asserts an absolute time: waiting means polling a condition
@@ -52,6 +53,7 @@ pub mod layers;
 pub mod leftovers;
 pub mod listing;
 pub mod loopback;
+pub mod manual;
 pub mod oracle;
 pub mod regtest;
 pub mod skip;
@@ -72,13 +74,15 @@ mod recorder;
 mod rng;
 mod server;
 mod syslog;
+#[cfg(test)]
+mod tests;
 mod threads;
 
 pub use client::Client;
 pub use command::{command, command_bytes};
 pub use http_client::{HttpResponse, http_request, try_get, try_get_on};
 pub use httplog::HttpLog;
-pub use launch::{Launch, Proxy, program_under_test, wait_until_idle};
+pub use launch::{Launch, Proxy, wait_until_idle};
 pub use nameserver::{DnsReply, NameServer};
 pub use ok_server::OkServer;
 pub use output::Output;

@@ -10,7 +10,7 @@ pub const SCRIPT: &str = "tests/oracle";
 /// Returns the directory of the reference HAProxy: `LB_ORACLE` if set, otherwise `target/oracle`.
 #[must_use]
 pub fn directory() -> PathBuf {
-    let usual = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../target/oracle");
+    let usual = || Path::new(env!("LB_ROOT")).join("target/oracle");
     env::var_os("LB_ORACLE").map_or_else(usual, PathBuf::from)
 }
 

@@ -11,8 +11,6 @@ use std::io::{self, Write};
 pub const MARKER: &str = "SKIPPED: ";
 /// Text that marks a test as having checked only lb. The test still counts as passed.
 pub const UNCOMPARED_MARKER: &str = "NOT COMPARED WITH HAPROXY";
-/// Reason for skipping a test on an lb whose TLS library has no interface for QUIC.
-pub const NO_HTTP3: &str = "this TLS library lacks HTTP/3, which needs OpenSSL 3.5";
 
 /// Marks the current test as skipped because a program is not installed. `./tests/run` groups skipped tests by
 /// remedy if `reason` ends in `(REMEDY)` or `(REMEDY; REMEDY)`.

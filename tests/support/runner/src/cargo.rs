@@ -58,20 +58,21 @@ impl Workspace {
 
         let is_selected =
             |package: &Package| options.packages.is_empty() || options.packages.contains(&package.name);
-        let mut arguments = vec!["test", "--no-run", "--message-format=json-render-diagnostics"];
-        arguments.extend(options.cargo_flags.iter().map(String::as_str));
+        let mut arguments = Vec::new();
         if options.only_libraries {
             // Also pass the binary-only packages to Cargo, although `--lib` builds nothing in them. They
             // affect which features Cargo enables in shared dependencies, so omitting them could force a
             // rebuild.
             let packages =
                 self.packages.iter().filter(|package| is_selected(package) || !package.has_library);
+            arguments.extend(["test", "--no-run", "--lib"]);
             arguments.extend(packages.flat_map(|package| ["--package", &package.name]));
-            arguments.push("--lib");
         } else {
-            // Without `--tests`, Cargo would also build the examples, which no test runs.
-            arguments.extend(["--workspace", "--tests"]);
+            // `cargo test` would not build the programs, because the suites do not depend on them.
+            arguments.extend(["build", "--workspace", "--bins", "--tests"]);
         }
+        arguments.push("--message-format=json-render-diagnostics");
+        arguments.extend(options.cargo_flags.iter().map(String::as_str));
 
         let mut binaries = Vec::new();
         for line in cargo(&arguments)?.lines() {
@@ -98,13 +99,13 @@ impl Workspace {
 }
 
 /// Returns the prefix for the names of a binary's tests: `CRATE::` for unit tests and `CRATE::TARGET::` for
-/// integration tests. The root package's integration tests omit `CRATE::`.
+/// integration tests. The tests of lb-suites omit `CRATE::`.
 fn prefix(package: &str, target: &Value) -> String {
     let name = text(&target["name"]);
     let crate_name = package.replace('-', "_");
     if target["kind"][0] != "test" {
         format!("{crate_name}::")
-    } else if package != "lb" {
+    } else if package != "lb-suites" {
         format!("{crate_name}::{name}::")
     } else if name == SUITES {
         String::new()

@@ -11,17 +11,20 @@ mod report;
 mod schedule;
 mod test;
 mod throttle;
+mod turn;
 
 use lb_harness::listing::Tier;
 use options::{Ignored, Options, Verbosity};
 use report::Report;
 use schedule::Schedule;
 use std::error::Error;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
-use test::Test;
+use test::{Phase, Test};
+use throttle::Throttle;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -57,6 +60,8 @@ fn run() -> Result<bool> {
     for binary in &binaries {
         tests.extend(Test::list(binary)?);
     }
+    let with_pingora: Vec<Test> = tests.iter().filter_map(Test::with_pingora).collect();
+    tests.extend(with_pingora);
     if !options.only_libraries && options.packages.is_empty() {
         tests.push(Test::documentation(workspace.doc_tests(&options)));
         if options.suites.is_empty()
@@ -96,12 +101,29 @@ fn run() -> Result<bool> {
     Ok(report.is_success())
 }
 
-/// Runs `tests` concurrently and prints each result as it arrives.
+/// Runs `tests`, phase by phase.
 fn run_all(tests: &[Test], options: &Options, report: &mut Report) -> Result<()> {
     let scratch = execute::scratch_directory()?;
     execute::catch_interrupts()?;
-    let mut schedule = Schedule::new(tests, options.jobs, lb_harness::host::Need::Realtime.is_met());
-    let mut throttle = throttle::Throttle::new(options.jobs);
+    let has_realtime = lb_harness::host::Need::Realtime.is_met();
+    for phase in Phase::ALL {
+        let schedule = Schedule::new(tests, phase, options.jobs, has_realtime);
+        if !schedule.is_empty() {
+            let _turn = turn::wait_for(phase, Path::new("tests"))?;
+            run_phase(schedule, Throttle::new(phase, options.jobs), scratch.path(), options, report);
+        }
+    }
+    Ok(())
+}
+
+/// Runs the tests of `schedule` concurrently and prints each result as it arrives.
+fn run_phase(
+    mut schedule: Schedule<'_>,
+    mut throttle: Throttle,
+    scratch: &Path,
+    options: &Options,
+    report: &mut Report,
+) {
     let (sender, results) = mpsc::channel();
     thread::scope(|scope| {
         // Detaching a thread that is exiting can crash: see `lb_harness::spawn_detached`.
@@ -113,22 +135,21 @@ fn run_all(tests: &[Test], options: &Options, report: &mut Report) -> Result<()>
                 progress_shown_at = Instant::now();
             }
 
+            let admitted = throttle.poll(schedule.running());
             while !execute::is_interrupted()
-                && schedule.running() < throttle.poll()
-                && let Some(test) = schedule.start()
+                && let Some(test) = schedule.start(admitted)
             {
                 // Apply no time limit when `#[ignore]` tests are included, because they can run for a long
                 // time.
                 let limit =
                     if options.ignored == Ignored::Exclude { execute::TIME_LIMIT } else { Duration::MAX };
                 let sender = sender.clone();
-                let scratch = scratch.path();
                 threads.push(scope.spawn(move || {
                     let run = execute::run(test, scratch, limit);
                     let _ = sender.send((test, run));
                 }));
             }
-            if schedule.is_idle() {
+            if schedule.running() == 0 {
                 break;
             }
 
@@ -143,7 +164,6 @@ fn run_all(tests: &[Test], options: &Options, report: &mut Report) -> Result<()>
             join(thread);
         }
     });
-    Ok(())
 }
 
 /// Waits for `thread` and propagates its panic, if any.

@@ -17,20 +17,19 @@ Runs the tests whose names contain a FILTER. With no FILTER, suite or package, r
   --lib                 only unit tests of libraries; with -p, nothing else is built
   --skip FILTER         leave out the tests whose names contain FILTER
   --ignored             run the long campaigns instead; --include-ignored: as well
-  -j, --jobs NUMBER     tests at a time (default: 5 per CPU core); down to a quarter on overloaded CPUs
+  -j, --jobs NUMBER     most tests at a time (default: 10 per CPU core); the measured load decides how many
   -v, --verbose         print the result, duration and CPU time of every test; --nocapture: also its output
   --release             test an optimised build
   --list                print the names only
   --no-run              build only
-  --locked, --offline, --timings, --no-default-features, --config KEY=VALUE    passed to Cargo
-Uses the system's OpenSSL if possible, but AWS-LC with --all, --extended, --release and for campaigns.
-LB_TLS_LIBRARY=openssl or LB_TLS_LIBRARY=aws-lc overrides that.";
+  --no-default-features test the build with the system's OpenSSL
+  --locked, --offline, --timings    passed to Cargo";
 
-/// Default number of concurrent tests per CPU core. Most tests spend their time waiting.
-pub const JOBS_PER_CORE: usize = 5;
+/// Default maximum of concurrent tests per CPU core. Most tests spend their time waiting.
+pub const JOBS_PER_CORE: usize = 10;
 /// Upper bound on the default number of concurrent tests. More would not shorten a run, which lasts at
 /// least as long as its longest test.
-const MAX_DEFAULT_JOBS: usize = 32;
+const MAX_DEFAULT_JOBS: usize = 64;
 
 /// Treatment of the campaigns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -120,9 +119,6 @@ impl Options {
                 Long(flag @ ("release" | "locked" | "offline" | "timings" | "no-default-features")) => {
                     options.cargo_flags.push(format!("--{flag}"))
                 }
-                Long("config") => {
-                    options.cargo_flags.push(format!("--config={}", arguments.value()?.string()?));
-                }
                 Short('h') | Long("help") => return Ok(None),
                 other => return Err(other.unexpected()),
             }
@@ -195,8 +191,8 @@ mod tests {
 
     #[test]
     fn cargo_receives_its_settings() {
-        let options = parse("--config a.b=1 --offline --no-default-features name").unwrap().unwrap();
-        assert_eq!(options.cargo_flags, ["--config=a.b=1", "--offline", "--no-default-features"]);
+        let options = parse("--offline --no-default-features name").unwrap().unwrap();
+        assert_eq!(options.cargo_flags, ["--offline", "--no-default-features"]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use crate::execute::{Outcome, Run};
 use crate::options::Verbosity;
 use crate::test::Test;
-use lb_harness::{oracle, skip};
+use lb_harness::oracle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::time::Duration;
@@ -33,8 +33,6 @@ pub struct Report {
     extended: usize,
     /// Number of the passed tests that were not compared with HAProxy.
     uncompared: usize,
-    /// Number of the tests that were skipped because the TLS library lacks HTTP/3.
-    without_http3: usize,
     failures: Vec<String>,
     /// Number of skipped tests by remedy. A test with two remedies counts for both.
     remedies: BTreeMap<String, usize>,
@@ -105,10 +103,6 @@ impl Report {
 
     /// Counts a skipped test. `reason` has the form that `lb_harness::skip::missing_tool` describes.
     fn count_skip(&mut self, reason: &str) {
-        if reason == skip::NO_HTTP3 {
-            self.without_http3 += 1;
-            return;
-        }
         let ending = reason.strip_suffix(')').and_then(|rest| rest.rsplit_once(" (")).map(|(_, end)| end);
         let Some(remedies) = ending.filter(|end| REMEDIES.iter().any(|start| end.starts_with(start))) else {
             *self.reasons.entry(reason.into()).or_default() += 1;
@@ -135,8 +129,6 @@ impl Report {
         let uncompared =
             format!("passed on lb but not compared with HAProxy; to compare: {}", oracle::SCRIPT);
         line(self.uncompared, &uncompared);
-        let without_http3 = format!("skipped: {}; to use AWS-LC: ./tests/run --all", skip::NO_HTTP3);
-        line(self.without_http3, &without_http3);
         for (remedy, count) in &self.remedies {
             let mut command = vec![remedy.as_str()];
             if remedy == INSTALL {
@@ -228,25 +220,6 @@ mod tests {
                 "2 skipped; to run them: apt-get install a b c",
                 "2 skipped; to run them: tests/oracle",
                 "1 passed, 0 failed, 3 skipped, 0 ignored; built in 1 s, ran in 1 s",
-            ]
-        );
-    }
-
-    #[test]
-    fn the_summary_has_one_line_for_a_library_without_http3() {
-        let tests = ["a::b"; 3].map(|name| Test::shell(name, ""));
-        let mut report = Report::new(&tests, 0, 0);
-        for reason in [skip::NO_HTTP3, "needs IPv6", skip::NO_HTTP3] {
-            report.record(&tests[0], &run(Outcome::Skipped(reason.into())), Verbosity::Quiet);
-        }
-        let summary = report.summary(SECOND, SECOND);
-        assert_eq!(
-            summary.trim().lines().map(str::trim).collect::<Vec<_>>(),
-            [
-                "2 skipped: this TLS library lacks HTTP/3, which needs OpenSSL 3.5; \
-                 to use AWS-LC: ./tests/run --all",
-                "1 skipped: needs IPv6",
-                "0 passed, 0 failed, 3 skipped, 0 ignored; built in 1 s, ran in 1 s",
             ]
         );
     }

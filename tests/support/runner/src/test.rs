@@ -7,8 +7,12 @@ use lb_harness::listing::{self, Tier};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The suites of `.vtc` files. They belong to `--all`, but have no functions that could carry `#[ignore]`.
-const VTEST_SUITES: &[&str] = &["regression::", "vtc::"];
+/// Name prefixes and tiers of the `.vtc` files, which have no functions that could carry `#[ignore]`.
+const VTEST_SUITES: &[(&str, Tier)] =
+    &[("regression::", Tier::Extended), ("vtc::lb::", Tier::Extended), ("vtc::haproxy::", Tier::Campaign)];
+
+/// Name prefix of the tests that [`Test::with_pingora`] returns.
+const PINGORA_SUITE: &str = "pingora::";
 
 /// Name prefixes of the longest tests. They start first, in this order, so that no long test is left
 /// running alone at the end.
@@ -100,21 +104,19 @@ pub fn unused_prefix(tests: &[Test]) -> Option<&'static str> {
     prefixes.into_iter().find(|prefix| !tests.iter().any(|test| test.name.starts_with(prefix)))
 }
 
-/// A test's CPU demand, which determines how it is scheduled.
+/// A part of a run. Each begins when the previous one has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Load {
-    /// The test uses little CPU, because it is short or mostly waits.
-    Light,
-    /// The test runs a cluster with real-time threads. Too many of these starve the kernel's own threads, so that no
-    /// address or firewall change completes and every cluster keeps failing over.
-    Realtime,
-    /// The test keeps a core busy. Few of these run at a time, so that they do not starve tests
-    /// with timeouts.
-    CpuBound,
-    /// The test needs a mostly idle machine. It starts after all light and CPU-bound tests have finished.
-    TimingSensitive,
-    /// The test runs alone, after all others.
+pub enum Phase {
+    /// Most tests, as many at a time as keep the CPUs busy.
+    Busy,
+    /// The tests that need a mostly idle machine.
+    Quiet,
+    /// The tests that run alone.
     Exclusive,
+}
+
+impl Phase {
+    pub const ALL: [Self; 3] = [Self::Busy, Self::Quiet, Self::Exclusive];
 }
 
 /// A command line and its working directory.
@@ -122,12 +124,18 @@ pub enum Load {
 pub struct Invocation {
     program: PathBuf,
     arguments: Vec<String>,
+    environment: Vec<(&'static str, &'static str)>,
     directory: PathBuf,
 }
 
 impl Invocation {
     pub fn new(program: &str, directory: &Path) -> Self {
-        Self { program: program.into(), arguments: Vec::new(), directory: directory.into() }
+        Self {
+            program: program.into(),
+            arguments: Vec::new(),
+            environment: Vec::new(),
+            directory: directory.into(),
+        }
     }
 
     /// Returns a copy with more arguments.
@@ -147,7 +155,8 @@ impl Invocation {
         if setsid.is_some() {
             command.arg(&self.program);
         }
-        command.args(&self.arguments).current_dir(&self.directory).stdin(Stdio::null());
+        command.args(&self.arguments).envs(self.environment.iter().copied());
+        command.current_dir(&self.directory).stdin(Stdio::null());
         command
     }
 }
@@ -163,12 +172,25 @@ pub struct Test {
 impl Test {
     /// Lists the tests of a binary that speaks the protocol of Rust's test harness.
     pub fn list(binary: &Binary) -> Result<Vec<Self>> {
-        let test = |(name, tier): (String, Tier)| Self {
-            name: format!("{}{name}", binary.prefix),
-            tier: if VTEST_SUITES.contains(&binary.prefix.as_str()) { Tier::Extended } else { tier },
-            invocation: binary.invocation.with(["--exact", &name, "--include-ignored", "--nocapture"]),
-        };
-        Ok(listing::tests_of(&binary.invocation.program)?.into_iter().map(test).collect())
+        let mut tests = Vec::new();
+        for (name, tier) in listing::tests_of(&binary.invocation.program)? {
+            let invocation = binary.invocation.with(["--exact", &name, "--include-ignored", "--nocapture"]);
+            let name = format!("{}{name}", binary.prefix);
+            let vtest_suite = VTEST_SUITES.iter().find(|(prefix, _)| name.starts_with(prefix));
+            let tier = vtest_suite.map_or(tier, |(_, tier)| *tier);
+            tests.push(Self { name, tier, invocation });
+        }
+        Ok(tests)
+    }
+
+    /// Returns the copy of a test of the suite `http` in which lb forwards with `engine pingora`.
+    pub fn with_pingora(&self) -> Option<Self> {
+        if self.suite() != "http" || self.tier == Tier::Campaign {
+            return None;
+        }
+        let mut invocation = self.invocation.clone();
+        invocation.environment.push(("LB_ENGINE", "pingora"));
+        Some(Self { name: format!("{PINGORA_SUITE}{}", self.name), tier: Tier::Extended, invocation })
     }
 
     /// Wraps all documentation tests as one test, because only Cargo can run them.
@@ -188,23 +210,26 @@ impl Test {
     }
 
     fn is_in(&self, prefixes: &[&str]) -> bool {
-        prefixes.iter().any(|prefix| self.name.starts_with(prefix))
+        let name = self.name.strip_prefix(PINGORA_SUITE).unwrap_or(&self.name);
+        prefixes.iter().any(|prefix| name.starts_with(prefix))
     }
 
-    /// Returns the CPU demand. `has_realtime` is whether lb may use real-time scheduling.
-    pub fn load(&self, has_realtime: bool) -> Load {
+    /// Returns the phase in which the test runs. `has_realtime` is whether lb may use real-time scheduling.
+    pub fn phase(&self, has_realtime: bool) -> Phase {
         let is_racy = |file: &str| RACY.lines().any(|line| line == file);
         if self.is_in(EXCLUSIVE) || self.name.strip_prefix("regression::").is_some_and(is_racy) {
-            Load::Exclusive
+            Phase::Exclusive
         } else if self.is_in(TIMING_SENSITIVE) || !has_realtime && self.is_in(LEASE_BOUND) {
-            Load::TimingSensitive
-        } else if self.is_in(CPU_BOUND) {
-            Load::CpuBound
-        } else if self.is_in(LEASE_BOUND) {
-            Load::Realtime
+            Phase::Quiet
         } else {
-            Load::Light
+            Phase::Busy
         }
+    }
+
+    /// Returns whether the test keeps a core busy. Few such tests run at a time, so that they do not starve tests with
+    /// timeouts.
+    pub fn is_cpu_bound(&self) -> bool {
+        self.is_in(CPU_BOUND)
     }
 
     /// Returns the key by which tests are sorted before a run: the longest tests (`START_FIRST`) start

@@ -1,5 +1,4 @@
-//! Finds what rules and scripts have written in a worker that kept no record of it: one without a cluster, or one of
-//! version 0.7.
+//! Finds what rules and scripts have written in a worker without a cluster, which keeps no record of it.
 //!
 //! Such a worker does not record who has changed a value. All variables therefore count as written, and so do the edits
 //! of each list that the configuration can write.

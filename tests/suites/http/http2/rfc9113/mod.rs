@@ -71,7 +71,7 @@ fn run_cases(program: &Path, is_lb: bool) -> TestResult {
 }
 
 #[test]
-#[ignore = "runs with ./tests/run --all"]
+#[ignore = "tests HAProxy itself; runs with .ci/haproxy"]
 fn haproxy_gives_the_expected_verdicts() -> TestResult {
     debian::HAPROXY.require().map_or(Ok(()), |haproxy| run_cases(&haproxy, false))
 }

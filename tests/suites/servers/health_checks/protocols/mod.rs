@@ -85,8 +85,7 @@ const HAPROXY_ATTEMPTS: usize = 3;
 /// Runs the cases in `file` on HAProxy, if available, and on lb. Both must match the recorded
 /// results.
 fn check_cases(file: &str) -> TestResult {
-    let path =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/suites/servers/health_checks/protocols").join(file);
+    let path = Path::new(env!("LB_ROOT")).join("tests/suites/servers/health_checks/protocols").join(file);
     let text = fs::read_to_string(&path)?;
     let cases = case::read(&text)?;
     if env::var_os("LB_RECORD").is_some() {

@@ -1,10 +1,9 @@
 //! Tests of the `lb-example-postgres` command line.
-#![allow(clippy::unwrap_used)]
 
 use std::process::{Command, Output};
 
 fn run(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_lb-example-postgres")).args(arguments).output().unwrap()
+    Command::new(crate::built("lb-example-postgres")).args(arguments).output().unwrap()
 }
 
 #[test]

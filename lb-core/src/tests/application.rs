@@ -1,9 +1,9 @@
 //! Applications of `engine pingora` that read bodies, fail or misbehave.
 
+use crate::module::{ApplicationSpec, Module};
+use crate::pingora::{application, peer};
 use async_trait::async_trait;
 use bytes::Bytes;
-use lb_core::module::{ApplicationSpec, Module};
-use lb_core::pingora::{application, peer};
 use pingora_core::upstreams::peer::HttpPeer;
 use pingora_core::{Error, ErrorType, Result};
 use pingora_proxy::{ProxyHttp, Session};
@@ -12,7 +12,7 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-lb_core::register!(MODULE);
+crate::register!(MODULE);
 
 static MODULE: Module = Module {
     name: "test-application",

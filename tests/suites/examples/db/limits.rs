@@ -1,6 +1,6 @@
 //! Per-client limits on connections, time and sizes.
 
-use crate::{Database, code};
+use super::{Database, code};
 use lb_harness::wait;
 use nix::sys::signal::Signal;
 use std::time::{Duration, Instant};
@@ -41,11 +41,11 @@ async fn connections_beyond_the_limit_are_refused() {
     let database = Database::start(&["--max-connections", "2"]);
     let first = database.connect().await;
     let _second = database.connect().await;
-    let error = crate::connect(database.addr, "app", crate::PASSWORD).await.unwrap_err();
+    let error = super::connect(database.addr, "app", super::PASSWORD).await.unwrap_err();
     assert_eq!(code(&error), "53300");
     drop(first);
     let begin = Instant::now();
-    while crate::connect(database.addr, "app", crate::PASSWORD).await.is_err() {
+    while super::connect(database.addr, "app", super::PASSWORD).await.is_err() {
         assert!(begin.elapsed() < wait::TIMEOUT, "a place becomes free");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -104,7 +104,7 @@ async fn shutdown_waits_for_transactions_and_closes_idle_clients() {
     }
     transaction.batch_execute("INSERT INTO n VALUES (2)").await.unwrap();
     transaction.commit().await.unwrap();
-    assert!(database.program.wait(crate::EXIT_TIMEOUT).unwrap().success());
+    assert!(database.program.wait(super::EXIT_TIMEOUT).unwrap().success());
     database.restart();
     let rows = database.connect().await.query("SELECT a FROM n", &[]).await.unwrap();
     assert_eq!(rows.len(), 2);

@@ -1,7 +1,7 @@
 //! PostgreSQL's transaction semantics on the wire: the response to each message and the
 //! `ReadyForQuery` status.
 
-use crate::{Database, PASSWORD, code};
+use super::{Database, PASSWORD, code};
 use bytes::{BufMut as _, BytesMut};
 use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

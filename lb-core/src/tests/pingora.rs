@@ -1,9 +1,9 @@
 //! Pingora modules and applications that wait, fail or misbehave.
 
+use crate::module::{FilterSpec, Module, ServiceSpec};
+use crate::pingora::{filter, service};
 use async_trait::async_trait;
 use bytes::Bytes;
-use lb_core::module::{FilterSpec, Module, ServiceSpec};
-use lb_core::pingora::{filter, service};
 use lb_harness::wait;
 use pingora_core::apps::{HttpServerApp, ReusedHttpStream};
 use pingora_core::modules::http::{HttpModule, HttpModuleBuilder};
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-lb_core::register!(MODULE);
+crate::register!(MODULE);
 
 static MODULE: Module = Module {
     name: "test",

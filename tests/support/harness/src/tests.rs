@@ -1,7 +1,7 @@
 //! Tests the harness's client and server against each other, without a proxy.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use lb_harness::{Client, End, Exchange, Script, Server, Step, Syslog, wait};
+use crate::{Client, End, Exchange, Script, Server, Step, Syslog, wait};
 use std::{net::UdpSocket, time::Duration};
 
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,6 +1,5 @@
 //! Black-box tests of the database binary. They connect with a Rust driver, `psql` and HAProxy's health
 //! check, and they send signals to the process.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod backup;
 mod clients;
@@ -46,7 +45,7 @@ impl Database {
 }
 
 fn launch(addr: SocketAddr, folder: &Path, options: &[&str]) -> Proxy {
-    let mut launch = Launch::server(env!("CARGO_BIN_EXE_lb-example-db"))
+    let mut launch = Launch::server(crate::built("lb-example-db"))
         .env("DB_PASSWORD", PASSWORD)
         .arg("--listen")
         .arg(addr.to_string())

@@ -19,32 +19,26 @@ pub struct ExampleDb {
 }
 
 impl ExampleDb {
-    /// Starts the database, or returns `None` if its binary is not built (`cargo test --workspace`
-    /// builds it).
-    pub fn start() -> Option<Self> {
+    pub fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let addr = loopback::free_port().unwrap();
-        let program = Self::launch(addr, dir.path())?;
-        Some(Self { program, addr, dir })
+        let program = Self::launch(addr, dir.path());
+        Self { program, addr, dir }
     }
 
     pub fn restart(&mut self) {
-        self.program = Self::launch(self.addr, self.dir.path()).unwrap();
+        self.program = Self::launch(self.addr, self.dir.path());
     }
 
     pub fn url(&self) -> String {
         format!("postgresql://app@{}/notes", self.addr)
     }
 
-    fn launch(addr: SocketAddr, folder: &Path) -> Option<Proxy> {
-        let program = Path::new(env!("CARGO_BIN_EXE_lb-example-app")).with_file_name("lb-example-db");
-        if !program.is_file() {
-            skip::missing_tool("lb-example-db is not built (cargo test --workspace builds it)");
-            return None;
-        }
-        let launch = Launch::server(program).env("DB_PASSWORD", PASSWORD).listening_on(addr);
+    fn launch(addr: SocketAddr, folder: &Path) -> Proxy {
+        let launch =
+            Launch::server(crate::built("lb-example-db")).env("DB_PASSWORD", PASSWORD).listening_on(addr);
         let launch = launch.arg("--listen").arg(addr.to_string()).arg("--file").arg(folder.join("notes.db"));
-        Some(launch.start().unwrap())
+        launch.start().unwrap()
     }
 }
 

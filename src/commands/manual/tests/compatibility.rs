@@ -1,13 +1,9 @@
 //! Generates the compatibility list in the documentation from the parser's keyword tables and lb's level of
 //! support for each keyword.
-//!
-//! After changing either, run `LB_UPDATE_DOCS=1 ./tests/run --all project::compatibility::`.
 
-use super::tables::check_or_update;
 use haproxy_cfg_parser::model::{Class, Refusal};
 use haproxy_cfg_parser::tables::{self, Row};
-// Links the built-in modules, whose keywords the list includes.
-use lb_core as _;
+use lb_harness::manual::check_or_update;
 use lb_proxy::compile::{Support, supports};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -124,7 +120,7 @@ fn with_code_spans(text: &str) -> String {
 /// Renders the contents of the file at [`LIST_PATH`].
 fn list(kinds: &[Category]) -> String {
     let mut text = "# HAProxy compatibility\n\n\
-        Generated from lb's keyword tables by `tests/suites/project/compatibility.rs`. Do not edit.\n\n\
+        Generated from lb's keyword tables by `src/commands/manual/tests/compatibility.rs`. Do not edit.\n\n\
         - **Accepted**: lb implements the keyword. As in HAProxy, some keywords have no effect without\n  \
         another one (`ciphers` without `ssl`), which may itself be rejected.\n\
         - **Ignored with a notice**: the keyword tunes HAProxy's internals or is only a hint. An ignored\n  \
@@ -202,7 +198,7 @@ fn sources(directory: &Path) -> Vec<(PathBuf, String)> {
 
 #[test]
 fn every_refusal_comes_from_a_table() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = Path::new(env!("LB_ROOT"));
     let files = ["haproxy-cfg-parser/src", "lb-core"].map(|name| sources(&root.join(name))).concat();
     let phrases =
         ["supported by lb", "supported yet", "not supported;", "lb does not support", "lb supports only"];

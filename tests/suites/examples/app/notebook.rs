@@ -1,15 +1,14 @@
 //! Runs the same API scenario against the example database and PostgreSQL.
 
-use crate::database::{ExampleDb, PostgreSql};
-use crate::{App, json};
+use super::database::{ExampleDb, PostgreSql};
+use super::{App, json};
 use lb_harness::{http_request, wait};
 use serde_json::{Value, json as value};
 
 #[test]
 fn the_notebook_works_over_the_examples_database() {
-    if let Some(database) = ExampleDb::start() {
-        notebook(&database.url());
-    }
+    let database = ExampleDb::start();
+    notebook(&database.url());
 }
 
 #[test]

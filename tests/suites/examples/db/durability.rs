@@ -1,6 +1,6 @@
 //! Acknowledged commits survive SIGKILL; uncommitted writes do not.
 
-use crate::Database;
+use super::Database;
 use nix::sys::signal::Signal;
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -1,7 +1,7 @@
 //! Writes whose connection fails between the commit and its acknowledgement.
 
-use crate::database::ExampleDb;
-use crate::{App, json};
+use super::database::ExampleDb;
+use super::{App, json};
 use lb_harness::{loopback, spawn_detached, wait};
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -13,7 +13,7 @@ const READY_FOR_QUERY: &[u8] = b"Z\0\0\0\x05I";
 
 #[test]
 fn write_is_applied_once_if_its_acknowledgement_is_lost() {
-    let Some(database) = ExampleDb::start() else { return };
+    let database = ExampleDb::start();
     let must_cut = Arc::new(AtomicBool::new(false));
     let relay = start_relay(database.addr, Arc::clone(&must_cut));
     // With one connection, no request overtakes the migration.

@@ -1,7 +1,7 @@
 //! Backup and restore while the server is running, and compatibility with files from earlier
 //! versions.
 
-use crate::{Database, EXIT_TIMEOUT, PASSWORD, connect, launch};
+use super::{Database, EXIT_TIMEOUT, PASSWORD, connect, launch};
 use lb_harness::loopback;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -10,10 +10,10 @@ use std::process::{Command, Output};
 use tokio_postgres::SimpleQueryMessage;
 
 /// Has a directory for each release, with its database and the rows that it showed to `psql`.
-const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/suites/formats/recorded");
+const RECORDED: &str = concat!(env!("LB_ROOT"), "/tests/suites/formats/recorded");
 
 fn copy(database: &Database, flag: &str, file: &Path) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_lb-example-db"));
+    let mut command = Command::new(crate::built("lb-example-db"));
     command.arg("--file").arg(database.dir.path().join("test.db")).arg(flag).arg(file).output().unwrap()
 }
 
@@ -36,7 +36,7 @@ async fn restore_replaces_the_database_with_the_backup() {
     let restored = copy(&database, "--restore", &file);
     assert!(restored.status.success(), "{restored:?}");
     assert_eq!(count().await, 2, "clients that are connected see it");
-    assert_eq!(crate::code(&client.query("SELECT a FROM later", &[]).await.unwrap_err()), "42P01");
+    assert_eq!(super::code(&client.query("SELECT a FROM later", &[]).await.unwrap_err()), "42P01");
 
     // Restoring from an invalid, unrelated or missing file changes nothing.
     fs::write(&file, "no database, but a text that is long enough to be taken for a header".repeat(20))

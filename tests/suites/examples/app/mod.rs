@@ -1,6 +1,5 @@
 //! Black-box tests of the application binary, against the example database and against Debian's
 //! PostgreSQL.
-#![allow(clippy::unwrap_used)]
 
 mod database;
 mod notebook;
@@ -20,7 +19,7 @@ struct App {
 impl App {
     fn start(url: &str, options: &[&str]) -> Self {
         let addr = loopback::free_port().unwrap();
-        let mut launch = Launch::server(env!("CARGO_BIN_EXE_lb-example-app"))
+        let mut launch = Launch::server(crate::built("lb-example-app"))
             .env("DB_PASSWORD", database::PASSWORD)
             .arg("--listen")
             .arg(addr.to_string())

@@ -1,6 +1,6 @@
 //! Behaviour seen by a driver: simple and extended query protocols, types, transactions and errors.
 
-use crate::{Database, code};
+use super::{Database, code};
 use tokio_postgres::SimpleQueryMessage;
 use tokio_postgres::types::Type;
 
@@ -131,8 +131,8 @@ async fn errors_have_postgresqls_codes() {
 #[tokio::test]
 async fn wrong_password_and_unknown_user_get_the_same_error() {
     let database = Database::start(&[]);
-    for (user, password) in [("app", "wrong"), ("nobody", crate::PASSWORD)] {
-        let error = crate::connect(database.addr, user, password).await.unwrap_err();
+    for (user, password) in [("app", "wrong"), ("nobody", super::PASSWORD)] {
+        let error = super::connect(database.addr, user, password).await.unwrap_err();
         assert_eq!(code(&error), "28P01", "{error}");
     }
 }

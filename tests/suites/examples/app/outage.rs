@@ -1,7 +1,7 @@
 //! Behaviour during a database outage and during graceful shutdown.
 
-use crate::database::ExampleDb;
-use crate::{App, json};
+use super::database::ExampleDb;
+use super::{App, json};
 use lb_harness::wait;
 use nix::sys::signal::Signal;
 use serde_json::json as value;
@@ -9,7 +9,7 @@ use serde_json::json as value;
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn returns_503_during_database_outage_and_recovers() {
-    let Some(mut database) = ExampleDb::start() else { return };
+    let mut database = ExampleDb::start();
     let app = App::start(&database.url(), &[]);
     wait::until("the application is ready", || app.is_ready());
     for request in ["GET /api/notes", "DELETE /api/notes/00000000000000000000000000000000"] {
@@ -31,7 +31,7 @@ fn returns_503_during_database_outage_and_recovers() {
 
 #[test]
 fn starts_before_the_database_is_up() {
-    let Some(mut database) = ExampleDb::start() else { return };
+    let mut database = ExampleDb::start();
     database.program.stop();
     let app = App::start(&database.url(), &[]);
     assert_eq!(app.request("GET /api/notes", "").status, 503);
@@ -41,7 +41,7 @@ fn starts_before_the_database_is_up() {
 
 #[test]
 fn sigterm_drains_before_exit() {
-    let Some(database) = ExampleDb::start() else { return };
+    let database = ExampleDb::start();
     let mut app = App::start(&database.url(), &["--drain", "3600"]);
     wait::until("the application is ready", || app.is_ready());
     app.program.signal(Signal::SIGTERM).unwrap();

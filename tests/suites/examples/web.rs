@@ -1,5 +1,4 @@
 //! Black-box tests of the web tier: static files and API forwarding.
-#![allow(clippy::unwrap_used)]
 
 use lb_harness::{HttpResponse, Launch, Proxy, Script, Server, http_request, loopback};
 use std::net::SocketAddr;
@@ -8,7 +7,7 @@ use std::process::Command;
 
 fn start(api: SocketAddr) -> (Proxy, SocketAddr) {
     let addr = loopback::free_port().unwrap();
-    let launch = Launch::server(env!("CARGO_BIN_EXE_lb-example-web")).listening_on(addr);
+    let launch = Launch::server(crate::built("lb-example-web")).listening_on(addr);
     let launch =
         launch.arg("--listen").arg(addr.to_string()).arg("--api").arg(api.to_string()).arg("--name").arg("w");
     (launch.arg("--drain").arg("0").start().unwrap(), addr)
@@ -50,7 +49,7 @@ fn static_files_support_types_ranges_gzip_and_revalidation() {
 
 #[test]
 fn precompressed_files_match_their_sources() {
-    let site = Path::new(env!("CARGO_MANIFEST_DIR")).join("site");
+    let site = Path::new(env!("LB_ROOT")).join("examples/web/site");
     for name in ["notebook.js", "style.css"] {
         let Ok(unpacked) = Command::new("gzip").arg("-dc").arg(site.join(format!("{name}.gz"))).output()
         else {

@@ -1,7 +1,7 @@
 //! Tests with third-party clients. Each test is skipped, with a message, if its client is not
 //! installed.
 
-use crate::{Database, PASSWORD};
+use super::{Database, PASSWORD};
 use lb_harness::debian;
 use lb_harness::{Launch, loopback, wait};
 use std::path::PathBuf;
@@ -97,7 +97,7 @@ fn haproxy_pgsql_check_reports_up_then_down() {
 #[test]
 fn an_empty_password_is_refused() {
     let folder = tempfile::tempdir().unwrap();
-    let mut server = std::process::Command::new(env!("CARGO_BIN_EXE_lb-example-db"));
+    let mut server = std::process::Command::new(crate::built("lb-example-db"));
     let output =
         server.args(["--listen", "none"]).env("DB_PASSWORD", "").current_dir(&folder).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stderr), "lb-example-db: DB_PASSWORD is empty\n");

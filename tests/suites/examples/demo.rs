@@ -1,10 +1,9 @@
 //! Tests of the demo's command line. `tests/suites/project/demo` tests the running demo.
-#![allow(clippy::unwrap_used)]
 
 use std::process::{Command, Output};
 
 fn run(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_lb-example-demo")).args(arguments).output().unwrap()
+    Command::new(crate::built("lb-example-demo")).args(arguments).output().unwrap()
 }
 
 #[test]
