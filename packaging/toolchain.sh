@@ -1,4 +1,4 @@
-# Installs lb's build dependencies: Rust, a C compiler, and what the TLS library needs. If that would need a password,
+# Installs lb's build dependencies: Rust, and the compilers for C and C++. If that would need a password,
 # prints the command to run instead. Sourced from the repository root by examples/run, tests/run and .ci/run.
 
 # as_root COMMAND...: runs COMMAND as root, and fails rather than prompting for a password.
@@ -23,9 +23,10 @@ cargo_is_new_enough() {
     [ -n "$found" ] && [ "$(printf '%s\n' "$needed" "$found" | sort -V | head -1)" = "$needed" ]
 }
 
-# Prints the missing Debian packages. The compiler also needs libc's headers.
+# Prints the missing Debian packages. The C compiler also needs libc's headers, and AWS-LC's libssl is written in C++.
 missing_packages() {
     echo 'int main(void) { return 0; }' | cc -include stdlib.h -x c -o /dev/null - 2>/dev/null || echo gcc libc6-dev
+    "${CXX:-c++}" -fsyntax-only -include cstddef -x c++ /dev/null 2>/dev/null || echo g++
     cargo_is_new_enough || command -v rustup >/dev/null || command -v curl >/dev/null || echo curl ca-certificates
 }
 
@@ -38,60 +39,9 @@ require_packages() {
     return 1
 }
 
-# AWS-LC's libssl is written in C++.
-require_cxx_compiler() {
-    "${CXX:-c++}" -fsyntax-only -include cstddef -x c++ /dev/null 2>/dev/null || require_packages g++
-}
-
 # Prints the directory that Cargo builds into.
 target_directory() {
     cargo metadata --format-version 1 --no-deps | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p'
-}
-
-# Checks that a program can be built with the system's OpenSSL, and that this is version 3.0 or later. The headers
-# decide, because LibreSSL reports its own version to pkg-config under the same name.
-has_system_openssl() {
-    local flags
-    flags=$(pkg-config --cflags --libs openssl) || return
-    # shellcheck disable=SC2086 # one word per flag
-    cc -include openssl/crypto.h -x c -o /dev/null - $flags <<<'
-        _Static_assert(OPENSSL_VERSION_MAJOR >= 3, "");
-        int main(void) { return OpenSSL_version_num() == 0; }'
-} 2>/dev/null
-
-# Installs OpenSSL's headers if they are missing and no password is needed. A failure only makes the build longer.
-install_openssl_headers() {
-    ! pkg-config --exists openssl 2>/dev/null && command -v apt-get >/dev/null && as_root true || return 0
-    echo "$0: installing OpenSSL's headers: libssl-dev pkg-config" >&2
-    {
-        install_packages libssl-dev pkg-config || { as_root apt-get update -q && install_packages libssl-dev pkg-config; }
-    } >/dev/null 2>&1 || true
-}
-
-# select_tls_library openssl|aws-lc: prepares a build with that library, unless LB_TLS_LIBRARY names another. Falls back
-# on AWS-LC if the system has no OpenSSL. Sets the array `cargo_options`, which each Cargo command must then receive.
-# Cargo names artifacts by their features, so each build keeps the other one intact.
-select_tls_library() {
-    local package library=${LB_TLS_LIBRARY:-$1}
-    cargo_options=()
-    case $library in
-        aws-lc) require_cxx_compiler; return ;;
-        openssl) install_openssl_headers ;;
-        *) echo "$0: LB_TLS_LIBRARY must be aws-lc or openssl, not '$library'" >&2; return 1 ;;
-    esac
-    if ! has_system_openssl; then
-        echo "$0: found no headers of OpenSSL 3 (libssl-dev, pkg-config)" >&2
-        [ -z "${LB_TLS_LIBRARY:-}" ] || return 1
-        echo "$0: using AWS-LC, which takes longer to build" >&2
-        require_cxx_compiler
-        return
-    fi
-
-    cargo_options+=(--no-default-features)
-    # Cargo.toml optimises these for the slow tests. The demo and the main tests start sooner without that.
-    for package in aho-corasick lb-wire quinn-proto redb regex-syntax; do
-        cargo_options+=(--config "profile.dev.package.$package.opt-level=0")
-    done
 }
 
 prepare_toolchain() {

@@ -72,7 +72,6 @@ select_toolchain() {
         use_portable_toolchain
     else
         echo "$0: without micromamba on x86-64, the binary will need this machine's version of glibc" >&2
-        require_cxx_compiler
     fi
 }
 
