@@ -5,7 +5,8 @@ use crate::support::client::{Connection, get};
 use crate::support::compare::{GET, connect, exchange, read_until};
 use crate::support::site::{ENGINES, Site};
 use crate::support::{message::response, origin::Origin};
-use lb_harness::{loopback, wait};
+use lb_harness::host::Need;
+use lb_harness::{loopback, skip, wait};
 use socket2::{SockFilter, SockRef};
 use std::io::Write;
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -136,6 +137,19 @@ enum Loss {
 
 #[test]
 fn a_stale_connection_is_replaced_without_a_failure() {
+    assert_replaced(&[Loss::Close, Loss::Reset, Loss::IdleTimeout]);
+}
+
+#[test]
+fn a_silent_connection_is_replaced_without_a_failure() {
+    // Recent kernels need this capability for a filter on a TCP socket.
+    if skip::unless(&[Need::NetAdmin]) {
+        assert_replaced(&[Loss::Silence]);
+    }
+}
+
+/// Loses the reused connection of one request in each of these ways, and checks that no client or counter notices.
+fn assert_replaced(losses: &[Loss]) {
     // The BPF instruction `ret #0`.
     const DROP_PACKET: SockFilter = SockFilter::new(0x06, 0, 0, 0);
 
@@ -151,7 +165,7 @@ fn a_stale_connection_is_replaced_without_a_failure() {
         let listener = TcpListener::bind(site.at[1]).unwrap();
         let mut server = serve_on_new_connection(&site, &listener, send_request(&site));
 
-        for loss in [Loss::Close, Loss::Reset, Loss::IdleTimeout, Loss::Silence] {
+        for &loss in losses {
             println!("{engine} {loss:?}");
             if loss == Loss::Silence {
                 SockRef::from(&server).attach_filter(&[DROP_PACKET]).unwrap();
@@ -172,8 +186,9 @@ fn a_stale_connection_is_replaced_without_a_failure() {
             server = serve_on_new_connection(&site, &listener, client);
         }
 
-        let counters = ["stot", "econ", "eresp", "wretr", "wredis", "hrsp_4xx"];
-        assert_eq!(counters.map(|name| site.stat("l", "s", name)), ["5", "0", "0", "0", "0", "0"]);
+        assert_eq!(site.stat("l", "s", "stot"), (losses.len() + 1).to_string());
+        let failures = ["econ", "eresp", "wretr", "wredis", "hrsp_4xx"];
+        assert_eq!(failures.map(|name| site.stat("l", "s", name)), ["0"; 5]);
     }
 }
 
