@@ -62,3 +62,32 @@ fn a_returning_standby_restores_no_revoked_or_cleared_entry() {
         assert!(shown.contains("key=/revoked ") && !shown.contains("key=/cleared "), "{shown}");
     }
 }
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_holder_that_was_just_cut_off_confirms_no_write() {
+    let front = "\
+        backend bans
+            stick-table type string size 1k store gpt0\n";
+    let failover = Failover::Lb { long_timeouts: true, arguments: &[], more: "", front };
+    let Some(site) = Lan::start("tu", failover) else { return };
+    for host in 0..3 {
+        site.wait_until_following(host);
+    }
+    let holder = site.holder();
+    assert_eq!(site.command(holder, "set table bans key early data.gpt0 1"), "\n");
+    for host in 0..3 {
+        let shown = site.command(host, "@local show table bans");
+        assert!(shown.contains("key=early "), "{shown}");
+    }
+
+    let ports = format!("{{ p{holder}, q{holder} }}");
+    cut(&site, &format!("iifname {ports} drop\n oifname {ports} drop"));
+    let line = "set table bans key late data.gpt0 1";
+    let response = lb_harness::command(&site.socket(holder), line, lb_harness::wait::TIMEOUT).unwrap();
+    assert!(response.contains("not confirmed by"), "{response}");
+
+    // The others still have a quorum, so the missing node does not fail their commands.
+    let successor = site.holder_among(|host| host != holder);
+    site.wait_until("a confirmed write", || site.command(successor, line) == "\n");
+}

@@ -20,7 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Minimum interval between two batches of table updates. The first update after a pause is sent at once.
+/// Interval between two batches of table updates, unless a probe is waiting. The first update after a pause is sent at
+/// once.
 const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 /// Size in bytes from which a batch shows that the node is busy. That is over a hundred small entries.
 const BUSY_BATCH_SIZE: usize = 2 << 10;
@@ -97,14 +98,12 @@ pub(crate) async fn run(node: Arc<Node>, replicator: TableReplicator, view: watc
 
 /// Lets changes accumulate after a batch of `size` bytes.
 async fn pause_after_batch(inner: &Inner, size: usize) {
-    if size < BUSY_BATCH_SIZE {
-        return sleep(BATCH_INTERVAL).await;
-    }
+    let pause = if size < BUSY_BATCH_SIZE { BATCH_INTERVAL } else { BUSY_BATCH_INTERVAL };
     tokio::select! {
         biased;
         // A command or a handover is waiting for the answer to a probe.
         () = inner.wakeup.notified() => {}
-        () = sleep(BUSY_BATCH_INTERVAL) => {}
+        () = sleep(pause) => {}
     }
 }
 

@@ -1,10 +1,10 @@
-//! Delays the response to a change until it is in force on the other nodes that serve clients.
+//! Delays the response to a change until it is in force on the nodes that serve clients, and on the next holder.
 
 use super::remote::{self, Query};
 use crate::hold;
 use futures_util::future::join_all;
-use lb_proxy::change::Authority;
-use lb_proxy::change::peers::{Peers, QueryError};
+use lb_proxy::change::peers::{Node, Peers, QueryError};
+use lb_proxy::change::{Authority, COMMIT_TIMEOUT};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -21,6 +21,18 @@ pub(super) enum Route {
     Memory,
 }
 
+impl Route {
+    /// Returns whether a response waits for `node`. A standby obtains a committed change from the log before it serves,
+    /// but a change in memory is lost with the only node that has it.
+    fn needs(self, node: &Node) -> bool {
+        !node.is_local
+            && match self {
+                Self::RaftLog => node.is_serving,
+                Self::Memory => node.may_serve && !node.is_witness,
+            }
+    }
+}
+
 /// The consequence if a node is down while the others repeat a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Absence {
@@ -35,7 +47,7 @@ pub(super) enum Absence {
 #[error("Done on this node, but not confirmed by {}. It is safe to repeat the command.", .0.join(", "))]
 pub struct Unconfirmed(Vec<String>);
 
-/// Waits until the serving nodes have this node's writes to shared stick tables.
+/// Waits until the other nodes that are up have this node's writes to shared stick tables.
 ///
 /// # Errors
 /// Fails if one of them does not confirm that in time.
@@ -47,7 +59,8 @@ pub async fn confirm_table_writes(authority: &dyn Authority) -> Result<(), Uncon
 
 pub(super) async fn confirm(authority: &dyn Authority, route: Route) -> Result<(), Unconfirmed> {
     let Some(peers) = authority.peers() else { return Ok(()) };
-    let names = other_serving_nodes(&peers);
+    let others = peers.nodes().into_iter().filter(|node| !node.is_local && !node.is_witness);
+    let names: Vec<String> = others.map(|node| node.name).collect();
     let waits =
         names.iter().map(|name| timeout(CONFIRMATION_TIMEOUT, wait_for(authority, &peers, name, route)));
     let results = join_all(waits).await;
@@ -98,13 +111,19 @@ async fn repeat_on(
     }
 }
 
-fn other_serving_nodes(peers: &Arc<dyn Peers>) -> Vec<String> {
-    let others = peers.nodes().into_iter().filter(|node| node.is_serving && !node.is_local);
-    others.map(|node| node.name).collect()
-}
-
-/// Waits until the node `name` has the changes, or no longer serves. It then catches up before it serves again.
+/// Waits until the node `name` has the changes, or `route` does not need it. It then catches up before it serves again.
 async fn wait_for(authority: &dyn Authority, peers: &Arc<dyn Peers>, name: &str, route: Route) {
+    let is_needed = || peers.nodes().iter().any(|node| node.name == name && route.needs(node));
+    let excused = async {
+        loop {
+            // A node that has just been cut off finds all peers down, so it must first rule that out. A commit has
+            // already done so.
+            if !is_needed() && (route == Route::RaftLog || (is_connected(authority).await && !is_needed())) {
+                break;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    };
     let received = async {
         match route {
             Route::RaftLog => {
@@ -115,16 +134,14 @@ async fn wait_for(authority: &dyn Authority, peers: &Arc<dyn Peers>, name: &str,
             Route::Memory => authority.wait_until_received_by(name).await,
         }
     };
-    let stopped_serving = async {
-        loop {
-            sleep(POLL_INTERVAL).await;
-            if other_serving_nodes(peers).iter().all(|other| other != name) {
-                break;
-            }
-        }
-    };
     tokio::select! {
+        biased;
+        () = excused => {}
         () = received => {}
-        () = stopped_serving => {}
     }
+}
+
+/// Returns whether a quorum responds after this call has begun, or this node holds the VIPs without one.
+async fn is_connected(authority: &dyn Authority) -> bool {
+    authority.catch_up(Instant::now().into_std() + COMMIT_TIMEOUT).await.is_ok()
 }

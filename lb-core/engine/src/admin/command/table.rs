@@ -156,7 +156,7 @@ fn run(call: &Call<'_>, operation: TableOp) -> CommandResult {
     }
 }
 
-/// Runs `set table` or `clear table`. For an entry of a cluster table, responds once the serving nodes have the write.
+/// Runs `set table` or `clear table`. For an entry of a cluster table, responds once the other nodes have the write.
 fn run_write(call: &Call<'_>, operation: TableOp) -> CommandResult {
     let is_cluster_table = call.plan.tables.get(call.arg(0)).is_some_and(|table| table.spec.cluster);
     let authority = Arc::clone(&call.context.authority);
