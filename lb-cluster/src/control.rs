@@ -28,6 +28,8 @@ pub enum DriverCommand {
     Remove(NodeId, CommandReply),
     /// Puts the named node into maintenance (`true`) or takes it out.
     Maintenance(String, bool, CommandReply),
+    /// Checks that the VIPs of the named holder would not move to an outdated node.
+    RequireCurrentSuccessor(String, CommandReply),
     /// Makes this node the only Raft voter, to recover the cluster after the other nodes have been lost.
     Recover(CommandReply),
     /// Checks that the node is running and has no Raft state.

@@ -21,7 +21,7 @@ use error::ManagementError;
 use futures_util::future::join_all;
 use haproxy_cfg_parser::model::Level;
 use lb_consensus::events::OpenProblem;
-use lb_consensus::raft::{self, ManagerLink, Node, Rank};
+use lb_consensus::raft::{self, Defects, ManagerLink, Node, Rank};
 use lb_engine::admin::management;
 use lb_engine::admin::remote::{Query, decode, encode};
 use lb_engine::extension::{Command, CommandResult};
@@ -256,6 +256,12 @@ fn status_problem(problem: &OpenProblem, node: &str) -> Problem {
     let since = problem.raised_at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let code = codes::find(problem.code).unwrap_or(codes::NODE_UNHEALTHY);
     Problem::warning(code, node, format!("{node}: {}", problem.text)).since(since)
+}
+
+/// Returns the defects of another node, or `None` if it does not respond.
+pub(crate) async fn query_defects(mut link: ManagerLink) -> Option<Defects> {
+    let findings: Findings = call(&mut link, &Message::Findings, ANSWER_TIMEOUT).await.ok()?;
+    Some(findings.defects)
 }
 
 async fn query_description(link: &mut ManagerLink) -> Result<Description, NoAnswer> {

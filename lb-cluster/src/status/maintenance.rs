@@ -19,7 +19,8 @@ pub(super) fn maintenance(observer: &Observer, args: &[String]) -> Result<Respon
 impl Observer {
     /// Puts the node `name` into maintenance, or back into service.
     pub(crate) fn set_maintenance(&self, name: &str, on: bool) -> Result<ResponseFuture, CommandError> {
-        require_known_leader(&self.report())?;
+        let report = self.report();
+        require_known_leader(&report)?;
         let seats = self.view().map(|view| view.status.seats).unwrap_or_default();
         let Some(seat) = seats.iter().find(|seat| seat.member.name == name) else {
             return Err(CommandError::UnknownNode(name.to_owned()));
@@ -27,7 +28,20 @@ impl Observer {
         if seat.member.witness {
             return Err(CommandError::Witness(name.to_owned()));
         }
-        submit(self, |reply| DriverCommand::Maintenance(name.to_owned(), on, reply))
+
+        let mut holders = report.addresses.iter().map(|vip| &vip.holder).chain([&report.holder]);
+        let moves_vips = on && holders.any(|holder| holder.as_deref() == Some(name));
+        let observer = self.clone();
+        let name = name.to_owned();
+        Ok(Box::pin(async move {
+            if moves_vips {
+                let check =
+                    submit(&observer, |reply| DriverCommand::RequireCurrentSuccessor(name.clone(), reply))?;
+                check.await?;
+            }
+            let result = submit(&observer, |reply| DriverCommand::Maintenance(name, on, reply))?;
+            result.await
+        }))
     }
 }
 

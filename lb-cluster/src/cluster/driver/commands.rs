@@ -1,6 +1,7 @@
 //! Executes operators' commands on the cluster thread.
 
 use super::Driver;
+use super::outdated::require_current_successor;
 use crate::control::{CommandReply, DriverCommand, ServeAloneError};
 use crate::runtime::{now, timeout};
 use crate::state::{Record, State};
@@ -31,6 +32,9 @@ impl Driver {
             DriverCommand::Remove(id, reply) => self.reply_with(reply, async move { node.remove(id).await }),
             DriverCommand::Maintenance(name, on, reply) => {
                 self.reply_with(reply, async move { set_maintenance(&node, &name, on).await });
+            }
+            DriverCommand::RequireCurrentSuccessor(name, reply) => {
+                self.reply_with(reply, async move { require_current_successor(&node, &name).await });
             }
             DriverCommand::RequireEmpty(member, reply) => {
                 self.reply_with(reply, async move { node.require_empty(member).await });
