@@ -13,7 +13,8 @@
 //! the lag only keeps the VIPs from leaving a node that has the change, and only for [`ROLLOUT_TIME`].
 //!
 //! After that time, the lag becomes a variant if at most one peer has made the change, or if lb2 does not have the section
-//! at all. Otherwise the change was meant for all nodes, and counts as missed.
+//! at all. Otherwise the change was meant for all nodes, and counts as missed. Time alone never makes a variant of a
+//! certificate, CA or CRL that the nodes shared, because a renewal often reaches only one node.
 
 use crate::state::NodeId;
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,8 @@ const MAX_ABSENT_SECTIONS: usize = 1024;
 const MAX_FORMER_HASHES: usize = 8;
 /// The hash of a section that a node does not have.
 const ABSENT: u64 = 0;
+/// The prefixes of the names of certificates, CAs and CRLs, from lb-tls's `FileCopy::key`.
+const RENEWABLE_KINDS: [&str; 3] = ["certificate ", "authorities ", "revoked "];
 
 /// The hash of each section and pattern file, by name.
 pub(super) type Hashes = BTreeMap<String, u64>;
@@ -208,8 +211,11 @@ impl Ledger {
     /// Accepts the differences that have lasted long enough to be intended. Returns whether anything has changed.
     pub(super) fn expire(&mut self, now: Instant) -> bool {
         let mut has_changed = false;
-        for section in self.sections.values_mut() {
+        for (name, section) in &mut self.sections {
             let is_acceptable = section.is_acceptable();
+            if is_acceptable && section.lacks_renewal(name) {
+                continue;
+            }
             let Some(lag) = &mut section.lag else { continue };
             let noticed = *lag.noticed.get_or_insert(now);
             let age = now.saturating_duration_since(noticed);
@@ -292,6 +298,14 @@ impl Section {
         }
         let generation = own.generation;
         self.lag.take_if(|lag| lag.generation <= generation);
+    }
+
+    /// Returns whether this section, called `name`, is a TLS file that a peer had too and has replaced.
+    fn lacks_renewal(&self, name: &str) -> bool {
+        let Some(lag) = &self.lag else { return false };
+        self.state.hash != ABSENT
+            && RENEWABLE_KINDS.iter().any(|kind| name.starts_with(kind))
+            && lag.ahead.keys().any(|peer| !self.variants.contains_key(peer))
     }
 
     /// Returns whether the lag could be an intended difference.

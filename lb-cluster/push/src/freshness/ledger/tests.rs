@@ -203,3 +203,23 @@ fn removed_member_and_absent_sections_are_forgotten() {
     pair.reload(1, 2);
     assert!(pair.ledgers.iter().all(|ledger| ledger.sections.len() == MAX_ABSENT_SECTIONS + 1));
 }
+
+#[test]
+fn renewal_on_one_node_is_accepted_only_by_a_reload() {
+    let certificate = |hash| Hashes::from([("certificate site.pem".to_owned(), hash)]);
+    let mut pair = Nodes::new(&[1, 1]);
+    for index in 0..2 {
+        pair.load(index, &certificate(1), Cause::Reload);
+    }
+    pair.load(1, &certificate(2), Cause::Reload);
+    pair.wait(2 * MAX_UNCERTAIN_LAG);
+    assert_eq!(pair.outdated(1), [0]);
+    assert_eq!(pair.outdated(0), NONE, "as the holder");
+    pair.load(0, &certificate(1), Cause::Reload);
+    assert_eq!(pair.outdated(1), NONE);
+
+    // Each node has its own certificate from now on.
+    pair.load(1, &certificate(3), Cause::Reload);
+    pair.wait(ROLLOUT_TIME);
+    assert_eq!(pair.outdated(1), NONE);
+}
