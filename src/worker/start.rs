@@ -61,7 +61,8 @@ impl Resources {
     pub(crate) fn run(mut self, host: Host, ready: impl FnOnce()) -> Result<u8, String> {
         let links = self.take_links();
         self.discard_state_if_joining().map_err(|error| cannot("query the other nodes", &error))?;
-        let client_hold = self.lacks_cluster_tables().then(ClientHold::begin);
+        let client_hold = self.lacks_cluster_state().then(ClientHold::begin);
+        let has_tables = self.plan.tables.newest_shared() != 0;
         let cluster = self.start_node().map_err(|error| cannot("start the cluster thread", &error))?;
         let node = cluster.as_ref();
         let observer = node.map(|node| node.observer().clone());
@@ -112,7 +113,7 @@ impl Resources {
         if let Some(observer) = observer.clone() {
             let rejoin = move || {
                 if let Some(client_hold) = client_hold {
-                    observer.wait_for_tables();
+                    observer.wait_until_current(has_tables);
                     drop(client_hold);
                 }
                 observer.end_restart_turn();
@@ -162,11 +163,10 @@ impl Resources {
         Ok(())
     }
 
-    /// Returns whether this worker starts with empty `cluster` tables, whose entries other nodes may have. Must precede
+    /// Returns whether other nodes may have table entries or a pushed version that this worker lacks. Must precede
     /// [`Self::start_node`].
-    fn lacks_cluster_tables(&self) -> bool {
-        self.plan.tables.newest_shared() != 0
-            && !self.inherited_state.as_ref().is_some_and(Inheritance::has_state)
+    fn lacks_cluster_state(&self) -> bool {
+        !self.inherited_state.as_ref().is_some_and(Inheritance::has_state)
             && self.node.prepared.as_ref().is_some_and(Prepared::expects_tables)
     }
 

@@ -90,6 +90,10 @@ struct State {
     lag_summary: LagSummary,
     /// Whether this node has yet to install the accepted version, or has failed to undo a rolled-back one.
     lacks_version: bool,
+    /// Whether the last attempt to reach the accepted version has failed.
+    is_stuck: bool,
+    /// Whether this node has received the register that the cluster had at the node's start.
+    has_current_register: bool,
 }
 
 impl State {
@@ -195,6 +199,33 @@ impl Files {
 
     pub(super) fn set_lacks_version(&self, is_lacking: bool) {
         self.0.freshness.state.lock().lacks_version = is_lacking;
+    }
+
+    /// Records the result of an attempt to reach the accepted version.
+    pub(super) fn set_is_stuck(&self, is_stuck: bool) {
+        let mut state = self.0.freshness.state.lock();
+        state.is_stuck = is_stuck;
+        state.lacks_version = is_stuck;
+    }
+
+    pub(super) fn set_has_current_register(&self) {
+        self.0.freshness.state.lock().has_current_register = true;
+    }
+
+    /// Returns whether this newly started node may have missed a push or a rollback, and has not failed to make up for it.
+    pub fn awaits_version(&self) -> bool {
+        let state = self.0.freshness.state.lock();
+        if !self.follows_pushes() || state.is_stuck {
+            return false;
+        }
+        if !state.has_current_register {
+            return true;
+        }
+        drop(state);
+
+        let register = self.register();
+        let installed = self.version();
+        register.is_ahead_of(installed) || register.history.has_rolled_back(installed)
     }
 
     /// Handles [`ConfigRequest::Compare`] from the node named `from`.

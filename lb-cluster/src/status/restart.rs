@@ -20,9 +20,11 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(45);
 /// Time for a restarted node to send the list of the connections that it continues to drain. The holder waits for that
 /// list only during the node's turn.
 const LISTING_TIME: Duration = Duration::from_secs(1);
-/// Maximum time for which a started node keeps clients waiting for its stick tables. Without a quorum, it never
-/// catches up.
-const TABLES_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time for which a started node keeps clients waiting for its stick tables and a missed push. Without a
+/// quorum, it never catches up.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time after which a started node without a quorum stops waiting for a push that it may have missed.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) fn restart_flag_name(node: &str) -> String {
     format!("{node} restarting")
@@ -119,14 +121,20 @@ impl Observer {
         }
     }
 
-    /// Blocks until this newly started node has its peers' stick tables, holds a VIP, or has waited for too long.
-    pub fn wait_for_tables(&self) {
+    /// Blocks until this newly started node runs the accepted version and, if it `has_tables`, has its peers' entries.
+    /// Returns earlier once it holds a VIP, or has waited for too long.
+    pub fn wait_until_current(&self, has_tables: bool) {
         let began = now();
         let holds_vip = || {
             let mut views = std::iter::once(&self.view).chain(self.groups.iter().map(|group| &group.view));
             views.any(|view| view.borrow().as_ref().is_some_and(|view| view.until.is_some()))
         };
-        while self.flags.catching_up.load(Relaxed) && !holds_vip() && since(began) < TABLES_TIMEOUT {
+        let lacks_tables = || has_tables && self.flags.catching_up.load(Relaxed);
+        let lacks_version = || {
+            let has_quorum = self.view.borrow().as_ref().is_some_and(|view| view.quorum);
+            (has_quorum || since(began) < CONTACT_TIMEOUT) && self.files.awaits_version()
+        };
+        while (lacks_tables() || lacks_version()) && !holds_vip() && since(began) < CATCH_UP_TIMEOUT {
             std::thread::sleep(POLL_INTERVAL);
         }
     }

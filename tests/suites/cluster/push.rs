@@ -609,3 +609,19 @@ fn server_that_passes_its_checks_but_is_still_rising_causes_no_rollback() {
         format!("backend r\n server s {} check inter 100ms rise 9999 init-state fully-down", fleet.web.at);
     fleet.push_ok(0, &fleet.config("two", &rising), "--watch 18");
 }
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn node_that_missed_a_push_serves_no_request_with_its_old_rules() {
+    let mut fleet = Fleet::start(&["-W"]);
+    fleet.kill(2);
+    fleet.push_ok(0, &fleet.config("two", ""), "--watch 1");
+
+    let own = fleet.own[2];
+    let first_response = thread::spawn(move || {
+        let request = || lb_harness::http_request(own, "GET /", &[], "").ok();
+        wait::for_some("a response", request).text()
+    });
+    fleet.start_node(2);
+    assert_eq!(first_response.join().unwrap(), "two");
+}

@@ -16,6 +16,7 @@ use crate::messages::config::CheckResult;
 use crate::raft::Role;
 use crate::register::{Register, Version};
 use crate::runtime::{now, sleep, timeout};
+use futures_util::future::join;
 use lb_wire::backoff::Backoff;
 use lb_wire::process::Severity;
 use lb_wire::{operation, timeline};
@@ -40,6 +41,18 @@ const VERSION_MISMATCH_PROBLEM: &str = "other-version";
 
 /// Validates, installs and rolls back configurations until the future is dropped.
 pub(crate) async fn follow(log: &Log, files: &Files, me: &str) {
+    join(await_current_register(log, files), follow_register(log, files, me)).await;
+}
+
+/// Records when this node has the register that the cluster had at the node's start.
+async fn await_current_register(log: &Log, files: &Files) {
+    while matches!(log, Log::Raft { .. }) && log.catch_up(files).await.is_err() {
+        sleep(FETCH_RETRY_DELAY).await;
+    }
+    files.set_has_current_register();
+}
+
+async fn follow_register(log: &Log, files: &Files, me: &str) {
     rejoin_or_restore(log, files).await;
 
     let mut commits = log.commits(files);
@@ -61,14 +74,14 @@ pub(crate) async fn follow(log: &Log, files: &Files, me: &str) {
             retry_at = None;
             match follower.reconcile(&register, is_retry).await {
                 Progress::Done => {
-                    files.set_lacks_version(false);
+                    files.set_is_stuck(false);
                     files.0.events.resolve(VERSION_MISMATCH_PROBLEM, "");
                     reconciled = Some(register);
                 }
                 Progress::CheckAgain => continue,
                 Progress::RetryLater => {}
                 Progress::Stuck(text) => {
-                    files.set_lacks_version(true);
+                    files.set_is_stuck(true);
                     files.0.events.raise(VERSION_MISMATCH_PROBLEM, "", text);
                     retry_at = Some(now() + files.next_retry_delay());
                     reconciled = Some(register);
@@ -384,6 +397,11 @@ async fn validate_candidate(files: &Files, me: &str, candidate: &Candidate) -> C
 }
 
 impl Files {
+    /// Returns whether this node is fetching or loading a version that the cluster has accepted without it.
+    pub fn is_installing_missed_version(&self) -> bool {
+        self.staging().results.is_catching_up
+    }
+
     fn next_candidate(&self) -> Option<Candidate> {
         self.staging().next()
     }

@@ -3,8 +3,8 @@
 //! - A holder that returns from a pause drains its connections only once it has caught up (see `pause_recovery`).
 //! - A node catches up before it starts to announce the anycast addresses. The route announcer limits that wait.
 //! - A new leader has the whole Raft log, but its proxy applies the commands on another thread. The leader waits for
-//!   that, and after an outage also for the tables of the peers that it reaches. Both waits are limited, because a poor
-//!   holder is better than none.
+//!   that, for a missed push that it is installing, and after an outage also for the tables of the peers that it
+//!   reaches. These waits are limited, because a poor holder is better than none.
 
 use super::Driver;
 use super::ranking::is_candidate;
@@ -21,7 +21,7 @@ use tokio::sync::watch;
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
 const READ_INDEX_RETRY_DELAY: Duration = Duration::from_millis(20);
 const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(4);
-/// Maximum time for which a new leader waits for its proxy to apply the committed commands.
+/// Maximum time for which a new leader waits for its proxy to apply the committed commands and pushes.
 const TAKEOVER_COMMANDS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum time for which a leader waits for its peers' stick tables after an outage.
 const TAKEOVER_TABLES_TIMEOUT: Duration = Duration::from_millis(300);
@@ -129,7 +129,8 @@ impl Driver {
         let lacks_tables =
             acquisition.tables.iter().any(|(peer, fetch)| is_reachable(peer) && !fetch.is_done());
         if (waited < TAKEOVER_TABLES_TIMEOUT && lacks_tables)
-            || (waited < TAKEOVER_COMMANDS_TIMEOUT && self.lacks_commands())
+            || (waited < TAKEOVER_COMMANDS_TIMEOUT
+                && (self.lacks_commands() || self.is_installing_missed_version()))
         {
             // Without a quorum's acknowledgement, the VIP state machine starts no lease.
             inputs.acked = None;
@@ -176,6 +177,12 @@ impl Driver {
                 .main_node()
                 .is_some_and(|node| node.replica().look(|_, applied| applied) < node.leader_commit());
         is_log_behind || self.commands.as_ref().is_some_and(|commands| commands.has_unapplied_changes())
+    }
+
+    fn is_installing_missed_version(&self) -> bool {
+        let replication =
+            self.config.parent.as_ref().map_or(&self.config.replication, |parent| &parent.replication);
+        replication.files().is_some_and(|files| files.is_installing_missed_version())
     }
 
     /// Returns this process's node in the main cluster, whose log has the commands, unless it is starting or stopping.
