@@ -5,7 +5,8 @@
 //! else from a separate lookup, which a [`TargetChange`] requests from the caller.
 //!
 //! In a cluster, each node resolves the names itself. A server takes the record that the leader has given it, if this
-//! node has that record too, so that its name means the same machine after a failover.
+//! node has that record too, so that its name means the same machine after a failover. A node that starts without DNS
+//! *borrows* the leader's addresses until its own resolution succeeds or its `hold` period ends.
 
 use super::assign::{self, Assignment, SrvSlot};
 use super::cache::RecordCache;
@@ -15,7 +16,7 @@ use haproxy_cfg_parser::setting;
 use lb_proxy::base::problems::{Problem, codes};
 use lb_proxy::base::tiers::{Listing, is_auto};
 use lb_proxy::model::proxy::Backend;
-use lb_proxy::model::resolve::{Service, set_hostname};
+use lb_proxy::model::resolve::{Families, Service, set_hostname};
 use lb_proxy::model::server::{Server, admin, report};
 use lb_proxy::model::written::{self, DnsSlot};
 use lb_wire::net::ServerAddress;
@@ -64,6 +65,27 @@ impl ResolvedServer {
 
     fn share_slot(&self, slot: Option<DnsSlot>) {
         written::share_dns_slot(&self.backend.name, &self.server.name, slot);
+    }
+
+    /// Gives the server the address that it has on the leader, unless it has one from another source, such as
+    /// `init-addr`. The server's name must not have been resolved yet.
+    pub(super) fn borrow_address(&mut self, families: Families) {
+        match self.leader_slot() {
+            Some(DnsSlot::Address(ip)) if families.accepts(ip) => {
+                let current = self.server.address().ip();
+                if current.is_none() || current == self.assigned_ip {
+                    self.assign_ip(ip, "the cluster's leader");
+                }
+            }
+            _ => self.drop_borrowed_address("No IP for server "),
+        }
+    }
+
+    /// Undoes [`Self::borrow_address`].
+    pub(super) fn drop_borrowed_address(&mut self, cause: &str) {
+        if self.assigned_ip.is_some() && self.assigned_ip == self.server.address().ip() {
+            self.mark_unresolved(cause);
+        }
     }
 
     /// Puts the server in maintenance until its name resolves again.

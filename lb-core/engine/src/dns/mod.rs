@@ -95,6 +95,8 @@ struct TrackedName {
     last_valid: Instant,
     /// Whether the cache holds the records of a successful resolution.
     is_resolved: bool,
+    /// Whether the servers use the leader's addresses, because this node has had no result for the name since its start.
+    may_borrow: bool,
     /// The servers whose address follows this name.
     followers: Vec<ResolvedServer>,
     /// The problems of the backends that have too few servers for the records.
@@ -144,6 +146,9 @@ struct Task {
     secret: RandomState,
     /// The input that is hashed with `secret` to produce the next query id.
     id_counter: u64,
+    /// Whether any name has been resolved. A name that is added later borrows no address, because the leader's address
+    /// may belong to the server's previous name.
+    has_resolved: bool,
 }
 
 fn increment(counter: &AtomicU64) {
@@ -167,6 +172,7 @@ impl Task {
             deadlines: BTreeSet::new(),
             secret: RandomState::new(),
             id_counter: 0,
+            has_resolved: false,
         }
     }
 
@@ -282,6 +288,7 @@ impl Task {
                     cache: RecordCache::default(),
                     last_valid: now,
                     is_resolved: false,
+                    may_borrow: !self.has_resolved && kind != QueryKind::Service,
                     followers: Vec::new(),
                     shortages: RaisedSet::default(),
                     rule_lookups: Vec::new(),
@@ -343,6 +350,7 @@ impl Task {
             }
         }
         self.discard_pending_query(key);
+        self.has_resolved = true;
 
         let source = from.and_then(|index| self.nameservers.get(index));
         let source = source.map_or_else(String::new, |server| format!("{}/{}", config.name, server.name));
@@ -351,6 +359,7 @@ impl Task {
             name.cache.update(records, now, config.hold.obsolete);
             name.last_valid = now;
             name.is_resolved = true;
+            name.may_borrow = false;
             answer_rule_lookups(&mut name.cache, name.rule_lookups.drain(..));
             for client in name.client_lookups.drain(..) {
                 // The requester may have cancelled the lookup.
@@ -380,11 +389,19 @@ impl Task {
         name.shortages.replace(None);
         name.rule_lookups.clear();
         name.client_lookups.clear();
+        // The leader keeps publishing its last addresses of a name that no longer exists.
+        if failure == Failure::Nx && name.may_borrow {
+            name.may_borrow = false;
+            for follower in &mut name.followers {
+                follower.drop_borrowed_address(cause);
+            }
+        }
         if now.saturating_duration_since(name.last_valid) < hold {
             return;
         }
 
         name.is_resolved = false;
+        name.may_borrow = false;
         name.cache = RecordCache::default();
         let mut targets = Vec::new();
         for follower in &mut name.followers {

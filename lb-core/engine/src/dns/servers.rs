@@ -52,6 +52,16 @@ impl Task {
                 self.add_follower(name.to_string(), address_query_kind(&follower), follower, now);
             }
         }
+        self.borrow_addresses();
+    }
+
+    /// Gives the leader's addresses to the servers whose names this node has been unable to resolve since its start.
+    fn borrow_addresses(&mut self) {
+        for (_, name) in self.names.iter_mut().filter(|(_, name)| name.may_borrow) {
+            for follower in &mut name.followers {
+                follower.borrow_address(self.families);
+            }
+        }
     }
 
     /// Makes a server's address follow `name`, and applies the cached records if there are any.
@@ -72,6 +82,7 @@ impl Task {
 
     /// Applies the cached records of all names again, because the cluster's leader has assigned some differently.
     pub(super) fn reapply_records(&mut self) {
+        self.borrow_addresses();
         let resolved: Vec<usize> =
             self.names.iter().filter(|(_, name)| name.is_resolved).map(|(key, _)| key).collect();
         for key in resolved {

@@ -149,7 +149,8 @@ fn a_restarted_node_gives_each_dns_slot_the_same_machine() {
             server-template web 6 app.test:80 resolvers dns resolve-prefer ipv4 init-addr none
         resolvers dns
             nameserver local {}
-            timeout resolve 100ms\n",
+            timeout resolve 100ms
+            hold refused 1h\n",
         dns.address()
     );
     let mut trio = Trio::start_with(|_| lines.clone());
@@ -173,6 +174,14 @@ fn a_restarted_node_gives_each_dns_slot_the_same_machine() {
     let follower = members().find(|index| *index != trio.leader()).unwrap();
     restart(&mut trio, follower);
     assert_eq!(wait_for_slots(&trio, 6), before);
+
+    // Without DNS, the addresses come from the other nodes, until the node's own resolution succeeds.
+    dns.a("app.test", DnsReply::Refused);
+    dns.aaaa("app.test", DnsReply::Refused);
+    restart(&mut trio, follower);
+    assert_eq!(wait_for_slots(&trio, 6), before);
+    publish(&[7]);
+    wait_for_slots(&trio, 1);
 }
 
 #[test]
