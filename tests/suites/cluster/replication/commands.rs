@@ -117,7 +117,7 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
         wait::until(text, shown);
     };
     shows("differs backend b\n");
-    trio.wait_for_log(1, "proxy sections differ between nodes: backend b (lb1)");
+    trio.wait_for_output(1, "show cluster status", "lb1 differs from lb2 in backend b");
     let json = trio.command(1, "show cluster config json");
     assert!(json.contains(r#"{"node":"lb1","section":"backend b","how":"differs"}"#), "{json}");
 
