@@ -23,8 +23,9 @@ const LISTING_TIME: Duration = Duration::from_secs(1);
 /// Maximum time for which a started node keeps clients waiting for its stick tables and a missed push. Without a
 /// quorum, it never catches up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time after which a started node without a quorum stops waiting for a push that it may have missed.
-const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which a started node without a quorum waits for a push that it may have missed. It begins after the
+/// election timeout, for which a starting node stays silent.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn restart_flag_name(node: &str) -> String {
     format!("{node} restarting")
@@ -132,7 +133,8 @@ impl Observer {
         let lacks_tables = || has_tables && self.flags.catching_up.load(Relaxed);
         let lacks_version = || {
             let has_quorum = self.view.borrow().as_ref().is_some_and(|view| view.quorum);
-            (has_quorum || since(began) < CONTACT_TIMEOUT) && self.files.awaits_version()
+            let may_get_quorum = since(began) < self.about.election.1 + CONTACT_TIMEOUT;
+            (has_quorum || may_get_quorum) && self.files.awaits_version()
         };
         while (lacks_tables() || lacks_version()) && !holds_vip() && since(began) < CATCH_UP_TIMEOUT {
             std::thread::sleep(POLL_INTERVAL);

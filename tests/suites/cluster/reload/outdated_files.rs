@@ -26,12 +26,6 @@ fn add_rule(site: &Nodes, index: usize) {
     site.reload(index);
 }
 
-/// Returns the response of node `index` to a request for the maintenance of node `target`.
-fn try_maintenance(site: &Nodes, index: usize, target: usize) -> String {
-    let line = format!("cluster maintenance on {}", Nodes::name(target));
-    lb_harness::command(&site.socket(index), &line, lb_harness::wait::TIMEOUT).unwrap()
-}
-
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn node_that_missed_a_change_holds_the_vip_only_as_a_last_resort() {
@@ -51,7 +45,7 @@ fn node_that_missed_a_change_holds_the_vip_only_as_a_last_resort() {
     if !layout::is_pair() {
         let current = site.holder();
         assert_eq!(current, 3 - holder, "{}", site.all_logs());
-        let response = try_maintenance(&site, current, current);
+        let response = site.command(current, "cluster maintenance on");
         assert!(response.contains("would move to lb1, which has older files"), "{response}");
         // lb1 is the last resort once the current node is gone, and the third one has returned in maintenance.
         let line = format!("cluster maintenance on {}", Nodes::name(holder));
@@ -93,14 +87,16 @@ fn files_that_differ_per_node_do_not_block_the_preferred_node() {
 fn maintenance_moves_the_vip_only_to_a_node_with_the_change_of_the_holder() {
     let site = start("");
     add_rule(&site, 0);
-    site.wait_for_output(0, "show cluster status", "files lack a change to frontend site");
+    for index in members().skip(1) {
+        site.wait_for_log(index, "files lack a change to frontend site");
+    }
     for index in [0, 1] {
-        let response = try_maintenance(&site, index, 0);
+        let response = site.command(index, "cluster maintenance on lb1");
         assert!(response.contains("has older files or state than lb1"), "{response}");
     }
     assert_eq!(site.holder(), 0);
 
     add_rule(&site, 1);
-    assert_eq!(try_maintenance(&site, 0, 0), "\n");
+    assert_eq!(site.command(0, "cluster maintenance on"), "\n");
     site.holder_among(|index| index == 1);
 }
