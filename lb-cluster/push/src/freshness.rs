@@ -212,7 +212,7 @@ impl Files {
         self.0.freshness.state.lock().has_current_register = true;
     }
 
-    /// Returns whether this newly started node may have missed a push or a rollback, and has not failed to make up for it.
+    /// Returns whether this newly started node may have missed a push or a rollback, and is not stuck.
     pub fn awaits_version(&self) -> bool {
         let state = self.0.freshness.state.lock();
         if !self.follows_pushes() || state.is_stuck {

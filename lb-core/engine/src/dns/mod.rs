@@ -95,7 +95,7 @@ struct TrackedName {
     last_valid: Instant,
     /// Whether the cache holds the records of a successful resolution.
     is_resolved: bool,
-    /// Whether the servers use the leader's addresses, because this node has had no result for the name since its start.
+    /// Whether the servers use the leader's addresses, because the name has had no result since this node started.
     may_borrow: bool,
     /// The servers whose address follows this name.
     followers: Vec<ResolvedServer>,
