@@ -6,8 +6,10 @@ pub(crate) mod node;
 #[cfg(test)]
 mod tests;
 
+use crate::merge::list::EntryCounts;
 use crate::merge::{
-    CONFIG, FileTree, Lists, Merged, Replacements, Write, Writes, difference, merge, overlay, select,
+    CONFIG, FileTree, List, Lists, Merged, Replacements, Write, Writes, changed_names, difference, merge,
+    overlay, pem, select,
 };
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::Xxh3;
@@ -24,6 +26,24 @@ pub(crate) struct Push<T> {
     /// The IDs of the pushes that it follows, newest first.
     pub(crate) ancestors: Vec<u64>,
     pub(crate) files: T,
+    /// Whether a checkout has sent it. The ID does not show that for a push that equals version 0.
+    #[serde(default)]
+    pub(crate) is_sent: bool,
+    /// The time of the last git commit that was pushed, in seconds since the Unix epoch.
+    #[serde(default)]
+    pub(crate) commit_time: Option<u64>,
+}
+
+impl<T> Push<T> {
+    pub(crate) fn with_files<U>(&self, files: U) -> Push<U> {
+        let Self { id, is_sent, commit_time, .. } = *self;
+        Push { id, ancestors: self.ancestors.clone(), files, is_sent, commit_time }
+    }
+
+    /// Returns whether this only stands for version 0, because no checkout has been pushed.
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.id == 0 && !self.is_sent
+    }
 }
 
 impl Push<FileTree> {
@@ -33,14 +53,14 @@ impl Push<FileTree> {
 
     fn successor(&self, files: FileTree) -> Self {
         let mut hasher = Xxh3::with_seed(self.id);
-        for name in crate::merge::changed_names(&self.files, &files) {
+        for name in changed_names(&self.files, &files) {
             hasher.update(name.as_bytes());
             hasher.update(
                 files.get(&name).and_then(|content| content.digest().hex()).unwrap_or("-").as_bytes(),
             );
         }
         let ancestors = std::iter::once(self.id).chain(self.ancestors.iter().copied()).take(MAX_ANCESTORS);
-        Self { id: hasher.digest(), ancestors: ancestors.collect(), files }
+        Self { id: hasher.digest(), ancestors: ancestors.collect(), ..self.with_files(files) }
     }
 }
 
@@ -77,6 +97,8 @@ pub(crate) struct Checkout {
     pub(crate) record: Option<Push<FileTree>>,
     /// The files that the checkout had in place of those of `record`, because it is a copy of an installed directory.
     pub(crate) copied: Replacements,
+    /// The time of its git commit, in seconds since the Unix epoch.
+    pub(crate) commit_time: Option<u64>,
 }
 
 /// A new version.
@@ -87,11 +109,22 @@ pub(crate) struct Change {
     pub(crate) conflicts: BTreeSet<String>,
     /// The files in which the checkout lacks another push.
     pub(crate) stale: BTreeSet<String>,
+    /// The files in which a first push removes an entry or a certificate that its checkout may never have had.
+    pub(crate) unseen: BTreeSet<String>,
+    /// The files in which an older commit differs from the last push.
+    pub(crate) superseded: BTreeSet<String>,
 }
 
 impl State {
     fn change(&self, Merged { tree, conflicts }: Merged, written: Writes) -> Change {
-        Change { state: Self { tree, ..self.clone() }, written, conflicts, stale: BTreeSet::new() }
+        Change {
+            state: Self { tree, ..self.clone() },
+            written,
+            conflicts,
+            stale: BTreeSet::new(),
+            unseen: BTreeSet::new(),
+            superseded: BTreeSet::new(),
+        }
     }
 
     /// Applies the difference between `checkout` and its origin, which is the last push plus the stored changes that it
@@ -122,10 +155,27 @@ impl State {
         if !seen.follows(&self.head) {
             change.stale = merge(lists, &seen.files, last, &sent, &difference(&seen.files, last)).conflicts;
         }
-        let pushed = merge(lists, &origin, last, &sent, &change.written).tree;
-        if pushed != *last {
-            change.state.head = self.head.successor(pushed);
+        if self.head.is_placeholder() && checkout.record.is_none() {
+            let names = checkout
+                .files
+                .keys()
+                .filter(|name| loses_content(lists, name, &self.tree, &change.state.tree));
+            change.unseen = names.cloned().collect();
         }
+
+        let pushed = merge(lists, &origin, last, &sent, &change.written).tree;
+        if checkout.commit_time.is_some() && checkout.commit_time < self.head.commit_time {
+            change.superseded = changed_names(last, &pushed);
+        }
+        let head = &mut change.state.head;
+        if pushed == *last {
+            head.commit_time = head.commit_time.max(checkout.commit_time);
+        } else {
+            *head = self.head.successor(pushed);
+            // A forced push sets the time back, so that a commit with a wrong date does not block the later ones.
+            head.commit_time = checkout.commit_time.or(head.commit_time);
+        }
+        head.is_sent = true;
         if checkout.record.is_none() {
             change.state.unrecorded = change.state.head.clone();
         }
@@ -189,5 +239,20 @@ impl State {
     fn change_to(&self, merged: Merged) -> Change {
         let written = difference(&self.tree, &merged.tree);
         self.change(merged, written)
+    }
+}
+
+/// Returns whether the file `name` has a list entry or a certificate in `old` that it lacks in `new`.
+fn loses_content(lists: &Lists, name: &str, old: &FileTree, new: &FileTree) -> bool {
+    let new = new.get(name);
+    let Some(old) = old.get(name).filter(|old| Some(*old) != new) else { return false };
+    match lists.kind(name) {
+        Some(kind) => List::parse(old, kind)
+            .zip(List::parse_or_empty(new, kind))
+            .is_some_and(|(old, new)| EntryCounts::between(&old, &new).removed > 0),
+        None => {
+            let kept = new.map(|new| pem::certificates(new)).unwrap_or_default();
+            !pem::certificates(old).is_subset(&kept)
+        }
     }
 }

@@ -26,6 +26,9 @@ pub struct Scope {
     /// The digests that the checkout has recorded for the files that came from a node with stored changes.
     #[serde(default)]
     pub copied: Manifest,
+    /// The time of the checkout's git commit, in seconds since the Unix epoch.
+    #[serde(default)]
+    pub commit_time: Option<u64>,
 }
 
 impl Scope {

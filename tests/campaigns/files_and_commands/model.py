@@ -3,6 +3,7 @@
 1. A version is a complete tree. Every change is merged into the current version, and then put on trial.
 2. There is one merge. `--force` wins its conflicts, and nothing else.
 3. A push applies the difference between its checkout and the last push, plus the stores that the checkout has copied.
+   Without a record, the first one needs `--force` to remove an entry or a certificate.
 4. A store applies the difference between one file and the node's version, and wins its conflicts.
 5. A rollback gives the earlier version plus the stores since.
 6. An edit stays on its node, on top of each version. If it is in force on every node, the next change records it.
@@ -14,6 +15,7 @@ import enum
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 
+from formats import CERTIFICATE
 from merge import (
     ORDER, WHOLE, Files, Keys, Lines, Tree, changed_keys, copy_keys, difference, entries, is_list, merge, overlay, select,
 )
@@ -68,6 +70,7 @@ class Version:
     before: Tree
     tree: Tree
     last_push_before: Push
+    had_push_before: bool = False
 
 
 @dataclass
@@ -171,6 +174,8 @@ class Cluster:
         self.checkouts: dict[str, Checkout] = {}
         # The last push in force, which is the base of the next one.
         self.last_push = Push(tree)
+        # Whether a checkout has been pushed, even without a change.
+        self.has_push = False
         # The last push from a checkout without a record.
         self.unrecorded = self.last_push
         self.versions = [Version(True, tree, tree, self.last_push)]
@@ -211,6 +216,8 @@ class Cluster:
                 if stale:
                     raise Refused("the checkout lacks another push of", stale)
             change = self.merge_push(origin, sent)
+            if not self.has_push and checkout.record is None and not change.conflicts:
+                change.conflicts = {name for name in sent if loses_content(name, self.tree[name], change.tree[name])}
             outcome = self.deploy(change, options)
 
         if outcome is not Outcome.ROLLED_BACK:
@@ -219,6 +226,7 @@ class Cluster:
                 self.last_push = Push(pushed, self.last_push)
             if checkout.record is None:
                 self.unrecorded = self.last_push
+            self.has_push = True
             checkout.record = self.last_push
             checkout.copied = select(sent, checkout.copied)
         return outcome
@@ -270,6 +278,7 @@ class Cluster:
         if outcome is not Outcome.ROLLED_BACK:
             # The same checkout can then push its change again.
             self.last_push = pushes[0].last_push_before
+            self.has_push = pushes[0].had_push_before
         return outcome
 
     def undo_store(self, index: int, options: Options) -> Outcome:
@@ -349,7 +358,7 @@ class Cluster:
             node.commands = without_written(node.commands, change)
         self.journal = without_written(self.journal, change)
         if change.tree != self.tree or options.needs_version:
-            self.versions.append(Version(change.is_push, self.tree, change.tree, self.last_push))
+            self.versions.append(Version(change.is_push, self.tree, change.tree, self.last_push, self.has_push))
         return Outcome.ACCEPTED
 
     def plan(self, change: Change, is_forced: bool) -> dict[Node, Installation]:
@@ -378,6 +387,13 @@ class Cluster:
                 newest = max(int(node.in_force()[name, WHOLE][0]) for node in self.running())
                 if int(change.tree[name][0]) < newest:
                     raise Refused("an older CRL in", {name})
+
+
+def loses_content(name: str, old: Lines, new: Lines) -> bool:
+    """Returns whether `new` lacks a list entry or a certificate of `old`."""
+    if is_list(name):
+        return bool(entries(name, old).keys() - entries(name, new).keys())
+    return name == CERTIFICATE and old != new
 
 
 def without_written(commands: Commands, change: Change) -> Commands:

@@ -109,12 +109,14 @@ fn a_push_prints_no_stored_key() {
     node.start();
     node.run("echo SECRET-KEY SECRET-VALUE >> keys.map; lb cluster store keys.map");
     node.run("sed -i 's/status 200/status 202/' checkout/haproxy.cfg");
+    let refusal = node.expect("lb cluster push checkout/haproxy.cfg", 1, "  keys.map");
+    assert!(!refusal.to_uppercase().contains("SECRET"), "{refusal}");
 
     for (options, part) in [
-        ("--dry-run", "x-key: <stored entry>"),
+        ("--dry-run --base 0", "x-key: <stored entry>"),
         ("--dry-run --no-files", "x-key: <stored entry>"),
         ("--dry-run --force", "- 1 stored entry"),
-        ("--watch 1 --rollback-on none", "keys.map: 0 entries added, 1 removed, 0 changed."),
+        ("--watch 1 --rollback-on none --base 0", "keys.map: 0 entries added, 1 removed, 0 changed."),
         ("--watch 1 --rollback-on none --force", "Note: keys.map differs from your copy"),
     ] {
         let report = node.expect(&format!("lb cluster push {options} checkout/haproxy.cfg"), 0, part);

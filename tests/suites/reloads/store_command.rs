@@ -348,7 +348,8 @@ fn a_certificate_that_loses_a_name_needs_force() {
     // Only a push may drop a name that no client has requested.
     request("other.test");
     node.expect("lb cluster store site.pem shop.test.pem", 1, "clients of old.test would reject");
-    node.wait_for(&format!("cp shop.test.pem checkout/site.pem; {PUSH}"), 0, "Version");
+    node.wait_for(PUSH, 0, "Version");
+    node.expect(&format!("cp shop.test.pem checkout/site.pem; {PUSH}"), 0, "Version");
 
     // A request counts after a renewal by a push, which reloads, and after one by a command.
     request("SHOP.test");

@@ -25,7 +25,7 @@ fn push_copy(
     sent: &[(&str, &str)],
 ) -> Change {
     let record = record.map(|seen| seen.head.clone());
-    let checkout = Checkout { files: files(sent), record, copied: files(copied) };
+    let checkout = Checkout { files: files(sent), record, copied: files(copied), commit_time: None };
     state.push(&lists(), checkout, &Installed::default(), |name| name == CONFIG)
 }
 
@@ -68,6 +68,38 @@ fn a_checkout_must_contain_hot_fixes_and_other_pushes() {
         assert!(push(&second, record, &[(CONFIG, "a,b,C"), ("bans", "old,new")]).stale.is_empty());
     }
     assert!(push(&second, Some(&second), &[(CONFIG, "a,b,c"), ("bans", "old")]).stale.is_empty());
+}
+
+#[test]
+fn only_a_first_push_without_a_record_may_not_remove_entries() {
+    let first = start();
+    let lifted = [("bans", "new")];
+    assert!(push(&first, None, &lifted).unseen.contains("bans"));
+    assert!(push(&store(&first, "bans", "old,stored"), None, &lifted).unseen.contains("bans"));
+    assert!(push(&first, None, &[("bans", "new,old")]).unseen.is_empty());
+    assert!(push(&first, Some(&first), &lifted).unseen.is_empty());
+
+    let unchanged = push(&first, None, &[("bans", "old")]).state;
+    assert!(push(&unchanged, None, &lifted).unseen.is_empty());
+}
+
+#[test]
+fn an_older_commit_may_not_change_a_file() {
+    let push_commit = |state: &State, commit_time: Option<u64>, config: &str| {
+        let checkout =
+            Checkout { files: files(&[(CONFIG, config)]), record: None, copied: files(&[]), commit_time };
+        state.push(&lists(), checkout, &Installed::default(), |name| name == CONFIG)
+    };
+    let newer = push_commit(&start(), Some(20), "newer").state;
+    let older = push_commit(&newer, Some(10), "older");
+    assert!(older.superseded.contains(CONFIG));
+    assert!(push_commit(&older.state, Some(15), "after a forced push").superseded.is_empty());
+
+    for (time, config) in [(Some(10), "newer"), (Some(20), "edited"), (None, "without git")] {
+        let change = push_commit(&newer, time, config);
+        assert!(change.superseded.is_empty(), "{config}");
+        assert_eq!(change.state.head.commit_time, Some(20), "{config}");
+    }
 }
 
 #[test]

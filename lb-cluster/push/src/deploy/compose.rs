@@ -308,6 +308,17 @@ impl Files {
                      push instead, use --force.",
                 )
             }
+            Refusal::Unseen(names) => {
+                let reason = "this first push would remove entries or certificates that your copy lacks";
+                conflict(reason, names.into_iter()).with_advice(
+                    "Copy these files from a node, and push before you edit them. To replace them instead, use --force.",
+                )
+            }
+            Refusal::Superseded(names) => {
+                let reason = "your git commit is older than the last one pushed, and differs in these files";
+                conflict(reason, names.into_iter())
+                    .with_advice("Push a newer commit. To return to this one instead, use --force.")
+            }
             Refusal::Forgotten(names) => {
                 conflict("the history no longer has the version from which you copied these files", names.into_iter())
                     .with_advice(

@@ -187,7 +187,7 @@ impl Archive {
     }
 
     pub(super) fn push(&self, push: &Push<Manifest>) -> Result<Push<FileTree>, ArchiveError> {
-        Ok(Push { id: push.id, ancestors: push.ancestors.clone(), files: self.tree(&push.files)? })
+        Ok(push.with_files(self.tree(&push.files)?))
     }
 
     pub(super) fn writes(&self, document: &Document) -> Result<Writes, ArchiveError> {

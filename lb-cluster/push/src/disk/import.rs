@@ -117,7 +117,11 @@ pub(super) fn document(archive: &Archive, encoded: &[u8]) -> Result<Document, St
     }
 
     // No checkout has a record of such a push, so it counts as version 0.
-    let head = Push { files: archive.add_files(&overlay(&tree, &copies), files.keys())?, ..Push::default() };
+    let head = Push {
+        files: archive.add_files(&overlay(&tree, &copies), files.keys())?,
+        is_sent: true,
+        ..Push::default()
+    };
     Ok(Document {
         files: archive.add_files(&tree, files.keys())?,
         unrecorded: head.clone(),

@@ -1,6 +1,7 @@
 //! Splits a PEM file into its blocks (RFC 7468), so that one can be replaced without touching the rest.
 
 use haproxy_cfg_parser::raw::without_mark;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -48,6 +49,11 @@ pub(super) fn blocks(file: &[u8]) -> Vec<Block<'_>> {
 
 pub(crate) fn has_private_key(file: &[u8]) -> bool {
     blocks(file).iter().any(|block| block.label.ends_with(b"PRIVATE KEY"))
+}
+
+/// Returns the certificates in `file`, in base64.
+pub(crate) fn certificates(file: &[u8]) -> BTreeSet<Vec<u8>> {
+    blocks(file).into_iter().filter(Block::is_certificate).map(|block| block.base64).collect()
 }
 
 /// Returns a hash of the certificates and CRLs in `file`, whatever their order, comments and line lengths.

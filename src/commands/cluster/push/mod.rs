@@ -47,6 +47,7 @@ fails to load the result, if servers go down, or if clients fail or are locked o
                            'denials', which adds refused requests and handshakes; or 'none' (default: the running
                            configuration's 'rollback-on', or else 'lockout'; 'none' with --min-up 0)
     --force                overwrite others' changes where they conflict with yours, and accept an older CRL
+                           or git commit
     --no-files             send only FILE, without the maps, lists, error pages, certificates and further -f
                            files below its directory; --files is the default
     --prune                delete the files of earlier pushes that FILE does not use
@@ -290,6 +291,7 @@ fn payload(
     // The installed directory's record describes the installed configuration, and not another file beside it.
     if !files::is_installed(file.directory(), description) {
         scope.copied.clone_from(&record.copied);
+        scope.commit_time = record::commit_time(file.directory());
     }
     record.advance(file.directory(), &bundle);
 

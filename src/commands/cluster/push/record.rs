@@ -1,4 +1,4 @@
-//! Reads and writes a checkout's [`Record`] for the site that receives a push.
+//! What a checkout is based on: its [`Record`] for the site that receives a push, and its git commit.
 
 use super::describe;
 use crate::cli::message::note;
@@ -19,6 +19,15 @@ fn site(inventory: &Inventory) -> Option<&str> {
 pub(super) fn read(checkout: &Path, inventory: &Inventory) -> Option<Record> {
     let named = site(inventory).and_then(|site| Record::read(checkout, site));
     named.or_else(|| Record::read(checkout, UNNAMED_SITE))
+}
+
+/// Returns the committer's time of `HEAD`, or `None` unless git can read `checkout`. Ancestry would be more exact, but a
+/// pipeline's clone is often shallow.
+pub(super) fn commit_time(checkout: &Path) -> Option<u64> {
+    let mut git = lb_wire::process::program("git");
+    git.arg("-C").arg(checkout).args(["rev-list", "--max-count=1", "--timestamp", "HEAD", "--"]);
+    let output = git.output().ok().filter(|output| output.status.success())?;
+    str::from_utf8(&output.stdout).ok()?.split(' ').next()?.parse().ok()
 }
 
 /// Records that `checkout` has been pushed. `description` is from before that push.

@@ -5,12 +5,14 @@ use crate::support::TIMEOUT;
 use crate::support::client::get;
 use crate::support::pki::{Ca, self_signed};
 use crate::support::site::Site;
+use lb_harness::debian::Tool;
 use openssl::ssl::{SslConnector, SslFiletype, SslMethod, SslVerifyMode};
 use openssl::x509::X509;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
+use std::process::Command;
 
 const QUICK: &str = "--watch 1 --rollback-on none";
 const DENY: &str = "http-request deny if { path /admin }";
@@ -30,6 +32,63 @@ fn a_stale_checkout_is_refused_until_it_has_the_other_push() {
     assert_eq!(get(site.at[0], "/admin", &[]).status, 403);
     push(&site, &guarded.replace("#GLOBAL", "maxconn 50"), QUICK, 0, "Version 3 runs.");
     assert!(site.path("new/.lb/.gitignore").exists());
+}
+
+#[test]
+fn a_first_push_needs_force_to_replace_a_certificate_or_remove_entries() {
+    let mut site = Site::new();
+    site.write("site.pem", self_signed("site.test", 2));
+    site.write("maps/words", "/word one\n/other two\n");
+    site.start(&CONFIG.replace("#RULE", "bind <2> ssl crt site.pem"));
+    let text = fs::read_to_string(site.path("haproxy.cfg")).unwrap();
+    site.write("new/site.pem", self_signed("site.test", 1));
+    site.write("new/maps/words", "/word one\n");
+
+    push(&site, &text, QUICK, 1, "that your copy lacks:\n  maps/words\n  site.pem\n");
+    assert!(site.cli("show ssl cert site.pem").contains("Serial: 02\n"));
+    push(
+        &site,
+        &text,
+        &format!("{QUICK} --force"),
+        0,
+        "discarded changes to site.pem; the file was saved as",
+    );
+    assert!(site.cli("show ssl cert site.pem").contains("Serial: 01\n"));
+    assert_eq!(fs::read_to_string(site.path("maps/words")).unwrap(), "/word one\n");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn an_older_commit_needs_force() {
+    let Some(git) = (Tool { program: "git", package: "git" }).require() else { return };
+    let (site, text) = start();
+    // Like shallow clones, the repositories have no commit in common.
+    let commit = |name: &str, year: u16, config: &str| {
+        site.write(&format!("{name}/haproxy.cfg"), config);
+        for words in
+            ["init -q", "add .", "-c user.name=a -c user.email=a@a.test -c commit.gpgsign=false commit -qm a"]
+        {
+            let mut command = Command::new(&git);
+            command.args(words.split(' ')).current_dir(site.path(name));
+            command.env("GIT_COMMITTER_DATE", format!("{year}-01-01T00:00:00Z"));
+            assert!(command.status().unwrap().success());
+        }
+    };
+    let status = || get(site.at[0], "/admin", &[]).status;
+    commit("older", 2020, &text);
+    commit("newer", 2021, &text.replace("#RULE", DENY));
+    commit("newest", 2022, &text);
+
+    run(&site, &format!("push {QUICK} ../newer/haproxy.cfg"), 0, "Version 1 runs.");
+    run(&site, &format!("push {QUICK} ../older/haproxy.cfg"), 1, "your git commit is older");
+    assert_eq!(status(), 403);
+    run(&site, &format!("push {QUICK} ../newest/haproxy.cfg"), 0, "Version 2 runs.");
+    assert_eq!(status(), 200);
+
+    fs::remove_dir_all(site.path("newer/.lb")).unwrap();
+    run(&site, &format!("push {QUICK} ../newer/haproxy.cfg"), 1, "your git commit is older");
+    run(&site, &format!("push {QUICK} --force ../newer/haproxy.cfg"), 0, "Version 3 runs.");
+    assert_eq!(status(), 403);
 }
 
 #[test]
@@ -97,7 +156,13 @@ fn a_ca_that_is_deleted_from_a_directory_is_no_longer_trusted() {
     assert!(is_served(site.at[0], &client));
 
     let text = fs::read_to_string(site.path("haproxy.cfg")).unwrap();
+    push(&site, &text, QUICK, 1, "that your copy lacks:\n  partners/former.pem\n");
+    site.write("new/partners/former.pem", fs::read(site.path("partners/former.pem")).unwrap());
     push(&site, &text, QUICK, 0, "Version 1 runs.");
+    assert!(is_served(site.at[0], &client));
+
+    fs::remove_file(site.path("new/partners/former.pem")).unwrap();
+    push(&site, &text, QUICK, 0, "Version 2 runs.");
     assert!(!site.path("partners/former.pem").exists());
     assert!(!is_served(site.at[0], &client));
 }

@@ -71,7 +71,7 @@ fn a_rollback_undoes_a_mistake_in_a_map_and_a_push_cannot_prevent_it() {
     let (site, text) = start();
     let text = text.replace("default_backend app", "use_backend %[str(/route),map(maps/words)]");
     site.write("new/maps/words", "/route app\n");
-    push(&site, &text, QUICK, 0, " runs.");
+    push(&site, &text, &format!("{QUICK} --force"), 0, " runs.");
     let _visitors = Visitors::start(site.at[0]);
     site.write("maps/words", "/route ap\n/word new\n");
     run(&site, "push ../haproxy.cfg", 1, "Rolled back");

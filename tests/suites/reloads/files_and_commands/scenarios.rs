@@ -364,6 +364,7 @@ fn a_push_keeps_a_name_that_clients_request_from_another_node() {
     let check_out = |name: &str, serial: u8| {
         fs::rename(ca.issue(name, serial), node.path("checkout/certs/site.pem")).unwrap();
     };
+    push(node, "");
     check_out("unused.test", 2);
     push(node, "");
     check_out("site.test", 3);

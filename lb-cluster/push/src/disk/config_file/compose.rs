@@ -98,6 +98,10 @@ pub enum Refusal {
         edited: Vec<String>,
     },
     Stale(Vec<String>),
+    /// The first push would remove entries or certificates from these files.
+    Unseen(Vec<String>),
+    /// The checkout's commit is older than the last one that was pushed, and differs in these files.
+    Superseded(Vec<String>),
     /// The checkout has changed these files, and the history no longer has the contents that it has copied.
     Forgotten(Vec<String>),
     LastIsStore {
@@ -236,6 +240,7 @@ impl ConfigFile {
             && state.tree == accepted.tree
             && draft.sent.keys().all(|name| current.files.contains_key(name))
             && (document.head.id, document.unrecorded.id) == (current.head.id, current.unrecorded.id)
+            && document.head.is_placeholder() == current.head.is_placeholder()
             && situation.accepted.is_some();
         let has_effect = |(name, write): (&String, &Write<Blob>)| {
             nodes.iter().any(|node| node.are_affected_by(name, write, &self.loaded.usage))
@@ -260,7 +265,8 @@ impl ConfigFile {
             merged: self.labels(merged.map(|(name, _)| name.clone()).collect()),
             deleted: self
                 .labels(state.tree.keys().filter(|name| !next.tree.contains_key(*name)).cloned().collect()),
-            overwritten: self.labels(&draft.change.conflicts | &draft.change.stale),
+            overwritten: self
+                .labels(&(&document.overwritten | &draft.change.stale) | &draft.change.superseded),
             tls_writes: self.tls_writes(&next.tree, written, &nodes)?,
         }))
     }
@@ -363,7 +369,7 @@ impl ConfigFile {
         copied.retain(|name, _| scope.copied.contains_key(name));
         let forgotten = copied.keys().filter(|name| !origins.contains_key(*name)).cloned().collect();
 
-        let checkout = Checkout { files, record, copied: origins };
+        let checkout = Checkout { files, record, copied: origins, commit_time: scope.commit_time };
         let is_config = |name: &str| self.loaded.is_config(name);
         let change = state.push(&self.loaded.usage.lists, checkout, &installed, is_config);
         Ok(Draft {
@@ -484,12 +490,17 @@ impl ConfigFile {
         if !change.stale.is_empty() {
             return Some(Refusal::Stale(self.labels(change.stale.clone())));
         }
-        let recorded = changed_names(&accepted.tree, &state.tree);
-        let refusal = Refusal::Conflict {
-            versioned: self.labels(&change.conflicts - &recorded),
-            edited: self.labels(&change.conflicts & &recorded),
-        };
-        (!change.conflicts.is_empty()).then_some(refusal)
+        if !change.superseded.is_empty() {
+            return Some(Refusal::Superseded(self.labels(change.superseded.clone())));
+        }
+        if !change.conflicts.is_empty() {
+            let recorded = changed_names(&accepted.tree, &state.tree);
+            return Some(Refusal::Conflict {
+                versioned: self.labels(&change.conflicts - &recorded),
+                edited: self.labels(&change.conflicts & &recorded),
+            });
+        }
+        (!change.unseen.is_empty()).then(|| Refusal::Unseen(self.labels(change.unseen.clone())))
     }
 
     /// Stores the contents of the new version, and the documents that precede it. Returns its own document.
@@ -509,8 +520,7 @@ impl ConfigFile {
         let describe =
             |names: &BTreeSet<String>, before: &State, after: &State| -> Result<Document, String> {
                 let push = |push: &Push<FileTree>| -> Result<Push<Manifest>, String> {
-                    let files = self.archive.add_files(&push.files, names)?;
-                    Ok(Push { id: push.id, ancestors: push.ancestors.clone(), files })
+                    Ok(push.with_files(self.archive.add_files(&push.files, names)?))
                 };
                 Ok(Document {
                     site: site.clone(),
@@ -544,7 +554,7 @@ impl ConfigFile {
         Ok(Document {
             written: self.add_writes(written)?,
             stored: draft.stored.clone(),
-            overwritten: draft.change.conflicts.clone(),
+            overwritten: &draft.change.conflicts | &draft.change.unseen,
             copied: self.archive.add_files(&overlay(&FileTree::new(), &draft.copied), draft.copied.keys())?,
             read: self.archive.add_files(
                 &overlay(&FileTree::new(), &draft.read),
