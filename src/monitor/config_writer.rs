@@ -188,6 +188,7 @@ impl ConfigWriter {
             }
             Order::Version(digest) => Report::Version(self.file()?.version(&digest)?),
             Order::Edits => Report::Edits(self.file()?.edits()?),
+            Order::AdoptEdits(digest, peers) => self.file()?.adopt_edits(&digest, &peers).map(|()| done())?,
             Order::Compose(request, situation) => {
                 self.require_shareable(request.names())?;
                 match self.file()?.compose(&request, &situation)? {

@@ -47,6 +47,10 @@ pub(crate) struct Document {
     /// The files in which `--force` has won a conflict with another version. Each node keeps a copy of them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) overwritten: BTreeSet<String>,
+    /// For each file that no earlier version lists, the edited contents that nodes have loaded. A node that was set up with
+    /// such a content has it in its version 0, but must keep it like the others.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) edited: BTreeMap<String, BTreeSet<Digest>>,
     /// The files that the change has found on the disk of its sender, whose edits it includes or replaces.
     pub(crate) read: Manifest,
     /// Whether a failed trial takes those edits off that disk. The next reload would otherwise load them.

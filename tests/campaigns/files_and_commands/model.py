@@ -94,6 +94,8 @@ class Node:
     # The files that were edited since they were loaded.
     rewritten: frozenset[str] = frozenset()
     is_up: bool = True
+    # Whether it has installed a version since version 0.
+    has_version: bool = False
 
     def in_force(self) -> dict[Place, Lines]:
         values = {(name, key): lines for name, content in self.loaded.items() for key, lines in entries(name, content).items()}
@@ -127,6 +129,7 @@ class Node:
         return Installation(self.version, self.loaded, self.disk)
 
     def install(self, files: "Installation") -> None:
+        self.has_version = True
         self.version = files.version
         self.loaded = files.loaded
         self.disk = files.disk
@@ -200,6 +203,13 @@ class Cluster:
             node.commands = {}
         node.is_up = True
         node.reload()
+        if len(self.versions) == 1:
+            return
+        peers = [other for other in self.running() if other.has_version and other.version == self.tree]
+        if peers and not node.has_version:
+            # It looks like a new node, which keeps the files that the others have loaded as edits.
+            kept = {name for name in node.version if all(peer.loaded[name] == node.version[name] for peer in peers)}
+            node.version = overlay(node.version, select(self.tree, kept))
         files, conflicts = node.carry(self.tree)
         if not conflicts:
             node.install(files)
@@ -333,6 +343,7 @@ class Cluster:
             for node, backup in backups.items():
                 node.install(backup.installed())
                 node.rewritten = backup.rewritten
+                node.has_version = backup.has_version
             raise
 
     def deploy(self, change: Change, options: Options) -> Outcome:
@@ -409,4 +420,5 @@ def revert(node: Node, backup: Node, tried: Installation, change: Change) -> Non
     loaded, _ = merge(tried.loaded, node.loaded, backup.loaded)
     disk, _ = merge(tried.disk, old_disk, node.disk)
     node.install(Installation(backup.version, loaded, disk))
+    node.has_version = backup.has_version
     node.commands = backup.commands | node.commands

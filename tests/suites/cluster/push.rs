@@ -278,6 +278,31 @@ fn node_that_cannot_load_the_accepted_version_reports_it_and_retries() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn new_node_keeps_the_edit_that_the_others_run() {
+    let mut fleet = Fleet::start(&[]);
+    fleet.push_ok(0, &fleet.config("two", ""), "--watch 1");
+    let edited = fleet.config("edited", "");
+    for index in members() {
+        fleet.kill(index);
+        fs::write(fleet.file(index), &edited).unwrap();
+    }
+    fs::remove_dir_all(fleet.data_dir(2)).unwrap();
+    for index in members() {
+        fleet.start_node(index);
+    }
+    fleet.wait_for_status(0, "quorum: yes");
+
+    let added = format!("cluster add-node lb3 {}", fleet.link(2));
+    wait::until("lb3 to be added", || fleet.command(0, &added) == "\n");
+    wait::until("lb3 to install the version", || {
+        fs::read_to_string(fleet.data_dir(2).join("config.mark"))
+            .is_ok_and(|record| record.contains(r#""done":true"#))
+    });
+    fleet.assert_runs("edited", &edited);
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn wiped_node_does_not_block_a_push_and_syncs_when_added() {
     let mut fleet = Fleet::start(&[]);
     fleet.push_ok(0, &fleet.config("two", ""), "--watch 1");

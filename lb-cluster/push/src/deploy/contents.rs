@@ -1,9 +1,11 @@
 //! Copies the contents of versions between nodes. The privileged process names those that it lacks.
 
-use super::push::chunk_response;
+use super::push::{chunk_response, download_from_voters};
+use crate::disk::config_file::Edits;
 use crate::disk::writer::{Failure, Order, Report};
 use crate::messages::config::{CHUNK_SIZE, ConfigRequest, ConfigResponse, Digest};
 use crate::raft::Line;
+use crate::register::Version;
 use crate::runtime::{now, timeout};
 use crate::{Files, MAX_TEXT, transport};
 use std::sync::Arc;
@@ -44,6 +46,18 @@ impl Files {
             }
         }
         Err(Failure::missing_content())
+    }
+
+    /// Keeps the accepted `version` from reverting a new node's files, if the other nodes run the same as edits.
+    pub(super) async fn adopt_edits(&self, version: &Version) -> Result<(), Failure> {
+        if self.version() > 0 {
+            return Ok(());
+        }
+        let downloads = download_from_voters(self, ConfigRequest::LocalEdits).await;
+        let mut peers: Vec<Edits> = downloads.iter().filter_map(|(_, download)| download.decode()).collect();
+        peers.retain(|peer| peer.version >= version.number);
+        self.call_with_contents(Order::AdoptEdits(version.digest.clone(), peers)).await?;
+        Ok(())
     }
 
     fn lines_to_peers(&self, first: Option<&str>) -> Vec<Line> {

@@ -50,6 +50,8 @@ pub enum Order {
     Version(Digest),
     /// Answered with `Edits`.
     Edits,
+    /// Makes a node without a version keep its files that these other nodes have as edits of this version.
+    AdoptEdits(Digest, Vec<Edits>),
     /// Builds the next version. Answered with `Composed` or `Refused`.
     Compose(Request, Situation),
     /// Answered with `Flag`: whether the version with this document is a push of the same files.

@@ -56,6 +56,21 @@ fn a_push_over_a_hot_fix_needs_force_which_keeps_stored_bans_and_renewals() {
 }
 
 #[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_store_keeps_the_edit_with_which_a_node_was_set_up() {
+    let fleet = Fleet::start(3);
+    let newest = &fleet.nodes[2];
+    fleet.everywhere("sed -i 's/x-revision 0/x-revision 1/' haproxy.cfg");
+    fleet.reload();
+    newest.run("rm -r data/config.history");
+    fleet.restart(newest);
+
+    store_ban(&fleet.nodes[0], INTRUDER);
+    fleet.await_refused(&[INTRUDER]);
+    fleet.everywhere("grep 'x-revision 1' haproxy.cfg");
+}
+
+#[test]
 fn a_push_does_not_write_a_temporary_grant_into_the_file() {
     let fleet = Fleet::start(1);
     let node = &fleet.nodes[0];

@@ -234,7 +234,16 @@ impl ConfigFile {
             return Ok(Err(refusal));
         }
 
-        let document = self.describe(&current, &accepted, &state, &draft, situation)?;
+        let mut document = self.describe(&current, &accepted, &state, &draft, situation)?;
+        for (name, digest) in nodes.iter().flat_map(|node| &node.loaded) {
+            if let Some(digest) = digest
+                && document.files.contains_key(name)
+                && !current.files.contains_key(name)
+                && !draft.read.contains_key(name)
+            {
+                document.edited.entry(name.clone()).or_default().insert(digest.clone());
+            }
+        }
         let Change { state: next, written, .. } = &draft.change;
         let is_repetition = next.tree == accepted.tree
             && state.tree == accepted.tree

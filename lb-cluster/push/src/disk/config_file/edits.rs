@@ -4,7 +4,7 @@ use super::{ConfigFile, Usage};
 use crate::MAX_TEXT;
 use crate::change::node::{NodeFiles, with_common_keys};
 use crate::disk::archive::ArchiveError;
-use crate::document::{Manifest, manifest};
+use crate::document::{Document, Manifest, manifest};
 use crate::merge::commands::CommandsByList;
 use crate::merge::{Blob, FileTree, Replacements, TlsRole, Write, changed_names, overlay, pem, select};
 use crate::messages::config::Digest;
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Edits {
     /// The installed version.
-    pub(super) version: u64,
+    pub(crate) version: u64,
     /// The loaded files that differ from that version.
     pub(super) loaded: Manifest,
     /// The files on the disk that differ from the loaded ones.
@@ -83,6 +83,41 @@ impl ConfigFile {
             disk: manifest(&node.disk, disk.keys()),
             commands: NodeCommands::default(),
         })
+    }
+
+    /// Prepares a node without a version for the accepted version `digest`. If the node was set up with a file that all
+    /// `peers` have loaded as an edit of that version, the file becomes an edit here too, and so is not overwritten.
+    pub fn adopt_edits(&self, digest: &Digest, peers: &[Edits]) -> Result<(), ArchiveError> {
+        if peers.is_empty() || self.install_record()?.is_some() {
+            return Ok(());
+        }
+        let original = self.archive.original()?;
+        let mut bases = self.archive.document(digest)?.files;
+        bases.retain(|name, _| {
+            let own = original.get(name).map(|content| content.digest().clone());
+            peers.iter().all(|peer| peer.loaded.get(name) == Some(&own))
+        });
+        if !bases.is_empty() {
+            self.archive.save_original(self.archive.overlay(original, &bases)?)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the base from which this node merges `document`. That is its `version`, except for the files of its
+    /// version 0 that are edits on other nodes.
+    pub(super) fn without_adopted_edits(
+        &self,
+        version: FileTree,
+        document: &Document,
+    ) -> Result<FileTree, ArchiveError> {
+        let versioned = self.installed_document()?.files;
+        let mut bases = document.before.clone();
+        bases.retain(|name, _| {
+            let contents = document.edited.get(name).zip(version.get(name));
+            !versioned.contains_key(name)
+                && contents.is_some_and(|(edited, own)| edited.contains(own.digest()))
+        });
+        self.archive.overlay(version, &bases)
     }
 
     /// Returns `tree`, the version of all `nodes`, with the edits that are in force on every one of them.
