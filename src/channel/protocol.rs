@@ -54,7 +54,7 @@ pub(crate) enum Message {
     Increments,
 
     /// To a successor: load the configuration, from `sources` if there are any, and copy the warnings and errors to the
-    /// attached file.
+    /// last attached file. For a version, the result of `LoadKind::to_fds` precedes that.
     Load {
         sources: Vec<SavedFile>,
         /// [`MasterSettings::data_dir`] of the running worker.
@@ -71,7 +71,8 @@ pub(crate) enum Message {
     /// To a monitor whose cluster node has stopped: reply when the privileged helpers have finished.
     JoinHelpers,
     /// Requests a reload. A monitor sends this to the master after a cluster-wide configuration push has replaced the
-    /// configuration file. A worker sends it when one of its threads is stuck.
+    /// configuration file, and attaches the result of `LoadKind::to_fds`. A worker sends it when one of its threads is
+    /// stuck.
     ReloadWanted,
 
     /// The reply to a request that has no other result.

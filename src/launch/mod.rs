@@ -22,7 +22,7 @@ use crate::cli::Options;
 use crate::cli::message::{Messages, cannot, in_main};
 use crate::load::cluster::Membership;
 use crate::load::identity::Identity;
-use crate::load::{self, Loaded, Replaced, limits};
+use crate::load::{self, LoadKind, Loaded, Replaced, limits};
 use crate::monitor::config_writer::ConfigWriter;
 use crate::monitor::helpers::PrivilegedHelpers;
 use crate::monitor::invocation::Invocation;
@@ -94,9 +94,11 @@ impl Role {
     pub(crate) fn replaced(&self) -> Option<Replaced<'_>> {
         match self {
             Self::First(_) => None,
-            Self::Successor(successor) => {
-                Some(Replaced { sources: &successor.sources, data_dir: successor.data_dir.as_deref() })
-            }
+            Self::Successor(successor) => Some(Replaced {
+                sources: &successor.sources,
+                kind: &successor.kind,
+                data_dir: successor.data_dir.as_deref(),
+            }),
         }
     }
 }
@@ -226,8 +228,11 @@ fn prepare(
     let mut config_writer =
         ConfigWriter::create(options, &config).map_err(|error| cannot("create a socket pair", &error))?;
 
-    if let (Some((_, writer)), Role::Successor(successor)) = (&mut config_writer, &role) {
+    if let (Some((_, writer)), Role::Successor(successor)) = (&mut config_writer, &mut *role) {
         writer.set_running_sources(&successor.sources);
+        if !matches!(std::mem::replace(&mut successor.kind, LoadKind::Full), LoadKind::Full) {
+            writer.invalidate_startup_check();
+        }
     }
 
     let master_socket = match role {

@@ -87,6 +87,8 @@ pub(crate) struct Loaded {
 pub(crate) struct Replaced<'a> {
     /// The configuration files to use instead of those on the disk. If this is empty, the disk is read.
     pub(crate) sources: &'a [SavedFile],
+    /// The files that a version loads from memory.
+    pub(crate) kind: &'a LoadKind,
     /// The data directory of its cluster node.
     pub(crate) data_dir: Option<&'a str>,
 }
@@ -155,7 +157,10 @@ pub(crate) fn load(
     }
 
     let will_run = options.action == Action::Run;
-    let host = HostWorld::new(options);
+    let mut host = HostWorld::new(options);
+    if let Some(worker) = replaced {
+        host = host.with_kind(worker.kind);
+    }
     let world = &if will_run { host.keeping_copies() } else { host };
     let saved = replaced.map(|worker| worker.sources).unwrap_or_default();
     let sources = match saved {

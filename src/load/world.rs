@@ -106,13 +106,13 @@ impl World for HostWorld {
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        restricted::record_use(path, restricted::Access::Read);
         if let Some(file) = self.kind.retained(path) {
             if self.keeps_copies {
                 copies::keep(path, file.content.len(), || file.clone());
             }
             return Ok(file.content.to_vec());
         }
-        restricted::record_use(path, restricted::Access::Read);
         let content = self.system.read(path)?;
         if self.keeps_copies {
             let copy =

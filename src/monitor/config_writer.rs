@@ -152,6 +152,11 @@ impl ConfigWriter {
         }
     }
 
+    /// Records that the files on the disk may differ from those that were loaded.
+    pub(crate) fn invalidate_startup_check(&mut self) {
+        self.startup_check = StartupCheck::default();
+    }
+
     /// Returns the configuration file, or fails if pushes are disabled.
     fn file(&self) -> Result<&ConfigFile, String> {
         self.file.as_ref().ok_or_else(|| "'shared-config' is off".to_owned())
@@ -465,9 +470,8 @@ impl ConfigWriter {
         // A pipe cannot be read again.
         self.running_sources = Vec::new();
         if self.sources.iter().all(|path| path.is_file() || path.is_dir()) {
-            let retained = self.file.as_ref().zip(load).map(|(file, load)| file.retained(load, false));
-            let world = HostWorld::new(&Options::default())
-                .with_kind(&LoadKind::Version(retained.unwrap_or_default().into()));
+            let world =
+                HostWorld::new(&Options::default()).with_kind(&LoadKind::Version(read.clone().into()));
             let paths: Vec<_> = self.sources.iter().map(raw::os_text).collect();
             let sources = haproxy_cfg_parser::load(&paths, &world).unwrap_or_default();
             self.running_sources =

@@ -31,6 +31,8 @@ pub(crate) struct Successor {
     pub(crate) socket_files: Option<SocketFiles>,
     /// The configuration files to use instead of those on the disk. If this is empty, the disk is read.
     pub(crate) sources: Vec<SavedFile>,
+    /// The files that a version loads from memory, so that the edits on the disk stay out of force.
+    pub(crate) kind: LoadKind,
     /// The data directory of the cluster node that this process replaces.
     pub(crate) data_dir: Option<String>,
     /// The running cluster settings on which all nodes must agree. The new configuration must not conflict with them.
@@ -49,7 +51,8 @@ impl Successor {
             return None;
         };
         messages.copy_until_started(fds.pop()?.into());
-        Some(Self { master, request: id, socket_files: None, sources, data_dir, terms })
+        let kind = LoadKind::from_fds(fds).ok()?;
+        Some(Self { master, request: id, socket_files: None, sources, kind, data_dir, terms })
     }
 
     /// Returns whether this process starts the running configuration again instead of the files on the disk, as after
@@ -165,7 +168,7 @@ impl WorkerMonitor<'_> {
 
     /// Requests a reload from the master, and serves the master's requests until it reports the outcome.
     fn request_reload(&mut self, kind: &LoadKind) -> io::Result<ReloadOutcome> {
-        self.master.send(Message::ReloadWanted, Vec::new())?;
+        self.master.send(Message::ReloadWanted, kind.to_fds()?)?;
         loop {
             if let Some(outcome) = self.handle_next_event(kind)? {
                 return Ok(outcome);

@@ -129,8 +129,8 @@ fn load_and_record(
     Ok(ControlFlow::Continue((loaded, recorder.finish())))
 }
 
-/// Refuses to start a new worker for a load that rereads only some files, if others have changed too. The new worker
-/// would read all files, and so apply unrelated edits.
+/// Refuses to start a new worker for a load that rereads only some files, if others have changed too. A master of an
+/// earlier release would have the new worker read all files, and so apply unrelated edits.
 fn check_refresh(kind: &LoadKind, reason: &str) -> Result<(), ReloadError> {
     if kind.hides_changes() {
         return Err(ReloadError::RefreshNeedsWorker { reason: reason.to_owned() });

@@ -253,9 +253,14 @@ impl Monitor<'_> {
     fn serve_successors(&mut self) {
         while let Some((request, sender)) = self.take_reload_request() {
             let _push = request.push.map(|version| operation::push(version).entered());
-            // The kind passed here has no effect: the successor reads the files itself, and has selected the kind
-            // already.
-            let ReloadOutcome { success, logs } = ConfigHost::reload(self, &LoadKind::Full);
+            // Only a new worker needs the kind. For a reload in place, the successor reads the files itself.
+            let ReloadOutcome { success, logs } = match LoadKind::from_fds(request.fds) {
+                Ok(kind) => ConfigHost::reload(self, &kind),
+                Err(error) => {
+                    let text = crate::cli::message::cannot("receive the pushed files", &error);
+                    ReloadOutcome { success: false, logs: Transcript::from_message(Severity::Alert, &text) }
+                }
+            };
             let sender = self.workers().find(|worker| worker.child == sender);
             if let Some(SupervisorLink::Remote(monitor)) = sender.map(|worker| &worker.supervisor_link) {
                 // This fails only if the monitor has exited.
@@ -379,7 +384,7 @@ impl Monitor<'_> {
                     ReloadOrigin::Operator => self.settings.terms.clone(),
                     ReloadOrigin::Push => None,
                 };
-                self.replace_worker(hard, rejoin_settings)
+                self.replace_worker(kind, hard, rejoin_settings)
             }
         }
     }

@@ -13,7 +13,7 @@ use crate::channel::protocol::{MasterSettings, Message};
 use crate::channel::{Control, Envelope, LOAD_TIMEOUT, VIP_DRAIN_TIMEOUT};
 use crate::cli::message::cannot;
 use crate::load::fixed::RejoinSettings;
-use crate::load::{SavedFile, limits};
+use crate::load::{LoadKind, SavedFile, limits};
 use crate::monitor::exit::WorkerExit;
 use crate::sys::{file_id, memory_file};
 use haproxy_cfg_parser::Severity;
@@ -31,13 +31,14 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Monitor<'_> {
-    /// Replaces the worker with one that runs the binary and the configuration on the disk.
+    /// Replaces the worker with one that runs the binary on the disk, and the files that a load of `kind` reads.
     ///
     /// `rejoin_settings` are the running cluster settings on which all nodes must agree. The new worker refuses to
     /// start if its configuration conflicts with them. `None` skips that check. With `hard`, existing connections are
     /// not drained.
     pub(super) fn replace_worker(
         &mut self,
+        kind: &LoadKind,
         hard: bool,
         rejoin_settings: Option<Box<RejoinSettings>>,
     ) -> Result<MasterSettings, String> {
@@ -47,7 +48,7 @@ impl Monitor<'_> {
         let installed_id = file_id(&self.invocation.program);
         let program = if installed_id.is_some() { self.invocation.program.clone() } else { running.clone() };
 
-        let result = self.hand_over_to(&program, self.load_request(Vec::new(), rejoin_settings), hard);
+        let result = self.hand_over_to(&program, self.load_request(Vec::new(), rejoin_settings), kind, hard);
         if result.is_ok() {
             self.current.binary = installed_id.or(running_id);
         } else if self.current.has_left_cluster && !self.signals.has_stop_signal() {
@@ -56,7 +57,7 @@ impl Monitor<'_> {
             self.messages
                 .progress(Severity::Warning, "Restarting the cluster node with the previous configuration.");
             let load = self.load_request(self.settings.cluster_sources.clone(), None);
-            match self.hand_over_to(&running, load, false) {
+            match self.hand_over_to(&running, load, &LoadKind::Full, false) {
                 Ok(_) => self.current.binary = running_id,
                 Err(error) => self.messages.progress(
                     Severity::Alert,
@@ -74,14 +75,16 @@ impl Monitor<'_> {
         let program = self.running_program();
         let binary = self.current.binary;
         let was_responsive = self.current.ping(&mut self.signals).is_ok();
-        let mut result = self.hand_over_to(&program, self.load_request(self.settings.sources(), None), false);
+        let load = self.load_request(self.settings.sources(), None);
+        let mut result = self.hand_over_to(&program, load, &LoadKind::Full, false);
 
         // The handover fails if the stuck thread holds a lock on the state, and the worker then stops responding. A
         // failed `ping` marks it as hung, so that the second attempt kills it instead of requesting its state.
         if result.is_err() && was_responsive {
             let is_hung = self.current.ping(&mut self.signals).is_err();
             if is_hung {
-                result = self.hand_over_to(&program, self.load_request(self.settings.sources(), None), false);
+                let load = self.load_request(self.settings.sources(), None);
+                result = self.hand_over_to(&program, load, &LoadKind::Full, false);
             }
         }
 
@@ -111,17 +114,24 @@ impl Monitor<'_> {
 
     /// Executes `program` as a successor, and makes its worker the current one. After a failure, the old worker
     /// resumes. After a success, the caller must set the new worker's `binary`.
-    fn hand_over_to(&mut self, program: &Path, load: Message, hard: bool) -> Result<MasterSettings, String> {
+    fn hand_over_to(
+        &mut self,
+        program: &Path,
+        load: Message,
+        kind: &LoadKind,
+        hard: bool,
+    ) -> Result<MasterSettings, String> {
         let failed = |error| cannot(&format!("execute {}", program.display()), &error);
         // All listening sockets pass through this process.
         limits::raise_to_hard_limit();
         let log = memory_file::create(&[]).map_err(failed)?;
-        let successor_log = log.try_clone().map_err(failed)?;
+        let mut load_fds = kind.to_fds().map_err(failed)?;
+        load_fds.push(log.try_clone().map_err(failed)?);
         let (successor, successor_end) = Control::pair().map_err(failed)?;
         let child = self.invocation.spawn_successor(program, successor_end.as_fd()).map_err(failed)?;
         drop(successor_end);
 
-        let result = match self.run_startup_steps(&successor, successor_log, load, hard) {
+        let result = match self.run_startup_steps(&successor, load, load_fds, hard) {
             Ok(Envelope { message: Message::Started { worker, version, settings }, mut fds, .. })
                 if !fds.is_empty() =>
             {
@@ -158,13 +168,13 @@ impl Monitor<'_> {
     fn run_startup_steps(
         &mut self,
         successor: &Control,
-        log: OwnedFd,
         load: Message,
+        load_fds: Vec<OwnedFd>,
         hard: bool,
     ) -> Result<Envelope, String> {
         let old = &mut self.current;
         let signals = &mut self.signals;
-        successor.call(load, vec![log], LOAD_TIMEOUT, signals)?;
+        successor.call(load, load_fds, LOAD_TIMEOUT, signals)?;
 
         if old.is_hung {
             // Killing the old worker frees its sockets and VIPs, and the successor starts without them or any state.

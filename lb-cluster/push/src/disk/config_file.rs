@@ -14,7 +14,7 @@ pub use compose::{Composed, Refusal, Request, Situation};
 pub use edits::Edits;
 pub(crate) use edits::NodeCommands;
 pub use installation::{InstallOptions, Load, Participation, Plan};
-pub use loaded::{FilesRead, LoadedFile, MAX_LOADED_SIZE, Usage};
+pub use loaded::{FilesRead, LoadedFile, MAX_LOADED_SIZE, Usage, decode_files, encode_files};
 
 use super::archive::{Archive, ArchiveError};
 use super::import;

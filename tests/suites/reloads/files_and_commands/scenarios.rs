@@ -71,6 +71,28 @@ fn a_store_keeps_the_edit_with_which_a_node_was_set_up() {
 }
 
 #[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_push_that_needs_a_new_worker_loads_no_unfinished_edit() {
+    let fleet = Fleet::start(1);
+    let node = &fleet.nodes[0];
+    let worker = || node.run("lb ctl show info | grep ^Pid:");
+    node.run(&format!("echo {GUEST} >> lists/guests; echo 192.0.2. >> lists/banned"));
+
+    // The master itself writes the files only for its first worker.
+    for threads in [2, 3] {
+        let old_worker = worker();
+        node.run(&format!("sed -i 's/nbthread [0-9]/nbthread {threads}/' checkout/haproxy.cfg"));
+        push(node, "");
+        assert_ne!(worker(), old_worker);
+        fleet.await_refused(&[GUEST]);
+    }
+
+    node.run("grep -x 192.0.2. lists/banned");
+    deploy(node, "store lists/guests");
+    fleet.await_served(&[GUEST]);
+}
+
+#[test]
 fn a_push_does_not_write_a_temporary_grant_into_the_file() {
     let fleet = Fleet::start(1);
     let node = &fleet.nodes[0];

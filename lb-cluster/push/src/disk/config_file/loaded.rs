@@ -8,8 +8,11 @@ use crate::merge::{Blob, CONFIG, FileTree, Lists, TlsFiles};
 use haproxy_cfg_parser::file;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Maximum total size of the copies. A file without a copy is always read from the disk.
 pub const MAX_LOADED_SIZE: u64 = 64 << 20;
@@ -22,6 +25,30 @@ pub struct LoadedFile {
 
 /// The files as a load has read them, by absolute path.
 pub type FilesRead = BTreeMap<PathBuf, LoadedFile>;
+
+/// A file's path, content and modification time. Processes of different releases exchange it with postcard, so it cannot
+/// change.
+type EncodedFile<'a> = (&'a [u8], &'a [u8], Option<SystemTime>);
+
+pub fn encode_files(files: &FilesRead) -> io::Result<Vec<u8>> {
+    let mut encoded: Vec<EncodedFile<'_>> = Vec::new();
+    for (path, file) in files {
+        // serde cannot encode an earlier time.
+        let modified = file.modified.filter(|time| *time >= UNIX_EPOCH);
+        encoded.push((path.as_os_str().as_bytes(), &file.content[..], modified));
+    }
+    postcard::to_allocvec(&encoded).map_err(io::Error::other)
+}
+
+pub fn decode_files(bytes: &[u8]) -> io::Result<FilesRead> {
+    let encoded: Vec<EncodedFile<'_>> = postcard::from_bytes(bytes).map_err(io::Error::other)?;
+    let mut files = FilesRead::new();
+    for (path, content, modified) in encoded {
+        let file = LoadedFile { content: content.to_vec().into(), modified };
+        files.insert(PathBuf::from(OsStr::from_bytes(path)), file);
+    }
+    Ok(files)
+}
 
 /// The files that a configuration has read, besides the first `-f` file.
 #[derive(Debug, Default)]
