@@ -52,8 +52,7 @@ impl Store {
                         if is_last_attempt
                             || since(*leaderless_since.get_or_insert_with(now)) >= LEADER_TIMEOUT
                         {
-                            let text = format!("Not committed: {reason}. Nothing was changed.");
-                            return Err(DeployError::Unavailable(text));
+                            return Err(leaderless_error(&reason, &change));
                         }
                     }
                 }
@@ -308,6 +307,16 @@ impl Files {
             None => DeployError::Interrupted(message),
         }
     }
+}
+
+fn leaderless_error(reason: &str, change: &Change) -> DeployError {
+    let error = DeployError::Unavailable(format!("Not committed: {reason}. Nothing was changed."));
+    if !change.is_store() {
+        return error;
+    }
+    error.with_advice(
+        "To use the file on this node now, copy it into place and reload. Repeat the store when the quorum is back.",
+    )
 }
 
 /// Fails if `change` was based on another version than the `current` one. The message has no number, because `/v3`
