@@ -95,12 +95,15 @@ impl Cluster {
         let counts = Arc::clone(&settings.counts);
 
         // Connect the replication of commands, files and server health to the replicated state.
-        let (replicator, mut requests) =
+        let (replicator, requests) =
             CommandReplicator::new(prepared.node(), prepared.replica(), Arc::clone(&counts), events.clone());
         requests.shared.is_witness.store(settings.me.witness, Ordering::Relaxed);
+        requests
+            .shared
+            .is_on_loopback
+            .store(settings.me.address.ip().to_canonical().is_loopback(), Ordering::Relaxed);
         let replicator = replicator.with_replication(settings.table_replicator.clone());
         let files = settings.table_replicator.files().cloned().unwrap_or_default();
-        requests.files = files.clone();
         files.attach_replica(prepared.replica(), settings.me.name.clone());
         let replica = prepared.replica();
         let health = settings.health.clone();

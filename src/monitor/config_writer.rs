@@ -222,14 +222,12 @@ impl ConfigWriter {
                 Report::Prepared {
                     ended_commands: file.ended_commands(&plan, &options.commands),
                     tls_files: file.written_tls_files(&plan),
-                    versioned: plan.versioned(),
                 }
             }
             Order::Install(number, digest, options) => {
                 Report::Installed(self.install(number, &digest, &options, host)?)
             }
             Order::Notes => Report::Installed(self.file()?.notes()),
-            Order::DisplacedCommands => Report::Commands(self.file()?.displaced_commands()),
             Order::Restore => Report::Installed(self.restore(host)?),
             Order::Rehearse(task, proposed) => {
                 self.start_rehearsal(task, proposed, host)?;

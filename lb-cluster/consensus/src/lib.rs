@@ -23,11 +23,8 @@
 //! - **Only `state::records` depends on the encoding of records.** A *record* is a cluster-wide value, such as a node's
 //!   maintenance flag. It is stored as the configuration hashes of a node that does not exist, because every version
 //!   of lb can replicate those.
-//! - **Replaying the journal has the same result as applying every change ever made.** The *journal* is the part of
-//!   the replicated state that lists the runtime API changes, without those that later ones supersede. The Raft log is
-//!   purged after a snapshot, whereas the journal is part of the snapshot.
-//! - **The changes of one runtime API request are one log entry** (`Decision::Batch`), if they fit. Several changes
-//!   in the journal can therefore have the same log index.
+//! - **The changes of one runtime API request take effect together**, with the last part of their update
+//!   (`state::overrides`). The table of overrides is part of the snapshot, whereas the Raft log is purged.
 //! - **A restarted node follows no leader and votes for no candidate that is behind its peers** (`raft::floor`). Its
 //!   data directory may have been restored from a copy, so it first queries their votes and log positions. It then
 //!   rejects leaders and candidates with a lower vote, and candidates whose log lacks those entries.

@@ -39,8 +39,8 @@
 //! - **Every file is written by one function, `merge::merge`**, and nothing infers who wrote a line. A version has the
 //!   merged contents, so a node needs none of the versions that it has missed.
 //! - **A node that has installed a version has all contents that its document names.**
-//! - **Runtime edits of a list are the difference between its live and loaded entries.** A version rebases them. Before
-//!   a version writes a list, the node stores what a restart needs in order to finish the load.
+//! - **Runtime edits of a list are the difference between its live and loaded entries.** A version ends those of
+//!   the keys that it writes, and lb-overrides keeps the others.
 //! - **A date can refuse a change, but never selects a file.**
 //! - **Private keys from runtime API commands never reach a disk.** On a single node, `tls_edits` keeps them in memory.
 
@@ -60,13 +60,13 @@ mod trial;
 
 pub use crate::messages::config::Digest;
 pub use deploy::config_store::Store;
-pub use deploy::lists::{ChangedKeys, LoadNotice, VersionLoad, assign, keys_of};
+pub use deploy::overrides::{VersionLoad, load_overrides};
 pub(crate) use deploy::push::{INTERRUPTED, PushRequest};
 pub use deploy::push::{STORE_WATCH, TRIAL_EXTRA_TIME, WATCH};
 pub use deploy::step::FileStatus;
+pub use deploy::tls_edits::lacks_edit;
 pub use disk::tls_paths::tls_paths;
 pub use merge::list::{ListKind, Lists};
-pub use merge::tls_commands::TlsCommandState;
 pub use merge::tls_files::{TlsFile, TlsFiles};
 pub use register::Register;
 pub use scope::Scope;
@@ -273,14 +273,6 @@ impl Files {
         self.register().undone.is_some_and(|undone| Some(undone.number) == loading)
     }
 
-    /// Takes the names of the ACL and map files in the version that is being loaded, and returns a predicate that
-    /// matches those files. After the first call, the predicate of a further call matches nothing.
-    pub fn take_installed_lists(&self) -> impl Fn(&str) -> bool + use<> {
-        let lists = std::mem::take(&mut self.staging().results.lists);
-        let index = names::NameIndex::new(&lists);
-        move |list| index.find(list).is_some()
-    }
-
     /// Returns a hash of the running configuration before its variables were expanded.
     pub fn text_hash(&self) -> Option<u64> {
         Some(self.0.active_plan.get()?.plan().config.digests.text_hash)
@@ -387,9 +379,10 @@ impl Files {
             ConfigRequest::Compare(message) => self.compare(from, &message),
             _ if !self.follows_pushes() => ConfigResponse::Closed,
             ConfigRequest::SharedLines(number) => self.shared_lines(number).await,
-            ConfigRequest::Digests | ConfigRequest::Baseline => ConfigResponse::Closed,
+            ConfigRequest::Digests | ConfigRequest::Baseline | ConfigRequest::ListHistory(_) => {
+                ConfigResponse::Closed
+            }
             ConfigRequest::LocalEdits(offset) => self.edits_chunk(offset).await,
-            ConfigRequest::ListHistory(offset) => push::chunk_response(self.encode_list_history(), offset),
             ConfigRequest::OldestChange(offset) => push::chunk_response(self.0.turns.encode_age(), offset),
             ConfigRequest::RequestedNames(certificate, offset) => {
                 let names = self.names_requested_here(&certificate);

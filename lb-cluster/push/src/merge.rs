@@ -9,7 +9,6 @@ pub(crate) mod commands;
 pub(crate) mod crl;
 pub(crate) mod list;
 pub(crate) mod pem;
-pub(crate) mod tls_commands;
 pub(crate) mod tls_files;
 
 pub(crate) use blob::Blob;

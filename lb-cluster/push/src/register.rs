@@ -21,6 +21,7 @@
 use super::history::History;
 use crate::messages::config::Digest;
 use crate::state::{Decision, Record, State};
+use lb_overrides::Stamp;
 use lb_proxy::change::deploy::{ChangeKind, ChangeSummary, Deployment, RollbackOn};
 use serde::{Deserialize, Serialize};
 
@@ -56,10 +57,12 @@ pub struct Version {
     /// For a store that only records the edits that were in force on all nodes, the version that those had.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) edits_of: Option<u64>,
-    /// The Raft log index at the start of the trial. The version does not override runtime API edits of ACLs and maps
-    /// with a higher index. `None` if lb 0.5 or older has rewritten the record.
+    /// The Raft log index at the start of the trial, by which lb 0.8 orders the version and the runtime commands.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) log_index: Option<u64>,
+    /// The date of the version's edits. `None` if lb 0.8 or older has written the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stamp: Option<Stamp>,
     /// `None` for a file that was not pushed, and if lb 0.7 or older has written the record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) summary: Option<ChangeSummary>,

@@ -2,25 +2,25 @@
 
 use super::{Files, commands};
 use crate::deploy::follow;
-use crate::deploy::lists::VersionLoad;
 use crate::deploy::log::{Log, SINGLE_NODE};
+use crate::deploy::overrides::{VersionLoad, load_overrides};
 use crate::deploy::tls_edits::TlsEdits;
 use crate::disk::writer::ConfigWriter;
 use crate::events::Events;
 use crate::runtime::sleep;
-use async_trait::async_trait;
 use lb_engine::admin::management;
 use lb_engine::extension::{CommandResult, Extension};
+use lb_overrides::Owner;
 use lb_proxy::change::deploy::ConfigStore;
-use lb_proxy::change::{ActivePlan, Applied, ApplyChange, Authority};
+use lb_proxy::change::{ActivePlan, Authority};
+use lb_proxy::compile::Plan;
 use lb_tls::FileCopy;
-use lb_wire::change::{Change, Requester};
 use lb_wire::process;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Interval at which the tasks check whether this worker is stopping.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -56,10 +56,19 @@ impl Standalone {
     }
 
     /// Applies the edits of TLS files that a worker without a cluster has `exported`, and returns those that `plan` keeps.
-    pub fn restore_tls_edits(exported: &[u8], plan: &lb_proxy::compile::Plan) -> Vec<FileCopy> {
+    pub fn restore_tls_edits(exported: &[u8], owner: &Owner, plan: &Plan) -> Vec<FileCopy> {
         let ExportedState { mut tls_edits, .. } = serde_json::from_slice(exported).unwrap_or_default();
-        tls_edits.restore(&Files::default(), plan, None);
+        tls_edits.restore(&Files::default(), owner, plan, false);
         tls_edits.in_force().cloned().collect()
+    }
+
+    /// Gives a newly loaded `plan` its overrides. The active plan must be locked.
+    fn load(&self, active_plan: &ActivePlan, plan: &Plan, is_first: bool) {
+        let version = self.files.take_version_load();
+        load_overrides(active_plan, plan, version.as_ref(), is_first, |owner| {
+            self.tls_edits.lock().restore(&self.files, owner, plan, version.is_some());
+        });
+        self.files.save_discarded_lists(plan);
     }
 
     /// Returns the runtime API commands for pushes, if those are enabled.
@@ -102,22 +111,7 @@ async fn stopping() {
     }
 }
 
-#[async_trait]
 impl Authority for Standalone {
-    async fn propose(
-        &self,
-        active_plan: &ActivePlan,
-        change: Change,
-        _by: &Requester,
-        _deadline: Instant,
-    ) -> Applied {
-        self.apply_locally(active_plan, &change)
-    }
-
-    fn apply_locally(&self, active_plan: &ActivePlan, change: &Change) -> Applied {
-        active_plan.with(|plan| change.apply(plan))
-    }
-
     fn export_state(&self) -> Vec<u8> {
         let load = self.files.staging().results.load.clone();
         let tls_edits = self.tls_edits.lock().clone();
@@ -126,11 +120,11 @@ impl Authority for Standalone {
 
     /// There are no peers to replicate to, so this only remembers the TLS files in order to restore them after a
     /// reload.
-    fn spread(&self, copies: Vec<FileCopy>) {
-        let Some(plan) = self.files.running_plan() else { return };
+    fn spread(&self, active_plan: &ActivePlan, plan: &Plan, copies: Vec<FileCopy>) {
+        let date = active_plan.owner(|owner| owner.tick(plan));
         let mut edits = self.tls_edits.lock();
         for copy in copies {
-            edits.record(&plan, copy);
+            edits.record(plan, copy, date);
         }
     }
 
@@ -143,13 +137,12 @@ impl Authority for Standalone {
             .collect()
     }
 
-    fn prepare(&self, plan: &lb_proxy::compile::Plan) {
-        let load = self.files.take_version_load();
-        self.tls_edits.lock().restore(&self.files, plan, load.as_ref());
-        if let Some(load) = load {
-            load.apply(plan);
-        }
-        self.files.save_discarded_lists(plan);
+    fn prepare(&self, active_plan: &ActivePlan, plan: &Plan) {
+        self.load(active_plan, plan, false);
+    }
+
+    fn is_on_trial(&self) -> bool {
+        self.files.is_on_trial()
     }
 
     fn begin(&self, active_plan: &Arc<ActivePlan>) {
@@ -157,7 +150,8 @@ impl Authority for Standalone {
         let inherited: ExportedState = serde_json::from_slice(&exported).unwrap_or_default();
         self.files.staging().results.load = inherited.load;
         *self.tls_edits.lock() = inherited.tls_edits;
-        active_plan.with(|plan| self.prepare(plan));
+        active_plan
+            .with(|plan| active_plan.start_alone(plan, |is_first| self.load(active_plan, plan, is_first)));
         self.files.attach_engine(active_plan);
 
         if !self.files.accepts_pushes() {

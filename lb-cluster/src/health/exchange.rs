@@ -67,7 +67,7 @@ pub(crate) async fn run(
                 let begun = proposal.take().map(|(_, begun)| begun);
                 counts.health.commits.observe(begun.map_or(Duration::ZERO, since));
                 match outcome {
-                    Ok(Outcome::Done) => {}
+                    Ok(Outcome::Done | Outcome::Conflict) => {}
                     // The cluster's table of server health states is full. Debug level is enough here,
                     // because a warning about the full table is logged elsewhere.
                     Ok(Outcome::Refused(reason)) => tracing::debug!("cluster: {reason}"),

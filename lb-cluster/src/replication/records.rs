@@ -22,9 +22,9 @@ use crate::runtime::{Tasks, now, since, sleep, sleep_coarse, timeout, wall_milli
 use crate::state::NodeId;
 use broadcasts::Broadcasts;
 use lb_consensus::raft::{Line, Node, Role};
-use lb_proxy::change::ActivePlan;
+use lb_overrides::{Owner, Stamp};
+use lb_proxy::change::{ActivePlan, Applied, TlsCommand};
 use lb_proxy::compile::Plan;
-use lb_push::{TlsCommandState, VersionLoad};
 use lb_tls::{FileCopy, Seeds};
 use lb_wire::process::{self, Severity};
 use parking_lot::Mutex;
@@ -52,9 +52,6 @@ const TICKET_ROTATION_SECS: i64 = 8 * 3600;
 /// Name of the record that holds the secrets from which ticket keys are derived.
 const TICKET_SEEDS_RECORD: &str = "seeds";
 
-/// What pushes and rollbacks have done to the records of TLS files, by name. A state holds for one version of a record.
-pub(super) type CommandStates = BTreeMap<String, (Version, TlsCommandState)>;
-
 /// Shared handle to this node's replicated TLS records.
 #[derive(Clone, Default)]
 pub(crate) struct SecretReplicator(Arc<Inner>);
@@ -64,7 +61,8 @@ struct Inner {
     broadcasts: Broadcasts,
     active_plan: OnceLock<Arc<ActivePlan>>,
     records: Mutex<Records>,
-    command_states: Mutex<CommandStates>,
+    /// When this process loaded its first files, in milliseconds since the Unix epoch.
+    started: OnceLock<u64>,
     me: Mutex<Option<NodeId>>,
     /// Certificates and ticket secrets waiting to be applied to the running proxy, by name.
     pending: Mutex<BTreeMap<String, PendingRecord>>,
@@ -87,7 +85,7 @@ struct Inner {
 }
 
 struct PendingRecord {
-    body: Body,
+    record: Record,
     /// Whether the change was just made, as opposed to being replayed after a start or reload.
     is_new: bool,
 }
@@ -127,35 +125,9 @@ impl SecretReplicator {
         self.wake();
     }
 
-    /// Adapts the records to the files that a push or a rollback has changed. Each node does that for itself, so the
-    /// records keep their versions. Call this before [`Self::prepare`]. Returns the keys of the edits that have ended.
-    pub(super) fn follow_version(&self, plan: &Plan, load: &VersionLoad) -> BTreeSet<String> {
-        let mut ended = BTreeSet::new();
-        let loaded = plan.store.file_hashes().into_iter().collect();
-        let mut states = self.0.command_states.lock();
-        for (name, version, copy) in self.0.records.lock().files_mut() {
-            let known = states.get(name).filter(|(known, _)| *known == version);
-            let mut state = known.map(|(_, state)| *state).unwrap_or_default();
-            let had_ended = state == TlsCommandState::Ended;
-            load.carry_tls_edit(copy, &mut state, &loaded);
-            if !had_ended && state == TlsCommandState::Ended {
-                ended.insert(copy.key());
-            }
-            states.insert(name.clone(), (version, state));
-        }
-        ended
-    }
-
-    pub(super) fn command_states(&self) -> CommandStates {
-        self.0.command_states.lock().clone()
-    }
-
-    pub(super) fn import_command_states(&self, states: CommandStates) {
-        *self.0.command_states.lock() = states;
-    }
-
     /// Applies all records to a newly loaded configuration, before it carries traffic.
-    pub(super) fn prepare(&self, plan: &Plan) {
+    pub(super) fn prepare(&self, owner: &Owner, plan: &Plan) {
+        self.0.started.get_or_init(wall_millis);
         // Until the cluster has ticket secrets, use some that this node can share if it becomes the leader.
         if plan.store.derived_ticket_keys.seeds().is_none()
             && let Some(seeds) = random_seeds()
@@ -166,9 +138,9 @@ impl SecretReplicator {
         let records = self
             .export()
             .into_iter()
-            .map(|(name, record)| (name, PendingRecord { body: record.body, is_new: false }))
+            .map(|(name, record)| (name, PendingRecord { record, is_new: false }))
             .collect();
-        apply_records(&self.0, records, |body, is_new| apply(plan, body, is_new));
+        apply_records(&self.0, records, |pending| apply(&self.0, owner, plan, pending));
         self.wake();
     }
 
@@ -198,8 +170,8 @@ impl SecretReplicator {
     }
 
     /// Queues a replicated secret record to be applied to the running proxy.
-    fn enqueue(&self, name: String, body: Body, is_new: bool) {
-        self.0.pending.lock().insert(name, PendingRecord { body, is_new });
+    fn enqueue(&self, name: String, record: Record, is_new: bool) {
+        self.0.pending.lock().insert(name, PendingRecord { record, is_new });
         self.0.queued.fetch_add(1, Ordering::Release);
         self.wake();
     }
@@ -211,16 +183,20 @@ impl SecretReplicator {
         }
     }
 
-    /// Replicates TLS files changed by a local runtime API command.
-    pub(super) fn publish(&self, copies: Vec<FileCopy>) {
-        for copy in copies {
-            self.write(copy.key(), Body::File(copy));
-        }
+    /// Checks that a record for the TLS file `name` of `size` bytes fits.
+    pub(super) fn reserve(&self, name: &str, size: usize) -> Applied {
+        self.0.records.lock().reserve(name, size).map_err(|reason| format!("Nothing was changed: {reason}."))
     }
 
-    fn write(&self, name: String, body: Body) {
+    /// Replicates a TLS file that a local runtime API command has changed at `date`.
+    pub(super) fn publish(&self, copy: FileCopy, date: Stamp) {
+        self.write(copy.key(), Body::File(copy), date.div_ceil(1000));
+    }
+
+    /// Writes a record at the time `now`, in milliseconds since the Unix epoch.
+    fn write(&self, name: String, body: Body, now: u64) {
         let me = self.0.me.lock().unwrap_or_default();
-        let written = self.0.records.lock().write(me, wall_millis(), name.clone(), body);
+        let written = self.0.records.lock().write(me, now, name.clone(), body);
         match written {
             Ok(()) => {
                 self.0.written.send_replace(());
@@ -284,7 +260,7 @@ impl SecretReplicator {
         let mut accepted = Vec::new();
         for (name, record) in &message.notes {
             if records.put(name.clone(), Record::clone(record)) {
-                accepted.push((name.clone(), record.body.clone()));
+                accepted.push((name.clone(), record.clone()));
             }
         }
         if records.digest() == message.digest {
@@ -295,8 +271,8 @@ impl SecretReplicator {
         if !accepted.is_empty() {
             self.0.written.send_replace(());
         }
-        for (name, body) in accepted {
-            self.enqueue(name, body, is_new);
+        for (name, record) in accepted {
+            self.enqueue(name, record, is_new);
         }
     }
 
@@ -313,13 +289,11 @@ impl SecretReplicator {
         let Some(seeds) = own.or_else(random_seeds) else { return };
         let count = u64::from(u32::MAX).saturating_sub(wall_millis() / 1000);
         let version = Version { count, node: self.0.me.lock().unwrap_or_default() };
-        let body = Body::Seeds(seeds, wall_seconds());
-
-        let record = Record { version, body: body.clone() };
-        let is_stored = self.0.records.lock().put(TICKET_SEEDS_RECORD.to_owned(), record);
+        let record = Record { version, body: Body::Seeds(seeds, wall_seconds()) };
+        let is_stored = self.0.records.lock().put(TICKET_SEEDS_RECORD.to_owned(), record.clone());
         if is_stored {
             self.0.written.send_replace(());
-            self.enqueue(TICKET_SEEDS_RECORD.to_owned(), body, true);
+            self.enqueue(TICKET_SEEDS_RECORD.to_owned(), record, true);
         }
     }
 
@@ -339,8 +313,8 @@ impl SecretReplicator {
         // until the next rotation, so that all nodes receive it first.
         let Some(next) = lb_tls::secret() else { return };
         let body = Body::Seeds([second, last, next], now);
-        self.write(TICKET_SEEDS_RECORD.to_owned(), body.clone());
-        self.enqueue(TICKET_SEEDS_RECORD.to_owned(), body, true);
+        self.write(TICKET_SEEDS_RECORD.to_owned(), body.clone(), wall_millis());
+        self.enqueue(TICKET_SEEDS_RECORD.to_owned(), Record { version: Version::default(), body }, true);
     }
 }
 
@@ -352,13 +326,21 @@ fn random_seeds() -> Option<Seeds> {
 fn apply_pending(inner: &Inner, active_plan: &ActivePlan) {
     let queued = inner.queued.load(Ordering::Acquire);
     let pending = std::mem::take(&mut *inner.pending.lock());
-    apply_records(inner, pending, |body, is_new| active_plan.with(|plan| apply(plan, body, is_new)));
+    apply_records(inner, pending, |pending| {
+        active_plan.with_owner(|owner, plan| apply(inner, owner, plan, pending))
+    });
     inner.processed.send_replace(queued);
 }
 
-fn apply(plan: &Plan, body: &Body, is_new: bool) -> Result<(), String> {
+fn apply(inner: &Inner, owner: &Owner, plan: &Plan, pending: &PendingRecord) -> Result<(), String> {
+    let Record { version, body } = &pending.record;
     match body {
-        Body::File(copy) => plan.store.apply_copy(copy, is_new).map(drop),
+        Body::File(copy) if pending.is_new => plan.store.apply_copy(copy, true).map(drop),
+        Body::File(copy) => {
+            let follows_start = inner.started.get().is_some_and(|started| version.count > *started);
+            let command = TlsCommand { copy, stamp: version.count.saturating_mul(1000), follows_start };
+            command.restore(owner, plan).map(drop)
+        }
         Body::Seeds(seeds, _) => {
             plan.store.seed(seeds);
             Ok(())
@@ -371,12 +353,12 @@ fn apply(plan: &Plan, body: &Body, is_new: bool) -> Result<(), String> {
 fn apply_records(
     inner: &Inner,
     mut remaining: BTreeMap<String, PendingRecord>,
-    apply: impl Fn(&Body, bool) -> Result<(), String>,
+    apply: impl Fn(&PendingRecord) -> Result<(), String>,
 ) {
     loop {
         let before = remaining.len();
-        remaining.retain(|name, PendingRecord { body, is_new }| {
-            let result = apply(body, *is_new);
+        remaining.retain(|name, pending| {
+            let result = apply(pending);
             if let Err(reason) = &result {
                 tracing::warn!("cluster: cannot apply the replicated change to {name}: {reason}");
             }

@@ -215,7 +215,7 @@ fn peer_request_metrics(counts: &Counts) -> Vec<Metric> {
 /// Returns the metrics of replicated runtime API changes.
 fn change_metrics(observer: &Observer) -> Vec<Metric> {
     let counts = &observer.counts;
-    let (stored_changes, stored_bytes) = observer.replica.look(|state, _| state.changes().size());
+    let (stored_changes, stored_bytes) = observer.replica.look(|state, _| state.stored_changes());
     vec![
         counter(
             "lb_cluster_proposals_total",

@@ -67,7 +67,7 @@ pub(super) fn panel(report: &Report, observer: &Observer) -> Panel {
 /// Summarises the outcomes and mean latency of replicated runtime API changes.
 fn changes(observer: &Observer) -> String {
     let proposals = &observer.counts.proposals;
-    let (stored, size) = observer.replica.look(|state, _| state.changes().size());
+    let (stored, size) = observer.replica.look(|state, _| state.stored_changes());
     let failed = proposals.refused.get() + proposals.uncommitted.get() + proposals.unknown.get();
     let (counts, sum) = proposals.took.read();
     let number: u64 = counts.iter().sum();

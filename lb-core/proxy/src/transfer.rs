@@ -18,17 +18,18 @@ use crate::base::table::wire::Part;
 use crate::base::table::{OpenConnections, Table};
 use crate::compile::{Snapshot, Tunable, add_discovered, repeat_server_changes};
 use crate::model::module::{self, Succession};
-use crate::model::plan::{Plan, Setting, keeps_changes};
+use crate::model::plan::{Plan, keeps_changes};
 use crate::model::proxy::{Backend, ProxyStats, Totals};
 use crate::model::sample::RuntimeName;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use haproxy_cfg_parser::model::{KeyType, Scope};
 use haproxy_cfg_parser::pinned;
+use lb_overrides::{Inherited, Owner};
 use lb_tls::Seeds;
 use lb_wire::change::Value;
 use serde::{Deserialize, Serialize};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
@@ -65,8 +66,6 @@ pub struct State {
     discoveries: HashMap<String, Vec<DiscoveryRecord>>,
     /// The maps and ACL pattern lists.
     lists: Vec<ListRecord>,
-    /// For each list file, a number that changes whenever the file is written.
-    list_stamps: HashMap<String, u64>,
     /// Hash of the `set-var` lines.
     assignments: u64,
     variables: Vec<VariableRecord>,
@@ -79,6 +78,7 @@ pub struct State {
     /// The connections that this worker and its predecessors count in `cluster` tables.
     open_connections: Vec<OpenConnections>,
     ticket_seeds: Option<Seeds>,
+    overrides: Option<Inherited>,
     /// The opaque state of the `Authority`, which orders runtime changes on a single node or in a cluster, in base64.
     authority: String,
     /// The data of the modules, by name.
@@ -108,6 +108,8 @@ struct ListRecord {
     entries: Vec<(u32, String, Option<String>)>,
     /// The configured entries of an edited file.
     loaded: Option<Vec<(String, Option<String>)>>,
+    /// The keys that the file on the disk was found to have with their running values.
+    reread: BTreeMap<String, Vec<Option<String>>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -120,8 +122,10 @@ struct VariableRecord {
 
 impl State {
     /// Records the state that the runtime API can change. No change may be applied during the call.
-    pub fn capture(plan: &Plan, authority: &[u8]) -> Self {
-        let settings = Snapshot::capture(plan, |_| true);
+    pub fn capture(plan: &Plan, owner: &mut Owner, authority: &[u8]) -> Self {
+        owner.observe_all(plan);
+        let mut settings = Snapshot::capture(plan, |_| true);
+        settings.timers = crate::change::timers::timers(owner, plan);
         let mut discoveries = HashMap::new();
         for backend in plan.backends.load().iter() {
             let records = backend.discoveries.iter().map(|discovery| DiscoveryRecord {
@@ -139,10 +143,10 @@ impl State {
                 .keyed_lists()
                 .map(|(key, list)| ListRecord::new(key, list).with_loaded(list))
                 .collect(),
-            list_stamps: plan.list_stamps(),
             assignments: plan.variables.config_hash,
             variables: variables(plan),
             ticket_seeds: plan.store.derived_ticket_keys.seeds(),
+            overrides: Some(owner.export()),
             authority: STANDARD.encode(authority),
             ..Self::default()
         }
@@ -180,7 +184,6 @@ impl State {
     /// Prepares a newly compiled plan with this state. [`crate::compile::activate`] must follow.
     pub fn restore(mut self, plan: &Plan) {
         plan.tuning.install();
-        plan.note_rewritten_lists(&self.list_stamps);
         if keeps_changes(&plan.config) {
             self.restore_variables(plan);
             self.restore_lists(plan);
@@ -219,13 +222,14 @@ impl State {
         {
             plan.store.seed(&seeds);
         }
+        plan.inheritance().overrides = self.overrides;
         plan.inheritance().authority = STANDARD.decode(self.authority).unwrap_or_default();
     }
 
     fn restore_lists(&self, plan: &Plan) {
         let lists = self.lists.iter().map(|list| {
             let key = (list.file.as_deref(), list.title.as_str(), list.content_hash);
-            (key, list.is_edited.then_some(list))
+            (key, (list.is_edited && list.reread.is_empty()).then_some(list))
         });
         plan.inherit_lists(lists, |list, record| {
             list.inherit(Versions::from_entries(record.current, record.next, &record.entries))
@@ -275,10 +279,6 @@ impl State {
                 // A variable beyond the new configuration's size limits is dropped.
                 let _ = exchange.set_named_var(&name, Some((&record.value).into()));
             }
-        }
-        if is_unchanged {
-            // Mark the variables as inherited, so that activation does not run the `set-var` lines again.
-            plan.inheritance().settings.insert(Setting::Variables);
         }
     }
 }
@@ -360,6 +360,7 @@ impl ListRecord {
             next: versions.next(),
             entries,
             loaded: None,
+            reread: BTreeMap::new(),
         }
     }
 
@@ -368,6 +369,7 @@ impl ListRecord {
         if self.is_edited && self.file.is_some() {
             let owned = |(key, value): &Line| (key.to_string(), value.as_deref().map(str::to_owned));
             self.loaded = Some(list.loaded().iter().map(owned).collect());
+            self.reread = list.reread_keys();
         }
         self
     }
@@ -380,6 +382,7 @@ impl ListRecord {
         };
         plan.save_overlay(file, || Overlay {
             loaded: loaded.iter().map(shared).collect(),
+            reread: self.reread.clone(),
             live: Versions::from_entries(self.current, self.next, &self.entries),
         });
     }

@@ -3,7 +3,8 @@
 
 use super::encoding::{decode, encode};
 use super::{Replica, Types};
-use crate::state::{FeatureLevel, LeaseTerm, NodeId, Outcome, State, Verdicts};
+use crate::runtime::run_blocking;
+use crate::state::{Decision, FeatureLevel, LeaseTerm, NodeId, Outcome, Part, State, Verdicts};
 #[cfg(test)]
 use crate::store::Contents;
 use crate::store::{Fact, Write, Writer};
@@ -19,6 +20,9 @@ use std::sync::Arc;
 
 /// Serialised state, as stored and sent in snapshots.
 type Bytes = Vec<u8>;
+
+/// Size in bytes of a table or an update above which the update could delay heartbeats.
+const MAX_INLINE_COST: usize = 256 << 10;
 
 /// Replicated state and membership as of the last applied log entry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -86,6 +90,27 @@ impl Machine {
         self.replica.applied()
     }
 
+    /// Applies a part of an update of the overrides, on another thread if that can take long.
+    async fn update_overrides(&self, id: LogIdOf<Types>, part: &Part) -> io::Result<Outcome> {
+        let overrides = {
+            let applied = self.applied();
+            applied.state.begin_update(&applied.proxies())
+        };
+        let index = id.index;
+        let updated = if overrides.cost_of(part) > MAX_INLINE_COST {
+            let part = part.clone();
+            run_blocking(move || Some(overrides.apply(index, &part)))
+                .await
+                .ok_or(io::ErrorKind::Interrupted)?
+        } else {
+            overrides.apply(index, part)
+        };
+
+        let mut applied = self.applied();
+        applied.last = Some(id);
+        Ok(applied.state.finish_update(updated))
+    }
+
     /// Writes a snapshot to disk and waits until it is durable. Raft may then purge the log entries that it
     /// covers. Never overwrites a newer snapshot, because the entries needed to catch up with it may already
     /// be purged.
@@ -95,13 +120,29 @@ impl Machine {
         if stored > snapshot.last {
             return Ok(());
         }
-        self.writer.flush(vec![Write::Set(Fact::Snapshot, encode(&snapshot)?)]).await?;
+        let bytes = encode_elsewhere(snapshot.clone()).await?;
+        self.writer.flush(vec![Write::Set(Fact::Snapshot, bytes)]).await?;
         *self.snapshot.lock() = Some(snapshot);
         Ok(())
     }
 }
 
+/// Encodes `value` on another thread, because a large table of overrides would delay heartbeats.
+async fn encode_elsewhere<T: Serialize + Send + 'static>(value: T) -> io::Result<Bytes> {
+    run_blocking(move || Some(encode(&value))).await.ok_or(io::ErrorKind::Interrupted)?
+}
+
 impl Applied {
+    /// Returns the members that are no witnesses.
+    fn proxies(&self) -> Vec<NodeId> {
+        self.membership.nodes().filter(|(_, member)| !member.witness).map(|(node, _)| *node).collect()
+    }
+
+    /// Returns whether every member has advertised a feature level.
+    pub(super) fn have_all_run(&self) -> bool {
+        self.membership.nodes().all(|(node, _)| self.state.fingerprints_of(*node).is_some())
+    }
+
     /// Returns the index of the last applied entry, or 0 if there is none.
     pub(super) fn index(&self) -> u64 {
         self.last.as_ref().map_or(0, |last| last.index)
@@ -120,6 +161,7 @@ impl Applied {
             EntryPayload::Normal(decision) => self.state.apply(entry.log_id().index, decision),
             EntryPayload::Membership(members) => {
                 self.membership = StoredMembershipOf::<Types>::new(Some(entry.log_id()), members.clone());
+                self.state.set_members(&self.proxies());
                 Outcome::Done
             }
         }
@@ -135,7 +177,8 @@ impl RaftSnapshotBuilder<Types> for Machine {
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Bytes>> {
         let applied = self.applied().clone();
-        let snapshot = Snapshot { meta: applied.meta(), snapshot: encode(&applied.state)? };
+        let snapshot =
+            Snapshot { meta: applied.meta(), snapshot: encode_elsewhere(applied.state.clone()).await? };
         self.save_snapshot(applied).await?;
         Ok(snapshot)
     }
@@ -155,7 +198,12 @@ impl RaftStateMachine<Types> for Machine {
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
-            let outcome = self.applied().apply(&entry);
+            let outcome = match &entry.payload {
+                EntryPayload::Normal(Decision::Overrides(part)) => {
+                    self.update_overrides(entry.log_id(), part).await?
+                }
+                _ => self.applied().apply(&entry),
+            };
             if let Some(responder) = responder {
                 responder.send(outcome);
             }
@@ -169,11 +217,10 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, snapshot: Bytes) -> io::Result<()> {
-        let installed = Applied {
-            last: meta.last_log_id,
-            membership: meta.last_membership.clone(),
-            state: decode(&snapshot)?,
-        };
+        let decoded =
+            run_blocking(move || Some(decode(&snapshot))).await.ok_or(io::ErrorKind::Interrupted)?;
+        let installed =
+            Applied { last: meta.last_log_id, membership: meta.last_membership.clone(), state: decoded? };
         self.save_snapshot(installed.clone()).await?;
         {
             let mut applied = self.applied();
@@ -186,9 +233,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Bytes>>> {
-        match &*self.snapshot.lock() {
-            Some(stored) => Ok(Some(Snapshot { meta: stored.meta(), snapshot: encode(&stored.state)? })),
-            None => Ok(None),
-        }
+        let Some(stored) = self.snapshot.lock().clone() else { return Ok(None) };
+        Ok(Some(Snapshot { meta: stored.meta(), snapshot: encode_elsewhere(stored.state).await? }))
     }
 }

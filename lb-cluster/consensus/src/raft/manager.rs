@@ -65,14 +65,9 @@ impl Node {
         self.writer.flush(vec![Write::Set(Fact::Trust, trust)]).await
     }
 
-    /// Durably stores the record of which runtime edits of ACL and map files are in force.
-    pub async fn store_list_history(&self, record: Vec<u8>) -> std::io::Result<()> {
-        self.writer.flush(vec![Write::Set(Fact::Lists, record)]).await
-    }
-
-    /// Durably stores the changes that wait for a quorum.
-    pub async fn store_deferred_changes(&self, changes: Vec<u8>) -> std::io::Result<()> {
-        self.writer.flush(vec![Write::Set(Fact::Deferred, changes)]).await
+    /// Durably stores the commands and edits that have yet to be committed.
+    pub async fn store_queue(&self, queue: Vec<u8>) -> std::io::Result<()> {
+        self.writer.flush(vec![Write::Set(Fact::Queue, queue)]).await
     }
 
     /// Durably stores whether this node's data directory was found to be a copy.

@@ -19,6 +19,8 @@ pub struct Replica {
     pub stored_lists: Vec<u8>,
     /// [`Fact::Deferred`] as it was at start-up.
     pub stored_deferred: Vec<u8>,
+    /// [`Fact::Queue`] as it was at start-up.
+    pub stored_queue: Option<Vec<u8>>,
 }
 
 impl Default for Replica {
@@ -29,6 +31,7 @@ impl Default for Replica {
             was_duplicate: false,
             stored_lists: Vec::new(),
             stored_deferred: Vec::new(),
+            stored_queue: None,
         }
     }
 }
@@ -44,7 +47,14 @@ impl Replica {
         let was_duplicate = contents.fact(Fact::Duplicate) == Some(&[1]);
         let stored_lists = contents.fact(Fact::Lists).unwrap_or_default().to_vec();
         let stored_deferred = contents.fact(Fact::Deferred).unwrap_or_default().to_vec();
-        Ok(Self { applied: Mutex::new(applied), applied_index, was_duplicate, stored_lists, stored_deferred })
+        Ok(Self {
+            applied: Mutex::new(applied),
+            applied_index,
+            was_duplicate,
+            stored_lists,
+            stored_deferred,
+            stored_queue: contents.fact(Fact::Queue).map(<[u8]>::to_vec),
+        })
     }
 
     pub(super) fn applied(&self) -> MutexGuard<'_, Applied> {
@@ -66,6 +76,11 @@ impl Replica {
     /// Returns the name of a member that advertises a lower feature level than `level`, if there is one.
     pub fn member_below(&self, level: FeatureLevel) -> Option<String> {
         self.applied().member_below(level)
+    }
+
+    /// Returns whether every member has advertised a feature level. One that has never run has not.
+    pub fn have_all_run(&self) -> bool {
+        self.applied().have_all_run()
     }
 
     /// Subscribes to changes of the applied log index.

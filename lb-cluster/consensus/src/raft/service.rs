@@ -44,7 +44,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// Maximum accepted snapshot size in bytes, far above the largest size that the replicated state can reach.
-const MAX_SNAPSHOT: usize = 32 << 20;
+const MAX_SNAPSHOT: usize = 4 * lb_overrides::MAX_TABLE_SIZE;
 /// Maximum number of datagrams that are handled at once. Most of them wait only while the disk is stalled.
 const MAX_CONCURRENT_DATAGRAMS: usize = 256;
 

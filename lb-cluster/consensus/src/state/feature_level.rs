@@ -29,6 +29,8 @@ impl FeatureLevel {
     pub const V0_6: Self = Self(2);
     /// A change may start or end a timer.
     pub const V0_8: Self = Self(3);
+    /// The table of overrides replaces the journal.
+    pub const V0_9: Self = Self(4);
     /// The level of this version.
-    pub const CURRENT: Self = Self::V0_8;
+    pub const CURRENT: Self = Self::V0_9;
 }

@@ -8,6 +8,7 @@ mod files;
 mod health;
 mod journal;
 mod member;
+mod overrides;
 mod proposal;
 mod records;
 mod requests;
@@ -15,9 +16,12 @@ mod requests;
 pub use feature_level::FeatureLevel;
 pub use files::{Difference, Files, How, Sections};
 pub use health::{Finding, Found, MAX_VERDICTS, Ruling, TargetId, Verdict, Verdicts};
-pub use journal::{Entry, Journal, is_gone};
+pub use journal::{Entry, Journal};
+use lb_overrides::Table;
 pub use member::{KeyHash, Pinned};
 pub use member::{Member, NodeId};
+pub(crate) use overrides::{Overrides, Updated};
+pub use overrides::{Part, Submission};
 pub use proposal::Batch;
 pub use proposal::{ChangeRecord, Proposal, RequestId, describe};
 pub use records::{Fingerprints, Record};
@@ -29,7 +33,7 @@ use std::collections::VecDeque;
 /// Payload of one Raft log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
-    /// Runtime API change to apply on every node.
+    /// A runtime API change for the journal of lb 0.8.
     Change(Box<Proposal>),
     /// The leader acquired the VIPs.
     Acquired(LeaseTerm),
@@ -41,8 +45,10 @@ pub enum Decision {
     Sections(Sections),
     /// New cluster-wide decisions on the health of backend servers.
     Health(Vec<Finding>),
-    /// Several runtime API changes.
+    /// Several changes for that journal.
     Batch(Box<Batch>),
+    /// A part of an update of the table of overrides.
+    Overrides(Box<Part>),
 }
 
 /// A node's period as VIP holder, identified by its Raft term.
@@ -61,6 +67,8 @@ pub enum Outcome {
     Done,
     /// The entry was rejected on every node, for the given reason.
     Refused(String),
+    /// The update was rejected, because another one has changed the same server, backend or version number.
+    Conflict,
 }
 
 /// State replicated on all nodes through the Raft log.
@@ -80,6 +88,13 @@ pub struct State {
     /// Hashes of each node's configuration sections. The `records` module also stores cluster-wide records here.
     files: Files,
     health: Verdicts,
+    /// `None` until the first update, so that lb 0.8 can read the snapshots.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "overrides::deserialize_trailing"
+    )]
+    overrides: Option<Overrides>,
 }
 
 /// Maximum number of changes in the audit history.
@@ -91,6 +106,10 @@ impl State {
         match decision {
             Decision::Change(proposal) => self.apply_changes(index, std::slice::from_ref(&**proposal)),
             Decision::Batch(batch) => self.apply_changes(index, &batch.proposals()),
+            Decision::Overrides(part) => {
+                let overrides = self.overrides.clone().unwrap_or_default();
+                self.finish_update(overrides.apply(index, part))
+            }
             Decision::Sections(sections) => {
                 self.files.insert(sections);
                 Outcome::Done
@@ -120,21 +139,72 @@ impl State {
             return Outcome::Refused("This request has already completed.".to_owned());
         }
 
-        let outcome = self.journal.record_all(index, proposals);
-        self.requests.note(index, proposal, &outcome);
+        let outcome = match self.overrides {
+            Some(_) => {
+                Outcome::Refused("The cluster has just completed its upgrade, repeat the command.".to_owned())
+            }
+            None => self.journal.record_all(index, proposals),
+        };
+        self.requests.note(index, proposal.id, proposal.floor, &outcome);
         if outcome != Outcome::Done {
             return outcome;
         }
 
-        for proposal in proposals {
-            if self.history.len() == MAX_HISTORY {
-                self.history.pop_front();
-            }
-            let Proposal { id, by, at, change, .. } = proposal;
-            let record = ChangeRecord { at: *at, node: id.node, by: by.clone(), what: describe(change) };
-            self.history.push_back(record);
+        for Proposal { id, by, at, change, .. } in proposals {
+            self.audit(ChangeRecord { at: *at, node: id.node, by: by.clone(), what: describe(change) });
         }
         outcome
+    }
+
+    fn audit(&mut self, record: ChangeRecord) {
+        if self.history.len() == MAX_HISTORY {
+            self.history.pop_front();
+        }
+        self.history.push_back(record);
+    }
+
+    /// Returns a copy of the overrides for the nodes that have proxies, to which an update can be applied without a lock.
+    pub(crate) fn begin_update(&self, members: &[NodeId]) -> Overrides {
+        let mut overrides = self.overrides.clone().unwrap_or_default();
+        overrides.set_members(members);
+        overrides
+    }
+
+    pub(crate) fn finish_update(&mut self, Updated { overrides, outcome, done }: Updated) -> Outcome {
+        self.overrides = Some(overrides);
+        let Some((node, Submission { update, by, descriptions, ends_journal })) = done else {
+            return outcome;
+        };
+        for what in descriptions {
+            self.audit(ChangeRecord { at: update.now, node, by: by.clone(), what });
+        }
+        if ends_journal {
+            self.journal = Journal::default();
+        }
+        outcome
+    }
+
+    /// Follows a change of the nodes that have proxies.
+    pub(crate) fn set_members(&mut self, members: &[NodeId]) {
+        if let Some(overrides) = &mut self.overrides {
+            overrides.set_members(members);
+        }
+    }
+
+    /// Returns the table of overrides, unless the cluster has yet to update it for the first time.
+    pub fn overrides(&self) -> Option<&Table> {
+        self.overrides.as_ref().map(|overrides| &overrides.table)
+    }
+
+    /// Returns the number of stored commands, and their size in bytes.
+    pub fn stored_changes(&self) -> (usize, usize) {
+        let (count, size) = self.journal.size();
+        self.overrides().map_or((count, size), |table| (count + table.count(), size + table.size()))
+    }
+
+    /// Returns the log index of the last update of the table or the journal.
+    pub fn last_change_index(&self) -> u64 {
+        self.overrides.as_ref().map_or(0, |overrides| overrides.last_index).max(self.journal.last_index())
     }
 
     /// Records a new VIP holder. Terms must increase, so a late entry from an old leader is
@@ -190,7 +260,7 @@ impl State {
         self.history.iter()
     }
 
-    /// Returns the journal of runtime API changes that a starting or lagging node must replay.
+    /// Returns the journal of lb 0.8. It is empty once its changes are in the table.
     pub fn changes(&self) -> &Journal {
         &self.journal
     }

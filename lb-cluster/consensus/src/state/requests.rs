@@ -4,7 +4,7 @@
 //! request, and returns it for a duplicate without applying the command again. Each proposal also carries a *floor*:
 //! the sequence number below which its sender will retry nothing. Outcomes below the floor are discarded.
 
-use super::{NodeId, Outcome, Proposal, RequestId};
+use super::{NodeId, Outcome, RequestId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -47,12 +47,11 @@ impl Requests {
 
     /// Records a request's outcome, and discards the stored outcomes of requests that can no longer be
     /// retried.
-    pub(super) fn note(&mut self, index: u64, proposal: &Proposal, outcome: &Outcome) {
-        let id = proposal.id;
+    pub(super) fn note(&mut self, index: u64, id: RequestId, floor: u64, outcome: &Outcome) {
         let incarnation = self.incarnations.entry((id.node, id.life)).or_default();
         incarnation.last_index = index;
         incarnation.outcomes.insert(id.number, (index, outcome.clone()));
-        incarnation.discard_below(proposal.floor.min(id.number));
+        incarnation.discard_below(floor.min(id.number));
 
         if self.incarnations.len() > MAX_INCARNATIONS {
             let oldest = self.incarnations.iter().min_by_key(|(_, incarnation)| incarnation.last_index);

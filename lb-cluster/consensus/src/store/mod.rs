@@ -122,10 +122,12 @@ pub enum Fact {
     Trust = 7,
     /// One byte, which is 1 while this directory is known to be a copy of a running node's.
     Duplicate = 8,
-    /// For each ACL and map file, the point in the log from which runtime edits apply to its loaded content.
+    /// From lb 0.8: for each ACL and map file, the point in the journal from which edits apply to its loaded content.
     Lists = 9,
-    /// The runtime API changes that the node has applied without a quorum, and has yet to commit.
+    /// From lb 0.8: the runtime API changes that the node has applied without a quorum.
     Deferred = 10,
+    /// The commands and edits that are in force on the node, and that it has yet to commit.
+    Queue = 11,
 }
 
 /// Single write operation on the store.

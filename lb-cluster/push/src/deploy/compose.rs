@@ -3,7 +3,7 @@
 //! The privileged process merges the files. This module supplies it with the history, the other nodes' edits and the
 //! runtime commands, and words the result for the operator.
 
-use super::lists::MAX_COMMANDS_SIZE;
+use super::overrides::MAX_COMMANDS_SIZE;
 use super::push::download_from_voters;
 use crate::disk::config_file::{
     Action, Composed, Inventory, NodeCommands, Refusal, Request, Situation, Upload, VersionRef,

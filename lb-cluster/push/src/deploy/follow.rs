@@ -433,8 +433,6 @@ impl Files {
     fn end_install(&self, number: u64, result: &Result<(), Failure>) {
         let mut staging = self.staging();
         staging.results.loading = None;
-        // After a failed load, the next reload would otherwise treat these lists as pushed.
-        staging.results.lists.clear();
         staging.results.is_catching_up = false;
 
         match result {

@@ -229,6 +229,7 @@ async fn start_trial(
     }
 
     trial.version.log_index = files.replica().map(|replica| replica.look(|_, index| index));
+    trial.version.stamp = files.stamp().await;
     commit(log, files, register, &trial).await?;
     Ok(PushStart::Trial(Box::new(trial)))
 }

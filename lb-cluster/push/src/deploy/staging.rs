@@ -4,14 +4,13 @@
 //! The area also has this node's results for the version on *trial*, the period before a version is accepted or rolled
 //! back. They include the state of the servers and traffic before its installation, with which the trial compares.
 
-use super::lists::{LoadNotice, VersionLoad};
+use super::overrides::VersionLoad;
 use crate::messages::config::{CheckResult, ConfigResponse, Digest, PushId, TrialFailure};
 use crate::trial::traffic::{Assessment, Baseline};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::mpsc;
 
 /// Time without a request from the initiating node after which its push is considered abandoned.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(20);
@@ -57,11 +56,6 @@ pub(crate) struct StagingArea {
     /// Highest version that had been accepted or rolled back when `version` was last read from the disk. This node has
     /// no trial installation of such a version in progress, so it can confirm a rollback.
     pub(crate) last_finished_trial: u64,
-    /// The encoded record of which ACL and map edits in the Raft log are in force, for peers that have missed a
-    /// version.
-    pub(super) list_history: String,
-    /// The channel to the task that writes `list_history` to the disk. `None` without a cluster.
-    pub(super) load_notices: Option<mpsc::Sender<LoadNotice>>,
     pub(crate) restored: RestoreNotes,
     /// The TLS files whose runtime edits have ended since the last version began to load.
     pub(super) ended_tls_edits: BTreeSet<String>,
@@ -76,8 +70,6 @@ pub(crate) struct StagingArea {
 pub struct InstallResults {
     /// Version that is being loaded.
     pub(crate) loading: Option<u64>,
-    /// The names of the ACL and map files in the version that is being loaded.
-    pub(crate) lists: Vec<String>,
     /// Whether the version that is being loaded is already accepted, because this node has missed its trial.
     pub(crate) is_catching_up: bool,
     /// How the pending load must treat runtime edits of ACLs and maps. The proxy takes this value when it loads.

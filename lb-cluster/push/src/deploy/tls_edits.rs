@@ -1,73 +1,49 @@
 //! Carries the runtime edits of TLS files across the reloads of a node without a cluster.
 //!
 //! A command such as `commit ssl cert` changes a certificate only in memory, and a reload reads the file again. The
-//! edit is therefore applied again after each reload, until someone writes the file. If a version has written it, the
-//! edit is kept for the rollback of that version.
+//! edit is therefore applied again after each reload, until someone writes the file. An edit that a version has
+//! ended is kept, because the failure of its trial withdraws that.
 //!
 //! The edits include private keys, so they must never reach a disk.
 
 use crate::Files;
-use crate::deploy::lists::VersionLoad;
+use crate::deploy::overrides::VersionLoad;
 use crate::disk::tls_paths::CertificateIndex;
-use crate::merge::tls_commands::{NO_BASE, TlsCommandState};
 use crate::merge::tls_files::TlsFile;
 use crate::merge::{TlsFiles, TlsRole, crl, pem};
+use lb_overrides::{Owner, Stamp};
+use lb_proxy::change::TlsCommand;
 use lb_proxy::compile::Plan;
 use lb_tls::{Content, FileCopy};
 use lb_wire::change::tls::{Edit, Kind, Secret};
 use lb_wire::process::{self, Severity};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A runtime API edit, such as `commit ssl cert`. A new worker inherits this type as JSON, so rename no field.
 #[derive(Clone, Serialize, Deserialize)]
 struct TlsEdit {
     /// The edited content.
     copy: FileCopy,
-    /// The [`Stamps::times`] of the loaded file that the edit has replaced.
-    stamp: u64,
-    /// The [`Stamps::contents`] of that file.
+    /// The [`modification_times`] of the loaded file that the edit has replaced.
+    #[serde(rename = "stamp")]
+    times: u64,
+    /// The date of the command, or 0 if lb 0.8 has received it.
     #[serde(default)]
-    contents: u64,
+    date: Stamp,
     #[serde(default)]
-    state: TlsCommandState,
+    has_ended: bool,
 }
 
 impl TlsEdit {
-    /// Follows the change that the version `load` has made to the file.
-    fn carry(
-        &mut self,
-        plan: &Plan,
-        index: &CertificateIndex,
-        load: &VersionLoad,
-        loaded: &HashMap<String, u64>,
-    ) {
-        load.carry_tls_edit(&mut self.copy, &mut self.state, loaded);
-        // As in a list, a version ends a command only by changing the content, and a rollback ends no later command.
-        let Stamps { times, contents } = Stamps::of(plan, index, &self.copy.name);
-        if load.is_rollback || contents == self.contents {
-            self.stamp = times;
-            self.contents = contents;
-        }
-    }
-
-    /// Returns whether the edit outlasts the load of `plan`, whose TLS files have the hashes `loaded`.
-    fn survives(&self, plan: &Plan, index: &CertificateIndex, loaded: &HashMap<String, u64>) -> bool {
+    /// Returns whether the edit has replaced a certificate, CA file or CRL that the configuration reads.
+    fn replaces_loaded_file(&self) -> bool {
         let copy = &self.copy;
-        let is_pem_file =
-            matches!(copy.content, Content::Certificate(..) | Content::Authorities(_) | Content::Revoked(_));
-        // `base` is the hash of the file that the edit has replaced, or 0 if there was none.
-        let replaces_loaded_file = is_pem_file && copy.base != 0;
-        if !replaces_loaded_file {
-            // Like added servers, added certificates and their crt-list entries end with a full reload.
-            // They survive only a partial reload (a refresh).
-            return plan.config.is_refresh;
-        }
-
-        // The edit lasts until the file is written.
-        lb_proxy::model::plan::keeps_changes(&plan.config)
-            && loaded.get(&copy.key()) == Some(&copy.base)
-            && Stamps::of(plan, index, &copy.name).times == self.stamp
+        copy.base != 0
+            && matches!(
+                copy.content,
+                Content::Certificate(..) | Content::Authorities(_) | Content::Revoked(_)
+            )
     }
 }
 
@@ -76,61 +52,56 @@ impl TlsEdit {
 pub(crate) struct TlsEdits(Vec<TlsEdit>);
 
 impl TlsEdits {
-    /// Records an edit that was applied to `plan`.
-    pub(crate) fn record(&mut self, plan: &Plan, copy: FileCopy) {
+    /// Records an edit that was applied to `plan` at `date`.
+    pub(crate) fn record(&mut self, plan: &Plan, copy: FileCopy, date: Stamp) {
         let key = copy.key();
-        let Stamps { times, contents } = Stamps::of(plan, &CertificateIndex::new(plan), &copy.name);
-        let edit = TlsEdit { copy, stamp: times, contents, state: TlsCommandState::Issued };
+        let times = modification_times(plan, &CertificateIndex::new(plan), &copy.name);
+        let edit = TlsEdit { copy, times, date, has_ended: false };
         match self.0.iter_mut().find(|known| known.copy.key() == key) {
             Some(known) => *known = edit,
             None => self.0.push(edit),
         }
     }
 
-    /// Iterates over the edits that no version has ended.
     pub(crate) fn in_force(&self) -> impl Iterator<Item = &FileCopy> {
-        self.0.iter().filter(|edit| edit.state != TlsCommandState::Ended).map(|edit| &edit.copy)
+        self.0.iter().filter(|edit| !edit.has_ended).map(|edit| &edit.copy)
     }
 
-    /// Applies the surviving edits to a newly loaded `plan`. Of the others, keeps those that a rollback could
-    /// reinstate. `load` is `None` for a plain reload.
-    pub(crate) fn restore(&mut self, files: &Files, plan: &Plan, load: Option<&VersionLoad>) {
+    /// Applies the edits that are still in force to a newly loaded `plan`. `is_version` is false for a plain reload.
+    pub(crate) fn restore(&mut self, files: &Files, owner: &Owner, plan: &Plan, is_version: bool) {
         if self.0.is_empty() {
             return;
         }
 
-        let loaded: HashMap<String, u64> = plan.store.file_hashes().into_iter().collect();
         let index = CertificateIndex::new(plan);
-        for mut edit in std::mem::take(&mut self.0) {
-            let was_in_force = edit.state != TlsCommandState::Ended;
-            if let Some(load) = load {
-                edit.carry(plan, &index, load, &loaded);
-            }
-            let has_ended = edit.state == TlsCommandState::Ended;
-            if !has_ended
-                && edit.survives(plan, &index, &loaded)
-                && plan.store.apply_copy(&edit.copy, false) == Ok(true)
-            {
-                self.0.push(edit);
-                continue;
-            }
+        self.0.retain_mut(|edit| {
+            let times = modification_times(plan, &index, &edit.copy.name);
+            let is_rewritten = std::mem::replace(&mut edit.times, times) != times && !is_version;
+            // Added certificates and their crt-list entries survive only a partial reload (a refresh).
+            let is_kept = if edit.replaces_loaded_file() {
+                lb_proxy::model::plan::keeps_changes(&plan.config) && !is_rewritten
+            } else {
+                plan.config.is_refresh
+            };
 
-            if was_in_force && lacks_edit(plan, &edit.copy) {
+            let is_read = !edit.replaces_loaded_file() || plan.store.file_hash(&edit.copy.key()) != 0;
+            let command = TlsCommand { copy: &edit.copy, stamp: edit.date, follows_start: edit.date > 0 };
+            let is_in_force = is_kept && is_read && command.restore(owner, plan) == Ok(true);
+            if !is_in_force && !edit.has_ended && lacks_edit(plan, &edit.copy) {
                 files.report_discarded(plan, &edit.copy);
             }
-            // If the file has its old content again without a rollback, no rollback is left to reinstate the edit.
-            let base = edit.copy.base;
-            if has_ended && base != NO_BASE && loaded.get(&edit.copy.key()) != Some(&!base) {
-                self.0.push(edit);
-            }
-        }
+            edit.has_ended = !is_in_force;
+            is_kept
+        });
     }
 }
 
 impl Files {
     /// Warns if loading `plan` discards `edit`, a replicated edit of a TLS file that the running plan still uses. A new
-    /// worker has no running plan, and relies on whether a version `has_ended` the edit.
-    pub fn warn_if_discarded(&self, plan: &Plan, edit: &FileCopy, has_ended: bool) {
+    /// worker has no running plan, and relies on whether a `version` writes the file.
+    pub fn warn_if_discarded(&self, plan: &Plan, edit: &FileCopy, version: Option<&VersionLoad>) {
+        let has_ended = self.running_plan().is_none()
+            && version.is_some_and(|version| version.reset_tls_files.contains(&edit.name));
         let is_running = || self.running_plan().is_some_and(|running| !lacks_edit(&running, edit));
         if lacks_edit(plan, edit) && (has_ended || is_running()) {
             self.report_discarded(plan, edit);
@@ -184,7 +155,7 @@ fn pem_of(plan: &Plan, kind: Kind, name: &str) -> Option<Vec<u8>> {
 }
 
 /// Returns whether `edit` is a certificate, CA file or CRL that `plan` does not use.
-fn lacks_edit(plan: &Plan, edit: &FileCopy) -> bool {
+pub fn lacks_edit(plan: &Plan, edit: &FileCopy) -> bool {
     let kind = match edit.content {
         Content::Certificate(..) => Kind::Certificate,
         Content::Authorities(_) => Kind::Authorities,
@@ -199,22 +170,11 @@ fn lacks_edit(plan: &Plan, edit: &FileCopy) -> bool {
     }
 }
 
-/// Checksums over the files from which a plan has loaded a certificate, CA file or CRL.
-struct Stamps {
-    /// Changes whenever one of the files is written.
-    times: u64,
-    contents: u64,
-}
-
-impl Stamps {
-    fn of(plan: &Plan, index: &CertificateIndex, name: &str) -> Self {
-        let files = index.files(name);
-        let names = || files.companions.iter().chain([&files.certificate]);
-        Self {
-            times: names().map(|file| plan.inputs.stamp(file)).fold(0, u64::wrapping_add),
-            contents: names().map(|file| plan.inputs.hash(file)).fold(0, u64::wrapping_add),
-        }
-    }
+/// Returns a checksum that changes whenever one of the files of a certificate, CA file or CRL is written.
+fn modification_times(plan: &Plan, index: &CertificateIndex, name: &str) -> u64 {
+    let files = index.files(name);
+    let names = files.companions.iter().chain([&files.certificate]);
+    names.map(|file| plan.inputs.stamp(file)).fold(0, u64::wrapping_add)
 }
 
 #[cfg(test)]

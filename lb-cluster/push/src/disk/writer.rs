@@ -64,8 +64,6 @@ pub enum Order {
     Install(u64, Digest, InstallOptions),
     /// Repeats the response to the last `Install`.
     Notes,
-    /// Returns the commands that the last `Install` has ended, as `Commands`.
-    DisplacedCommands,
     /// Restores and loads the previous files. Answered with `Installed`.
     Restore,
     /// Returns the push state that a node without a cluster keeps on disk in place of the Raft log, as `State`.
@@ -118,15 +116,13 @@ pub enum Report {
         warnings: String,
         conflicts: Vec<String>,
     },
-    /// `tls_files` are the runtime names of the TLS files that the version writes, and `versioned` are all of its files.
+    /// `tls_files` are the runtime names of the TLS files that the version writes.
     Prepared {
         ended_commands: CommandsByList,
         tls_files: BTreeSet<String>,
-        versioned: BTreeSet<String>,
     },
     /// Success, with messages for the operator about discarded edits.
     Installed(Vec<String>),
-    Commands(CommandsByList),
     /// Success, with any warnings logged while the request was executed.
     Done(String),
     Missing(Vec<Digest>),

@@ -1,7 +1,7 @@
 //! The runtime edits ("commands") of one ACL or map list.
 //!
 //! For example, a map file has `bob user`, and `set map` changes that to `admin` in memory. A version that writes the key
-//! `bob` *ends* the command, so that the file decides again. If its trial fails, the command is *reinstated*.
+//! `bob` *ends* the command, so that the file decides again.
 
 use super::list::Entries;
 use haproxy_cfg_parser::raw;
@@ -22,15 +22,6 @@ pub struct Commands {
 
 /// Commands by the name of their list.
 pub(crate) type CommandsByList = BTreeMap<String, Commands>;
-
-/// The effect of a load on the commands of one list, beyond ending those whose keys change in the file.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct CommandChanges {
-    /// The commands that a failed version has ended.
-    pub(crate) reinstated: Commands,
-    /// The commands whose keys a version writes.
-    pub(crate) ended: Commands,
-}
 
 impl Commands {
     /// Returns an upper bound of the encoded size in bytes.

@@ -1,58 +1,60 @@
 //! What may distinguish this node from the others: its configuration sections, and its `@local` changes. The nodes
-//! publish and compare hashes of both (`config_drift`).
+//! publish hashes of both (`config_drift`).
 //!
 //! A runtime API command with the prefix `@local` changes only this node. It is listed as a difference until the
-//! setting has its original value again, a replicated command overrides it, or a reload discards it.
+//! setting has the shared value again, a replicated command overrides it, or a reload discards it.
 
-mod edited_keys;
-
-use edited_keys::EditedKeys;
 use haproxy_cfg_parser::raw;
-use lb_proxy::change::{Applied, ApplyChange, ChangeKeys, ChangeSetting, find_list};
+use lb_overrides::{Command, Key, Owner, Site, Stamp, Value};
+use lb_proxy::change::{Applied, ApplyChange, find_list, without_ids};
 use lb_proxy::compile::{Plan, sections};
-use lb_proxy::model::written::Key;
-use lb_wire::change::{Change, PatternEdit, Value};
+use lb_wire::change::Change;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
+/// Maximum number of keys that are tracked. Beyond it, a list differs until it is replaced or loaded again.
+const MAX_LOCAL_KEYS: usize = 1024;
+
 /// Maximum number of reported `@local` changes. Further ones apply, but are not listed.
-const MAX_LOCAL_CHANGES: usize = 256;
+const MAX_REPORTED: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Differences {
     sections: Vec<(String, u64)>,
-    /// The settings that `@local` commands have changed, by name.
-    pub(super) local: BTreeMap<String, LocalChange>,
+    /// The keys that `@local` commands have changed.
+    pub(super) local: BTreeMap<Key, LocalValue>,
+    /// The names and hashes of those changes.
+    reported: BTreeMap<String, u64>,
     /// Whether [`Self::take_update`] has something to report.
     is_changed: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct LocalChange {
-    /// A change to the setting, without list entries or a variable's value.
-    change: Change,
-    /// Hashes of the value before the first `@local` command and after the last one. `None` if the value has no hash.
-    original: Option<u64>,
-    current: Option<u64>,
-    /// The keys in which a list differs. `None` for other settings, and if the keys are unknown.
-    #[serde(default)]
-    keys: Option<EditedKeys>,
+pub(super) struct LocalValue {
+    value: Value,
+    /// The stamp of the replicated command that was in force for the key.
+    overwrites: Option<Stamp>,
 }
 
-impl LocalChange {
-    fn is_edit_of(&self, list: &str) -> bool {
-        self.change.as_patterns().is_some_and(|(edited, _)| edited == list)
+impl LocalValue {
+    fn differs(&self, owner: &Owner, plan: &Plan, key: &Key) -> bool {
+        if let Key::Cleared(_) = key {
+            return owner.command(key).map(|entry| entry.stamp) == self.overwrites;
+        }
+        plan.holds(key, &self.value)
+            && owner.shared_value(plan, key).is_none_or(|shared| !plan.holds(key, &shared))
     }
 }
 
 impl Differences {
     /// Adopts a newly loaded configuration, and forgets the changes that it has not inherited.
-    pub(super) fn load(&mut self, plan: &Plan) {
+    pub(super) fn load(&mut self, owner: &Owner, plan: &Plan) {
         self.sections = sections(plan);
-        self.local.retain(|_, local| local.change.is_inherited(plan));
-        for local in self.local.values() {
-            mark_frontend(plan, &local.change);
+        self.local.retain(|key, local| !matches!(key, Key::Cleared(_)) || plan.holds(key, &local.value));
+        self.refresh(owner, plan);
+        for key in self.local.keys() {
+            mark_frontend(plan, key);
         }
         self.is_changed = true;
     }
@@ -73,92 +75,45 @@ impl Differences {
     }
 
     /// Applies and records a change that is not replicated.
-    pub(super) fn apply(&mut self, plan: &Plan, change: &Change) -> Applied {
-        let before = change.setting(plan);
-        let keys = before.as_ref().and_then(|(name, _)| self.keys_with(plan, name, change));
+    pub(super) fn apply(&mut self, owner: &mut Owner, plan: &Plan, change: &Change) -> Applied {
+        let writes = owner.draft(plan, Command::new(&[without_ids(change.clone(), plan)?]));
         change.apply(plan)?;
-        mark_frontend(plan, change);
-        let Some((name, before)) = before else { return Ok(()) };
-        let Some((_, current)) = change.setting(plan) else { return Ok(()) };
 
-        let original = self.local.remove(&name).map_or(before, |local| local.original);
-        self.forget_deleted(change);
-        if (current.is_none() || current != original) && self.local.len() < MAX_LOCAL_CHANGES {
-            self.local.insert(name, LocalChange { change: without_data(change), original, current, keys });
+        for write in &writes {
+            let (key, Some(entry)) = (write.key(), write.written()) else { continue };
+            mark_frontend(plan, key);
+            let key = match key {
+                Key::Versions(_) | Key::Part { .. } => continue,
+                Key::Entry { list, .. } if self.local.len() >= MAX_LOCAL_KEYS => Key::Cleared(list.clone()),
+                _ if self.local.len() >= 2 * MAX_LOCAL_KEYS => continue,
+                _ => key.clone(),
+            };
+            let value = plan.read(&key).unwrap_or_else(|| entry.value.clone());
+            let overwrites = owner.command(&key).map(|entry| entry.stamp);
+            self.local.insert(key, LocalValue { value, overwrites });
         }
-        if let Some((list, _)) = change.as_patterns() {
-            self.forget_equal_keys(plan, list);
-        }
-        self.is_changed = true;
+        self.refresh(owner, plan);
         Ok(())
     }
 
-    /// Returns the keys in which the list of the setting `name` may differ once the local `change` is applied.
-    fn keys_with(&self, plan: &Plan, name: &str, change: &Change) -> Option<EditedKeys> {
-        let (list, edit) = change.as_patterns()?;
-        let keys = match self.local.get(name) {
-            Some(local) => local.keys.clone()?,
-            None => EditedKeys::default(),
-        };
-        let reference = find_list(plan, list).ok()?;
-        keys.with_local_edit(edit, &reference.versions())
-    }
+    /// Forgets the keys that have the same value as on the other nodes.
+    pub(super) fn refresh(&mut self, owner: &Owner, plan: &Plan) {
+        self.local.retain(|key, local| local.differs(owner, plan, key));
 
-    /// Records that the replicated `edits` of `list` have been applied, which may have ended its difference.
-    pub(super) fn follow_edits<'a>(
-        &mut self,
-        plan: &Plan,
-        list: &str,
-        edits: impl IntoIterator<Item = &'a PatternEdit>,
-    ) {
-        let local = self.local.values_mut().find(|local| local.is_edit_of(list));
-        let Some(keys) = local.and_then(|local| local.keys.as_mut()) else { return };
-        for edit in edits {
-            keys.follow(edit);
+        let mut reported = BTreeMap::new();
+        for (key, local) in &self.local {
+            // Lists and variables have no hash, because they may be secret.
+            let (name, hash) = match key.list().and_then(|list| find_list(plan, list).ok()) {
+                Some(list) => (format!("list {}", list.name()), 0),
+                None if matches!(key, Key::Variable(_)) => (key.to_string(), 0),
+                None => (key.to_string(), xxh3_64(&postcard::to_allocvec(&local.value).unwrap_or_default())),
+            };
+            if reported.len() < MAX_REPORTED {
+                reported.insert(format!("@local {name}"), hash);
+            }
         }
-        self.forget_equal_keys(plan, list);
-    }
-
-    /// Forgets the keys of `list` that are as on the other nodes, and the whole difference if none remains.
-    fn forget_equal_keys(&mut self, plan: &Plan, list: &str) {
-        let Ok(reference) = find_list(plan, list) else { return };
-        let local = self.local.values_mut().find(|local| local.is_edit_of(list));
-        let Some(keys) = local.and_then(|local| local.keys.as_mut()) else { return };
-        keys.forget_equal(&reference.versions());
-        if keys.is_empty() {
-            self.local.retain(|_, local| !local.is_edit_of(list));
-            self.is_changed = true;
-        }
-    }
-
-    /// Forgets the local changes that the replicated `change` overrides.
-    pub(super) fn supersede(&mut self, plan: &Plan, change: &Change) {
-        let is_partial = change.as_patterns().is_some_and(|(_, edit)| {
-            !matches!(edit, PatternEdit::Clear { version: None } | PatternEdit::Commit { .. })
-        });
-        let count = self.local.len();
-        if count > 0
-            && !is_partial
-            && let Some((name, _)) = change.setting(plan)
-        {
-            self.local.remove(&name);
-            self.forget_deleted(change);
-            self.is_changed |= self.local.len() != count;
-        }
-    }
-
-    /// Returns whether an `@local` command has changed `key`, or any entry of its list.
-    pub(super) fn may_be_local(&self, key: &Key) -> bool {
-        self.local.values().any(|local| match (&local.change, key) {
-            (Change::Patterns { list: edited, .. }, Key::Entry { list, .. }) => edited == list,
-            (change, _) => change.written_key().as_ref() == Some(key),
-        })
-    }
-
-    fn forget_deleted(&mut self, change: &Change) {
-        if let Change::DeleteServer { .. } = change {
-            self.local.retain(|_, local| local.change.server() != change.server());
-        }
+        self.is_changed |= reported != self.reported;
+        self.reported = reported;
     }
 
     /// Returns the names and hashes to publish, if they may have changed since the last call.
@@ -167,30 +122,15 @@ impl Differences {
             return None;
         }
         self.is_changed = false;
-
-        let local =
-            self.local.iter().map(|(name, local)| (format!("@local {name}"), local.current.unwrap_or(0)));
-        Some(self.sections.iter().cloned().chain(local).collect())
+        Some(self.sections.iter().cloned().chain(self.reported.clone()).collect())
     }
 }
 
 /// Lets a frontend that only this node has disabled count against the node's health.
-fn mark_frontend(plan: &Plan, change: &Change) {
-    if let Change::Frontend { frontend, .. } = change
-        && let Some(frontend) = plan.frontend_named(frontend)
+fn mark_frontend(plan: &Plan, key: &Key) {
+    if let Key::Frontend(name) = key
+        && let Some(frontend) = plan.frontend_named(name)
     {
         frontend.gate.mark_local();
-    }
-}
-
-/// Replaces the payload of `change` with a small placeholder. The result only identifies the setting, and is never
-/// applied.
-fn without_data(change: &Change) -> Change {
-    match change {
-        Change::Patterns { list, .. } => {
-            Change::Patterns { list: list.clone(), edit: PatternEdit::Clear { version: None } }
-        }
-        Change::Variable { name, .. } => Change::Variable { name: name.clone(), value: Value::Bool(false) },
-        change => change.clone(),
     }
 }

@@ -1,6 +1,6 @@
 //! Rate-limited warnings about committed changes that this node cannot apply.
 
-use crate::state::{Entry, describe};
+use lb_overrides::Key;
 use std::time::{Duration, Instant};
 
 /// Minimum interval between warnings.
@@ -17,9 +17,9 @@ pub(super) struct FailureLog {
 
 impl FailureLog {
     /// Records a change that could not be applied.
-    pub(super) fn record(&mut self, entry: &Entry, reason: &str) {
+    pub(super) fn record(&mut self, key: &Key, reason: &str) {
         self.count += 1;
-        self.last = format!("{}: {}", describe(&entry.change), reason.trim_end_matches('.'));
+        self.last = format!("{key}: {}", reason.trim_end_matches('.'));
     }
 
     /// Returns when the next warning is due, or `None` if no failure is pending.

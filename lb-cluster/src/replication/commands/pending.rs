@@ -1,11 +1,8 @@
-//! Tracks runtime API requests that are waiting for their change to be applied locally.
+//! Numbers this node's requests to the Raft log, and tracks which of them may still be retried.
 
-use crate::state::RequestId;
-use lb_proxy::change::Applied;
-use parking_lot::{Mutex, MutexGuard};
-use std::collections::BTreeMap;
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
 
-/// Results of this node's pending requests.
 #[derive(Debug, Default)]
 pub(super) struct PendingRequests(Mutex<Requests>);
 
@@ -13,7 +10,7 @@ pub(super) struct PendingRequests(Mutex<Requests>);
 struct Requests {
     /// Last request number assigned.
     last: u64,
-    results: BTreeMap<u64, Option<Applied>>,
+    pending: BTreeSet<u64>,
 }
 
 /// Registration of a pending request, removed on drop.
@@ -23,28 +20,14 @@ pub(super) struct PendingRequest<'a> {
 }
 
 impl PendingRequests {
-    fn requests(&self) -> MutexGuard<'_, Requests> {
-        self.0.lock()
-    }
-
-    /// Assigns the next sequence number to a runtime API request and marks the request as pending. Both
-    /// steps happen under one lock, so that `PendingRequest::floor` never misses a pending number.
+    /// Assigns the next sequence number to a request and marks the request as pending. Both steps happen under one lock,
+    /// so that `PendingRequest::floor` never misses a pending number.
     pub(super) fn register(&self) -> PendingRequest<'_> {
-        let mut requests = self.requests();
+        let mut requests = self.0.lock();
         requests.last += 1;
         let number = requests.last;
-        requests.results.insert(number, None);
+        requests.pending.insert(number);
         PendingRequest { waiting: self, number }
-    }
-
-    /// Stores the result of a runtime API request made on this node, if its client is still waiting. A batch
-    /// keeps its first error.
-    pub(super) fn complete(&self, id: RequestId, result: &Applied) {
-        if let Some(slot) = self.requests().results.get_mut(&id.number)
-            && !matches!(slot, Some(Err(_)))
-        {
-            *slot = Some(result.clone());
-        }
     }
 }
 
@@ -56,19 +39,12 @@ impl PendingRequest<'_> {
 
     /// Returns the lowest pending request number. All requests below it have completed.
     pub(super) fn floor(&self) -> u64 {
-        self.waiting.requests().results.keys().next().copied().unwrap_or(self.number)
-    }
-
-    /// Takes the result of this runtime API request. Call it once the request's Raft log entry has been
-    /// applied to the running proxy. Returns `Ok` if the change was skipped because a later change had
-    /// superseded it.
-    pub(super) fn result(&self) -> Applied {
-        self.waiting.requests().results.get_mut(&self.number).and_then(Option::take).unwrap_or(Ok(()))
+        self.waiting.0.lock().pending.first().copied().unwrap_or(self.number)
     }
 }
 
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
-        self.waiting.requests().results.remove(&self.number);
+        self.waiting.0.lock().pending.remove(&self.number);
     }
 }

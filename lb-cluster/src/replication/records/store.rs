@@ -3,7 +3,6 @@
 use crate::messages::secrets::{Body, Record, SyncMessage, Version};
 use crate::state::NodeId;
 use lb_proxy::compile::pinned;
-use lb_tls::FileCopy;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -19,6 +18,11 @@ const MAX_NAME_LENGTH: usize = 255;
 /// Size in bytes at which no more records are added to a sync message. This is a soft limit: the record
 /// that crosses it is still included.
 const BATCH_SIZE: usize = 128 << 10;
+
+/// Bytes that are reserved for the key and the OCSP response of a certificate, which later commands may supply.
+const RECORD_RESERVE: usize = 16 << 10;
+/// Maximum length of the kind of file with which a record's name starts.
+const KIND_RESERVE: usize = 12;
 
 /// A record does not fit within the limits on size and count.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -97,12 +101,17 @@ impl Records {
         self.by_name.iter().map(|(name, (record, _))| (name, record))
     }
 
-    /// Iterates over the names, versions and contents of the records of TLS files.
-    pub(super) fn files_mut(&mut self) -> impl Iterator<Item = (&String, Version, &mut FileCopy)> {
-        self.by_name.iter_mut().filter_map(|(name, (record, _))| match &mut record.body {
-            Body::File(copy) => Some((name, record.version, copy)),
-            Body::Seeds(..) => None,
-        })
+    /// Checks that a new record for the file `name`, with a content of `size` bytes, would fit.
+    pub(super) fn reserve(&self, name: &str, size: usize) -> Result<(), LimitExceeded> {
+        let is_file =
+            |(record, _): &&(Record, usize)| matches!(&record.body, Body::File(copy) if copy.name == name);
+        let replaced = self.by_name.values().find(is_file).map(|(_, length)| *length);
+        let length = size + RECORD_RESERVE;
+        let fits = length <= MAX_RECORD_SIZE
+            && name.len() + KIND_RESERVE <= MAX_NAME_LENGTH
+            && self.size - replaced.unwrap_or(0) + length <= MAX_TOTAL_SIZE
+            && (replaced.is_some() || self.by_name.len() < MAX_RECORDS);
+        if fits { Ok(()) } else { Err(LimitExceeded) }
     }
 
     pub(super) fn digest(&self) -> u64 {

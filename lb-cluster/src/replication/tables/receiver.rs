@@ -55,7 +55,7 @@ impl TableReplicator {
             let merge_all = move |tables: &Tables| {
                 merge_valid(&messages, |message| match (Tables::attachment(message), &proxy_writes) {
                     (Some(payload), Some((writes, active_plan))) => {
-                        active_plan.with(|plan| writes.merge(plan, peer.0, payload))
+                        writes.merge(active_plan, peer.0, payload)
                     }
                     _ => merge(tables, me.0, peer.0, message),
                 });

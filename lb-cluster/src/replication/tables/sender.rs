@@ -142,9 +142,9 @@ pub(super) async fn next_batch(inner: &Inner, access: &AccessGuard, tables: &Arc
         messages = access.run(tables, Tables::encode_batch).await;
     }
     if let Some((writes, active_plan)) = inner.proxy_writes()
-        && writes.has_updates()
+        && active_plan.has_unsent_writes()
     {
-        let payloads = access.run(tables, move |_| active_plan.with(|plan| writes.encode_batch(plan))).await;
+        let payloads = access.run(tables, move |_| writes.encode_batch(&active_plan)).await;
         messages.extend(payloads.iter().map(|payload| tables.attach(payload)));
     }
     messages
@@ -168,7 +168,7 @@ pub(super) async fn next_sync_message(
     let proxy_writes = inner.proxy_writes();
     let encode = move |tables: &Tables| {
         let payload = proxy_writes
-            .and_then(|(writes, active_plan)| writes.encode_sync(&active_plan.plan(), &mut position.records));
+            .and_then(|(writes, active_plan)| writes.encode_sync(&active_plan, &mut position.records));
         let message = match payload {
             Some(payload) => Some(tables.attach(&payload)),
             None => tables.encode_sync(&mut position.tables),

@@ -25,7 +25,7 @@ impl Console for ProcessConsole {
             if let Change::Tls(edit) = change
                 && cause.is_shared()
             {
-                context.authority.spread(plan.store.copies(edit));
+                context.authority.spread(&context.active_plan, plan, plan.store.copies(edit));
             }
             Ok(())
         })

@@ -19,11 +19,10 @@ use super::Context;
 use super::confirm::{Route, Unconfirmed, confirm};
 use audit::{Origin, Record};
 use lb_proxy::change::{
-    ActivePlan, Authority, COMMIT_TIMEOUT, CheckChange, CommitError, SettleChange, apply_with_timers,
-    find_list,
+    ActivePlan, Authority, CANNOT_BE_UNDONE, COMMIT_TIMEOUT, CheckChange, CommitError, Request, find_list,
 };
 use lb_proxy::model::plan::Plan;
-use lb_wire::change::tls::Edit;
+use lb_wire::change::tls::{Edit, Kind};
 use lb_wire::change::{Change, PatternEdit, Requester, VERSION_CONFLICT};
 use std::time::Instant;
 
@@ -103,22 +102,26 @@ pub async fn execute_on(
 ) -> Result<(), AdminError> {
     let deadline = Instant::now() + COMMIT_TIMEOUT;
     let catch_up_error = if actor.is_local { None } else { authority.catch_up(deadline).await.err() };
-    execute_until(active_plan, authority, actor, changes, catch_up_error.as_deref(), deadline).await
+    execute_until(active_plan, authority, actor, changes, None, catch_up_error.as_deref(), deadline).await
 }
 
 /// Like [`execute`], for a caller that has already tried to catch up with the cluster's log. If that failed with
-/// `catch_up_error`, shared changes are refused.
+/// `catch_up_error`, shared changes are refused. `ends_at` makes the changes temporary.
 pub(super) async fn execute_until(
     active_plan: &ActivePlan,
     authority: &dyn Authority,
     actor: &Actor<'_>,
     changes: Vec<Change>,
+    ends_at: Option<u64>,
     catch_up_error: Option<&str>,
     deadline: Instant,
 ) -> Result<(), AdminError> {
     let plan = active_plan.plan();
     let is_shared = !actor.is_local && authority.is_shared();
     validate(&plan, actor.role, &changes)?;
+    if ends_at.is_some() && (changes.len() != 1 || !changes.iter().all(Change::is_shared)) {
+        return Err(AdminError::Invalid(CANNOT_BE_UNDONE.to_owned()));
+    }
     let route = if is_shared { route_of(&changes) } else { None };
     if route.is_some()
         && let Some(reason) = catch_up_error
@@ -126,12 +129,16 @@ pub(super) async fn execute_until(
         return Err(CommitError::NotCommitted(reason.to_owned()).into());
     }
 
+    let has_stored_tls_file = changes.iter().any(|change| {
+        matches!(change, Change::Tls(Edit::Commit(kind, _) | Edit::Delete(kind, _)) if *kind != Kind::Certificate)
+    });
     let record = Record::new(actor, &changes);
     let mut batch = Batch {
         active_plan,
         authority,
         actor,
         is_shared,
+        ends_at,
         deadline,
         undo: Vec::new(),
         has_irreversible_change: false,
@@ -143,6 +150,11 @@ pub(super) async fn execute_until(
         record.write(&plan);
     }
     result?;
+    if is_shared && has_stored_tls_file {
+        // An empty request returns once the files that `spread` has queued are committed.
+        batch.commit(&[]).await?;
+        confirm(authority, Route::RaftLog).await?;
+    }
 
     if let Some(route) = route {
         confirm(authority, route).await?;
@@ -183,6 +195,7 @@ struct Batch<'a> {
     actor: &'a Actor<'a>,
     /// Whether shared changes go through the Raft log: this node is in a cluster, and the request is not local.
     is_shared: bool,
+    ends_at: Option<u64>,
     /// The deadline for the next commit.
     deadline: Instant,
     /// The edits that undo the TLS edits so far. A TLS transaction can fail halfway, because each step can be validated
@@ -194,22 +207,15 @@ struct Batch<'a> {
 
 impl Batch<'_> {
     async fn apply_all(&mut self, changes: Vec<Change>) -> Result<(), AdminError> {
-        if !self.is_shared && changes.iter().any(Change::is_timer) {
-            // No other command may come between a change and its timer.
-            return self
-                .active_plan
-                .with(|plan| apply_with_timers(plan, &changes))
-                .map_err(AdminError::Invalid);
-        }
         if self.is_shared && needs_single_commit(&changes) {
-            let commit = self.authority.commit_all(self.active_plan, &changes, self.actor.by, self.deadline);
-            // `None` means that the cluster cannot commit several changes atomically, so they are committed one by one.
-            if let Some(applied) = commit.await? {
-                self.has_irreversible_change = true;
-                return applied.map_err(AdminError::Overtaken);
-            }
+            return self.commit(&changes).await;
         }
         self.apply_each(changes).await
+    }
+
+    async fn commit(&self, changes: &[Change]) -> Result<(), AdminError> {
+        let request = Request { changes, ends_at: self.ends_at, by: self.actor.by, deadline: self.deadline };
+        Ok(self.authority.commit(self.active_plan, request).await?)
     }
 
     async fn apply_each(&mut self, changes: Vec<Change>) -> Result<(), AdminError> {
@@ -244,10 +250,14 @@ impl Batch<'_> {
 
     async fn apply(&self, change: Change) -> Result<(), AdminError> {
         let Self { authority, active_plan, .. } = *self;
-        if self.is_shared && change.is_shared() {
-            let change = change.portable(&active_plan.plan()).map_err(AdminError::Invalid)?;
-            authority.commit(active_plan, change, self.actor.by, self.deadline).await?;
-            return Ok(());
+        let is_for_one_of_many = authority.is_shared() && !self.is_shared;
+        if change.is_shared() && !is_for_one_of_many {
+            return self.commit(&[change]).await;
+        }
+        if self.is_shared
+            && let Change::Tls(Edit::Set(kind, name, content, _)) = &change
+        {
+            authority.reserve(*kind, name, content.0.len()).map_err(AdminError::Invalid)?;
         }
 
         // Dry-run a TLS edit first. A socket's command has already done so, to obtain the text of its reply.
@@ -267,7 +277,7 @@ impl Batch<'_> {
         if let Change::Tls(edit) = change
             && (!authority.is_shared() || self.is_shared)
         {
-            authority.spread(active_plan.plan().store.copies(edit));
+            active_plan.with(|plan| authority.spread(active_plan, plan, plan.store.copies(edit)));
         }
         Ok(())
     }

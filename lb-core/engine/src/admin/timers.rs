@@ -1,17 +1,18 @@
-//! The prefix `--for TIME`, and the task that undoes the changes that were made with it.
+//! The prefix `--for TIME`, and the task that ends the changes that were made with it.
 //!
-//! Every node of a cluster has all timers. The leader ends one when it is due. Another node does so a little later, which
-//! covers a node that serves without a quorum, and a leader whose own configuration has overridden the change.
+//! Each node of a cluster ends a temporary change by its own clock, so that needs no quorum.
 
-use super::audit::Origin;
-use super::execute::{Actor, AdminError, Role, execute_until};
+use super::audit::{Origin, Record};
+use super::execute::{Actor, Role};
 use super::{Context, matches_command, render};
 use haproxy_cfg_parser::parse_time_with_unit;
-use lb_proxy::change::{CANNOT_BE_UNDONE, COMMIT_TIMEOUT, UndoTimer};
-use lb_wire::change::{Change, Requester, Target, Timer};
-use std::collections::BTreeMap;
+use lb_overrides::{Key, Site, Value};
+use lb_proxy::change::CANNOT_BE_UNDONE;
+use lb_proxy::change::timers::changes_between;
+use lb_proxy::model::plan::Plan;
+use lb_wire::change::Requester;
 use std::sync::Weak;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The prefix that makes a command's change temporary.
 pub const FOR_PREFIX: &str = "--for";
@@ -28,10 +29,8 @@ const TEMPORARY_COMMANDS: &[&[&str]] = &[
 ];
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of rounds for which a node leaves a due timer to the leader.
-const ROUNDS_FOR_LEADER: u32 = 3;
-/// Number of rounds for which a node leaves a due timer to the nodes on which its change is still in force.
-const ROUNDS_FOR_OTHERS: u32 = 60;
+/// Interval between the attempts to delete a server that still has connections.
+const DELETE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Splits `--for TIME` from the start of a command. `is_one_of_many` is true if the command is limited to this node of a
 /// cluster.
@@ -57,74 +56,43 @@ pub(super) fn split_prefix(
     Ok((Some(lifetime), command))
 }
 
-/// Undoes temporary changes when they are due, for as long as the engine exists.
+/// Ends temporary changes when they are due, for as long as the engine exists. Also completes delayed deletions, and on
+/// a single machine commits the edits that are not on trial.
 pub(crate) async fn expire_timers(context: Weak<Context>) {
-    let mut rounds_waited = BTreeMap::new();
+    let mut interval = ROUND_INTERVAL;
     loop {
-        tokio::time::sleep(ROUND_INTERVAL).await;
+        tokio::time::sleep(interval).await;
         let Some(context) = context.upgrade() else { return };
-        rounds_waited = run_round(&context, &rounds_waited).await;
+        let authority = &context.authority;
+        interval = context.active_plan.with_owner(|owner, plan| {
+            let due = owner.due(plan);
+            let before: Vec<_> = due.iter().map(|key| plan.read(key)).collect();
+            owner.advance(plan);
+            for (key, before) in due.iter().zip(before) {
+                if let Some(before) = before {
+                    audit_end(plan, key, &before);
+                }
+            }
+            if !authority.is_shared() {
+                owner.commit_alone(plan, owner.queue_length() > 0 && authority.is_on_trial());
+                owner.take_refusals();
+            }
+            if owner.has_delayed_deletions() { DELETE_RETRY_INTERVAL } else { ROUND_INTERVAL }
+        });
     }
 }
 
-/// Ends the due timers. Returns the others that are due, with the number of rounds for which they have been waiting.
-async fn run_round(context: &Context, rounds_waited: &BTreeMap<Target, u32>) -> BTreeMap<Target, u32> {
-    let authority = &context.authority;
-    let due = context.active_plan.plan().timers.select(|timer| timer.remaining().is_zero());
-    let mut waiting = BTreeMap::new();
-    if due.is_empty() || authority.catch_up(Instant::now() + COMMIT_TIMEOUT).await.is_err() {
-        return waiting;
-    }
-    let nodes = authority.peers().map(|peers| peers.nodes()).unwrap_or_default();
-    let is_witness = nodes.iter().any(|node| node.is_local && node.is_witness);
+/// Records the command that would have had the same effect as the end of the temporary value `before`.
+fn audit_end(plan: &Plan, key: &Key, before: &Value) {
+    let Some(after) = plan.read(key).filter(|after| after != before) else { return };
+    let changes = changes_between(key, before, &after);
+    let Some(words) = changes.iter().find_map(|change| render::commands(plan, change).pop()) else { return };
 
-    for timer in due {
-        let min_rounds = if is_witness || !authority.is_shared() {
-            0
-        } else if !context.active_plan.with(|plan| timer.is_in_force(plan)) {
-            ROUNDS_FOR_OTHERS
-        } else if authority.speaks() {
-            0
-        } else {
-            ROUNDS_FOR_LEADER
-        };
-        let rounds = rounds_waited.get(&timer.target).copied().unwrap_or(0);
-        if rounds < min_rounds {
-            waiting.insert(timer.target.clone(), rounds + 1);
-            continue;
-        }
-
-        // A witness has no proxies, and so cannot determine what is to be undone.
-        if !is_witness && matches!(expire(context, &timer).await, Err(AdminError::Unavailable(_))) {
-            break;
-        }
-        context.active_plan.with(|plan| plan.timers.remove(&timer));
-        tokio::task::yield_now().await;
-    }
-    waiting
-}
-
-async fn expire(context: &Context, timer: &Timer) -> Result<(), AdminError> {
-    let undo = || context.active_plan.with(|plan| timer.undo(plan));
-    let mut changes = undo();
-    changes.insert(0, Change::Expiry(Box::new(timer.clone())));
-    match submit(context, changes).await {
-        // This node has now applied any command that has cancelled the timer. If the timer is in force nevertheless, the
-        // cluster has never stored it.
-        Err(AdminError::Invalid(_)) => submit(context, undo()).await,
-        result => result,
-    }
-}
-
-async fn submit(context: &Context, changes: Vec<Change>) -> Result<(), AdminError> {
-    let plan = context.active_plan.plan();
-    let command = changes.iter().find_map(|change| render::commands(&plan, change).pop());
-    let origin = match &command {
-        Some(words) => Origin::Command { words, name_length: 2 },
-        None => Origin::Request,
-    };
     let by = Requester { socket: "a timer".to_owned(), peer: format!("end of {FOR_PREFIX}") };
-    let actor = Actor { by: &by, origin, role: Role::Admin, is_local: false };
-    let deadline = Instant::now() + COMMIT_TIMEOUT;
-    execute_until(&context.active_plan, &*context.authority, &actor, changes, None, deadline).await
+    let origin = Origin::Command { words: &words, name_length: 2 };
+    if let Some(record) =
+        Record::new(&Actor { by: &by, origin, role: Role::Admin, is_local: false }, &changes)
+    {
+        record.write(plan);
+    }
 }

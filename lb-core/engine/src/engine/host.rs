@@ -3,7 +3,7 @@
 
 use crate::admin::console::ProcessConsole;
 use crate::admin::{Context, remote};
-use lb_proxy::change::{ActivePlan, ApplyChange, Authority, COMMIT_TIMEOUT};
+use lb_proxy::change::{ActivePlan, ApplyChange, Authority, COMMIT_TIMEOUT, Request};
 use lb_proxy::compile::Plan;
 use lb_proxy::model::module::scripted::Console;
 use lb_proxy::model::module::{EngineStates, Host, LocalFuture};
@@ -52,14 +52,14 @@ impl Host for EngineHost {
         let Self { active_plan, authority, .. } = self.clone();
         let by = Requester { socket: requester.into(), ..Requester::default() };
         Box::pin(async move {
-            authority
-                .propose(
-                    &active_plan,
-                    Change::Patterns { list: map, edit },
-                    &by,
-                    Instant::now() + COMMIT_TIMEOUT,
-                )
-                .await
+            let changes = [Change::Patterns { list: map, edit }];
+            let request = Request {
+                changes: &changes,
+                ends_at: None,
+                by: &by,
+                deadline: Instant::now() + COMMIT_TIMEOUT,
+            };
+            authority.commit(&active_plan, request).await.map_err(|error| error.to_string())
         })
     }
 
@@ -82,9 +82,11 @@ impl Host for EngineHost {
 
     fn replace_certificate(&self, name: String, pem: String) -> Result<(), String> {
         let change = Change::Tls(Edit::Replace(name.clone(), Secret(pem)));
-        self.active_plan.with(|plan| change.apply(plan))?;
-        // Send the new certificate to the other nodes.
-        self.authority.spread(self.active_plan.plan().store.copies(&Edit::Commit(Kind::Certificate, name)));
-        Ok(())
+        self.active_plan.with(|plan| {
+            change.apply(plan)?;
+            let copies = plan.store.copies(&Edit::Commit(Kind::Certificate, name));
+            self.authority.spread(&self.active_plan, plan, copies);
+            Ok(())
+        })
     }
 }

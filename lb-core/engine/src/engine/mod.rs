@@ -273,7 +273,9 @@ impl Engine {
         }
         let previous = shared.active_plan.replace(&plan, |previous, plan| {
             lb_proxy::serve::trace::tap::reload(previous, plan);
-            compile::prepare(previous, plan, &|plan| shared.admin.authority.prepare(plan));
+            compile::prepare(previous, plan, &|plan| {
+                shared.admin.authority.prepare(&shared.active_plan, plan)
+            });
         });
         listen::hand_over(&previous, &plan);
         compile::retire(&previous, &plan);
@@ -288,7 +290,6 @@ impl Engine {
                 .fetch_max(plan.generation.saturating_sub(u64::from(max)), Ordering::Release);
         }
 
-        shared.admin.authority.reloaded();
         timeline::record(timeline::Kind::Reload, process::Severity::Notice, "Reloaded the configuration.");
         timeline::record_change("The configuration was reloaded.");
         shared.reloads.send_modify(|count| *count += 1);
@@ -298,10 +299,9 @@ impl Engine {
     /// Encodes the state that a reload keeps, for [`import_state`] in the process that replaces this one. The result
     /// includes secrets and must never reach a disk.
     pub fn export_state(&self) -> Vec<u8> {
-        let state = self
-            .shared
-            .active_plan
-            .with(|plan| State::capture(plan, &self.shared.admin.authority.export_state()));
+        let Shared { active_plan, admin, .. } = &*self.shared;
+        let state = active_plan
+            .with_owner(|owner, plan| State::capture(plan, owner, &admin.authority.export_state()));
         state.encode(&self.plan())
     }
 

@@ -1,7 +1,7 @@
 //! Applies runtime API changes to the running compiled configuration (the plan).
 
 use super::clear::{clear, clear_server};
-use super::{Applied, TemporaryChange, find, find_list};
+use super::{Applied, find, find_list};
 use crate::base::pattern::Versions;
 use crate::compile;
 use crate::model::check::Probe;
@@ -13,7 +13,7 @@ use crate::model::server::ServerSetting;
 use crate::model::server::{Cause, Operational, Server, admin, report};
 use crate::upstream::check::retarget::apply_targets;
 use haproxy_cfg_parser::Severity;
-use lb_wire::change::{Change, FrontendState, PatternEdit, Timer, VERSION_CONFLICT};
+use lb_wire::change::{Change, FrontendState, PatternEdit, VERSION_CONFLICT};
 use lb_wire::net::ServerAddress;
 use lb_wire::process;
 use std::net::{IpAddr, SocketAddr};
@@ -127,11 +127,8 @@ impl ApplyChange for Change {
             Self::Encryption { backend, server, encrypted } => {
                 find(plan, backend, server)?.set_encrypted(*encrypted);
             }
-            Self::Timer(timer) => plan.timers.insert(Timer::clone(timer)),
-            Self::Expiry(timer) => plan.timers.remove(timer),
-        }
-        if !self.is_timer() {
-            self.cancel_timers(plan);
+            // Only the journal of lb 0.8 has these.
+            Self::Timer(_) | Self::Expiry(_) => {}
         }
         Ok(())
     }

@@ -1,18 +1,15 @@
 //! Commits runtime changes, either on this node alone or through a cluster.
 //!
-//! The runtime API passes each `Change` to an `Authority`. A single node uses `Local`, which applies the change at
-//! once. A cluster's implementation first commits it to the Raft log.
+//! The runtime API passes each `Change` to an `Authority`. The default methods are those of a single machine, which
+//! applies a change at once. A cluster first commits it to the Raft log.
 
-use super::ApplyChange;
-use crate::model::module::EngineStates;
+use super::{ActivePlan, ApplyChange};
 use crate::model::plan::Plan;
-use arc_swap::ArcSwap;
 use async_trait::async_trait;
+use lb_overrides::LoadKind;
 use lb_tls::FileCopy;
+use lb_wire::change::tls::Kind;
 use lb_wire::change::{Change, Requester};
-use lb_wire::thread::Progress;
-use parking_lot::Mutex;
-use std::any::Any;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -38,42 +35,25 @@ pub enum CommitError {
     NotYetApplied,
 }
 
+/// Changes that take effect together.
+#[derive(Clone, Copy, Debug)]
+pub struct Request<'a> {
+    pub changes: &'a [Change],
+    /// The end of temporary changes (`--for`), in milliseconds since the Unix epoch.
+    pub ends_at: Option<u64>,
+    pub by: &'a Requester,
+    /// The time at which to give up if the changes are not committed.
+    pub deadline: Instant,
+}
+
 /// Commits and applies the changes requested through the runtime API, either on this node alone or through
 /// the cluster.
 #[async_trait]
 pub trait Authority: Send + Sync {
-    /// Commits a change and returns once this node has applied it. Gives up if the change is not
-    /// committed by `deadline`.
-    async fn propose(
-        &self,
-        active_plan: &ActivePlan,
-        change: Change,
-        requester: &Requester,
-        deadline: Instant,
-    ) -> Applied;
-
-    /// Like [`Self::propose`], but distinguishes an invalid change from an unavailable cluster.
-    async fn commit(
-        &self,
-        active_plan: &ActivePlan,
-        change: Change,
-        requester: &Requester,
-        deadline: Instant,
-    ) -> Result<(), CommitError> {
-        self.propose(active_plan, change, requester, deadline).await.map_err(CommitError::Refused)
-    }
-
-    /// Commits all of `changes` or none. Each must pass [`CheckChange::check`](super::CheckChange::check) before the first is applied.
-    ///
-    /// Returns the result of applying them on this node, or `None` if the caller must commit them one by one.
-    async fn commit_all(
-        &self,
-        _active_plan: &ActivePlan,
-        _changes: &[Change],
-        _requester: &Requester,
-        _deadline: Instant,
-    ) -> Result<Option<Applied>, CommitError> {
-        Ok(None)
+    /// Commits all changes of `request` or none, and returns once this node has applied them. Each must pass
+    /// [`CheckChange::check`](super::CheckChange::check) before the first is applied.
+    async fn commit(&self, active_plan: &ActivePlan, request: Request<'_>) -> Result<(), CommitError> {
+        active_plan.commit_alone(request.changes, request.ends_at).map_err(CommitError::Refused)
     }
 
     /// Waits until this node has applied every change that any node acknowledged before the call,
@@ -90,9 +70,17 @@ pub trait Authority: Send + Sync {
         false
     }
 
-    /// Submits TLS files for replication to the other cluster nodes, after runtime API commands have
-    /// changed them on this node.
-    fn spread(&self, _copies: Vec<FileCopy>) {}
+    /// Checks that a TLS file of `size` bytes can reach the other nodes, before a command changes it.
+    ///
+    /// # Errors
+    /// Returns the limit that the file exceeds.
+    fn reserve(&self, _kind: Kind, _name: &str, _size: usize) -> Applied {
+        Ok(())
+    }
+
+    /// Records the TLS files that commands have changed in `plan`, and passes them to the other cluster nodes. The
+    /// [`ActivePlan`] is locked during the call.
+    fn spread(&self, _active_plan: &ActivePlan, _plan: &Plan, _copies: Vec<FileCopy>) {}
 
     /// Returns the names of the TLS files that runtime API commands have changed.
     fn edited_tls_files(&self) -> BTreeSet<String> {
@@ -120,7 +108,9 @@ pub trait Authority: Send + Sync {
 
     /// Called once, just before the proxy engine starts. From then on, the implementation may apply changes
     /// to the running configuration.
-    fn begin(&self, _active_plan: &Arc<ActivePlan>) {}
+    fn begin(&self, active_plan: &Arc<ActivePlan>) {
+        active_plan.with(|plan| active_plan.start_alone(plan, |_| self.prepare(active_plan, plan)));
+    }
 
     /// Applies a change to this node only.
     ///
@@ -130,9 +120,16 @@ pub trait Authority: Send + Sync {
         active_plan.with(|plan| change.apply(plan))
     }
 
-    /// Applies the stored changes that a reloaded configuration has not inherited, before it carries traffic. The
-    /// [`ActivePlan`] is locked during the call.
-    fn prepare(&self, _plan: &Plan) {}
+    /// Gives a reloaded configuration its overrides, before it carries traffic. The [`ActivePlan`] is locked during the
+    /// call.
+    fn prepare(&self, active_plan: &ActivePlan, plan: &Plan) {
+        active_plan.load(plan, LoadKind::Plain, BTreeSet::new(), |_| ());
+    }
+
+    /// Returns whether the running files may yet be rolled back, which withdraws their edits.
+    fn is_on_trial(&self) -> bool {
+        false
+    }
 
     /// Serialises this authority's state for the worker process that replaces this one. That process reads the bytes
     /// from `Plan::inheritance`. The [`ActivePlan`] is locked during the call.
@@ -149,77 +146,10 @@ pub trait Authority: Send + Sync {
     fn config_store(&self) -> Option<Arc<dyn super::deploy::ConfigStore>> {
         None
     }
-
-    /// Called after a reload has activated a new configuration.
-    fn reloaded(&self) {}
 }
 
-/// Applies every runtime API change immediately. Used when the node is not part of a cluster.
+/// The authority of a process that has neither a cluster nor pushes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Local;
 
-#[async_trait]
-impl Authority for Local {
-    async fn propose(
-        &self,
-        active_plan: &ActivePlan,
-        change: Change,
-        _requester: &Requester,
-        _deadline: Instant,
-    ) -> Applied {
-        active_plan.with(|plan| change.apply(plan))
-    }
-}
-
-/// Holds the running compiled configuration, and prevents runtime API changes during a reload.
-///
-/// No change is lost: it either completes before the reload copies the runtime state, or it is applied to the
-/// new configuration.
-#[derive(Debug)]
-pub struct ActivePlan {
-    plan: Arc<ArcSwap<Plan>>,
-    /// Held while the running configuration is being modified or replaced.
-    write_lock: Mutex<()>,
-    /// The values of [`Self::engine_state`], one per type.
-    engine_states: Arc<EngineStates>,
-}
-
-impl ActivePlan {
-    /// Wraps the shared pointer to the active plan (the compiled configuration).
-    pub fn new(plan: Arc<ArcSwap<Plan>>) -> Self {
-        Self { plan, write_lock: Mutex::new(()), engine_states: Arc::default() }
-    }
-
-    /// Returns the engine's only value of type `T`, which is created on first use and survives reloads.
-    /// This takes a lock, so it is not for the request path.
-    pub fn engine_state<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
-        self.engine_states.get()
-    }
-
-    /// Returns all values of [`Self::engine_state`], for the background tasks of modules.
-    pub fn engine_states(&self) -> Arc<EngineStates> {
-        Arc::clone(&self.engine_states)
-    }
-
-    /// Returns the running configuration, for reading.
-    pub fn plan(&self) -> Arc<Plan> {
-        self.plan.load_full()
-    }
-
-    /// Runs `change` on the active plan (the compiled configuration), blocking reloads until it returns.
-    pub fn with<T>(&self, change: impl FnOnce(&Plan) -> T) -> T {
-        let _guard = Progress::wait_for(|| self.write_lock.lock());
-        let plan = self.plan.load();
-        plan.tuning.install();
-        change(&plan)
-    }
-
-    /// Replaces the running configuration with `plan` and returns the old one. First calls
-    /// `inherit_state(old, new)`, which must copy the runtime state to the new configuration.
-    pub fn replace(&self, plan: &Arc<Plan>, inherit_state: impl FnOnce(&Plan, &Plan)) -> Arc<Plan> {
-        let _guard = self.write_lock.lock();
-        plan.tuning.install();
-        inherit_state(&self.plan.load(), plan);
-        self.plan.swap(Arc::clone(plan))
-    }
-}
+impl Authority for Local {}

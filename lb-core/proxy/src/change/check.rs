@@ -7,7 +7,7 @@ use super::{Applied, find, find_list};
 use crate::base::pattern::Versions;
 use crate::compile::{self, DeleteBlocker};
 use crate::model::plan::Plan;
-use lb_wire::change::{Change, PatternEdit, TIMER_CANCELLED};
+use lb_wire::change::{Change, PatternEdit, VERSION_CONFLICT};
 use lb_wire::net::ServerAddress;
 
 /// The validation of a [`Change`] against a plan.
@@ -99,7 +99,6 @@ impl CheckChange for Change {
                 let reference = find_list(plan, list)?;
                 check_edit(edit, &reference.versions(), if reference.is_map() { "map" } else { "acl" })
             }
-            Self::Expiry(timer) if !plan.timers.contains(timer) => Err(TIMER_CANCELLED.to_owned()),
             _ => Ok(()),
         }
     }
@@ -113,6 +112,7 @@ fn check_edit(edit: &PatternEdit, versions: &Versions, kind: &str) -> Applied {
         PatternEdit::Add { version: Some(version), .. } if *version > versions.next() => {
             Err(format!("Version number in the future, please use 'prepare {kind}' before."))
         }
+        PatternEdit::Prepare { version } if *version <= versions.next() => Err(VERSION_CONFLICT.into()),
         PatternEdit::Set { key, .. } | PatternEdit::SetNth { key, .. } if !exists(key) => {
             Err("entry not found.".into())
         }

@@ -1,31 +1,39 @@
 //! Validates and applies the changes made through the runtime API, such as `set weight`.
 //!
-//! `Change` is defined in lb-wire, because lb-consensus stores it without depending on this crate. The traits of this
-//! module add the operations that need a plan.
+//! `Change` is defined in lb-wire, and lb-overrides decides how long each lasts. This module adds what needs a plan:
+//!
+//! - `check` validates a change, and `apply` carries it out.
+//! - `site` reads and assigns the values that the owner of the overrides decides.
+//! - `active_plan` holds that owner, and `load` tells it about new files.
+//! - `overrides` lists the differences between a plan and its files.
+//! - `import` has the hashes with which releases up to 0.8 have stored commands.
 
+mod active_plan;
 mod apply;
 mod authority;
 mod check;
 mod clear;
 pub mod deploy;
-mod file;
+mod edit;
+pub mod import;
+mod load;
 mod overrides;
 pub mod peers;
-mod replicated;
-mod setting;
-mod temporary;
-pub mod written;
+mod scope;
+mod site;
+pub mod timers;
+mod tls;
 
+pub use active_plan::ActivePlan;
 pub use apply::ApplyChange;
-pub use authority::{ActivePlan, Applied, Authority, Local};
+pub use authority::{Applied, Authority, Local, Request};
 pub use authority::{COMMIT_TIMEOUT, CommitError};
 pub use check::CheckChange;
-pub use file::ChangeBase;
+pub use edit::{settle_edit, without_ids};
 pub use overrides::Override;
-pub use replicated::{SettleChange, added_servers, renumber_patterns, settle_edit, settle_patterns};
-pub use setting::ChangeSetting;
-pub use temporary::{CANNOT_BE_UNDONE, TemporaryChange, UndoTimer, apply_with_timers};
-pub use written::ChangeKeys;
+pub use scope::concerns_own_copy;
+pub use timers::CANNOT_BE_UNDONE;
+pub use tls::TlsCommand;
 
 use crate::base::pattern::Reference;
 use crate::base::sample::Sample;
@@ -59,7 +67,7 @@ impl From<&Value> for Sample<'static> {
     }
 }
 
-/// Finds a map or ACL pattern list by its name in `Change::Patterns`.
+/// Finds a map or ACL pattern list by its name in `Change::Patterns` or in a key.
 pub fn find_list<'a>(plan: &'a Plan, name: &str) -> Result<&'a Arc<Reference>, String> {
     let number = |prefix: &str| name.strip_prefix(prefix).and_then(|digits| digits.parse::<u32>().ok());
     let found = if let Some(position) = number("#") {
@@ -67,7 +75,7 @@ pub fn find_list<'a>(plan: &'a Plan, name: &str) -> Result<&'a Arc<Reference>, S
     } else if let Some(id) = number("#u") {
         plan.lists_with_id(id).find(|reference| reference.stored_name() == name)
     } else {
-        plan.list_from_file(name)
+        plan.list_from_file(name).or_else(|| plan.inline_list_named(name))
     };
     found.ok_or_else(|| "No such ACL or map.".to_owned())
 }
@@ -84,4 +92,10 @@ pub fn backend(plan: &Plan, name: &str) -> Result<Arc<Backend>, String> {
 /// Finds a server by backend name and server name.
 pub fn find(plan: &Plan, backend_name: &str, server: &str) -> Result<Arc<Server>, String> {
     backend(plan, backend_name)?.servers.find(server).ok_or_else(|| format!("{NOT_FOUND_PREFIX}server."))
+}
+
+/// Returns the arguments of the `add server` command that has created a server.
+pub fn added_server(plan: &Plan, backend_name: &str, server: &str) -> Option<Vec<String>> {
+    let server = find(plan, backend_name, server).ok().filter(|server| server.is_added())?;
+    Some(server.added_with.to_vec())
 }

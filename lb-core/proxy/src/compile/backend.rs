@@ -451,7 +451,10 @@ fn with_check_section(
 
 /// Returns `line` with the proxy's `source` and `dynamic-cookie-key` added, unless the `server` line has its
 /// own `source` or `cookie`. The line is only copied if something is added.
-fn with_proxy_settings(line: &Arc<model::ServerLine>, proxy: &model::Proxy) -> Arc<model::ServerLine> {
+pub(super) fn with_proxy_settings(
+    line: &Arc<model::ServerLine>,
+    proxy: &model::Proxy,
+) -> Arc<model::ServerLine> {
     let mut line = Arc::clone(line);
     if line.source.is_none() && proxy.source.is_some() {
         Arc::make_mut(&mut line).source.clone_from(&proxy.source);

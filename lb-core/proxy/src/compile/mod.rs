@@ -47,7 +47,7 @@ pub use default_path::rebase;
 pub use dynamic::{
     DeleteBlocker, add_discovered, configures_tiers, delete_servers, dynamic_server_keywords, removable,
 };
-pub(crate) use dynamic::{add_server, check_server, check_unreferenced, delete_server};
+pub(crate) use dynamic::{add_server, check_server, check_unreferenced, delete_server, restore_server};
 pub use dynamic_backend::backend_removable;
 pub(crate) use dynamic_backend::{add_backend, check_backend, delete_backend};
 pub use http_client::connector as http_connector;
@@ -239,7 +239,6 @@ pub fn compile(
         config: Arc::clone(config),
         saved: Mutex::new(compiler.saved),
         inheritance: Mutex::default(),
-        timers: Default::default(),
         pinned: referenced_servers,
         referenced_backends,
         directory: compiler.directory,

@@ -10,25 +10,37 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 /// their configurations. The hashes ignore listening addresses and node names (for example from `$NODE`),
 /// because these differ between nodes.
 pub fn sections(plan: &Plan) -> Vec<(String, u64)> {
-    let nodes: Vec<&str> =
-        plan.config.cluster.iter().flat_map(|cluster| &cluster.nodes).map(|node| &*node.name).collect();
-    let mut shared_texts = HashMap::new();
-    let proxies = plan.config.proxies.iter().map(|proxy| {
-        let mut portable = proxy.clone();
-        for bind in &mut portable.binds {
-            bind.addresses.clear();
-        }
+    let proxies = plan.config.proxies.iter().zip(plan.section_hashes()).map(|(proxy, hash)| {
         let kind = match proxy.kind {
             ProxyKind::Frontend => "frontend",
             ProxyKind::Backend => "backend",
             ProxyKind::Listen => "listen",
         };
-        (format!("{kind} {}", proxy.name), hash_without_names(&portable, &nodes, &mut shared_texts))
+        (format!("{kind} {}", proxy.name), *hash)
     });
     // Earlier releases do not load the files of unused ACLs.
     let used_lists = plan.references.iter().filter(|list| !list.is_unused());
     let lists = used_lists.filter_map(|list| Some((list.file.clone()?, list.origin().2)));
     proxies.chain(lists).chain(vips(&plan.config)).collect()
+}
+
+impl Plan {
+    /// Returns the hash of each proxy section in [`sections`], in the order of the configuration.
+    pub(crate) fn section_hashes(&self) -> &[u64] {
+        self.cached_section_hashes(|| {
+            let nodes = self.config.cluster.iter().flat_map(|cluster| &cluster.nodes);
+            let nodes: Vec<&str> = nodes.map(|node| &*node.name).collect();
+            let mut shared_texts = HashMap::new();
+            let hash = |proxy: &Proxy| {
+                let mut portable = proxy.clone();
+                for bind in &mut portable.binds {
+                    bind.addresses.clear();
+                }
+                hash_without_names(&portable, &nodes, &mut shared_texts)
+            };
+            self.config.proxies.iter().map(hash).collect()
+        })
+    }
 }
 
 /// Returns the name and hash of each certificate, CA, CRL and ticket key file, except those named after a node.

@@ -1,7 +1,7 @@
 //! Marks what rules, scripts and DNS write, so that a cluster can copy it to its other nodes.
 //!
 //! A writer changes the running proxy as usual, and then marks the key. The cluster takes the marks every few
-//! milliseconds, and reads the current values (`change::written`). Outside a cluster, nothing is marked. Lists and `proc`
+//! milliseconds, and records the current values (`ActivePlan`). Outside a cluster, nothing is marked. Lists and `proc`
 //! variables outlast reloads, so the marks belong to the process.
 //!
 //! A rule may write for each request. Each list and the store of variables therefore keep their own marks, and writers
@@ -9,10 +9,9 @@
 
 use super::sample::VarKey;
 use crate::base::pattern::Reference;
+pub use lb_overrides::{DnsSlot, Key, ServerField};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
-use std::net::IpAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{Arc, LazyLock};
@@ -31,51 +30,6 @@ static WAKEUP: Notify = Notify::const_new();
 /// The DNS record that the leader has given to each server, by backend and server name.
 static DNS_SLOTS: Mutex<BTreeMap<String, BTreeMap<String, DnsSlot>>> = Mutex::new(BTreeMap::new());
 static DNS_SLOTS_RECEIVED: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
-
-/// Something that is written as a whole. Nodes exchange it with postcard, so only append variants.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Key {
-    /// The entry of an ACL or map.
-    Entry {
-        list: String,
-        key: String,
-    },
-    /// A `proc` variable, by its name with the scope.
-    Variable(String),
-    Server {
-        backend: String,
-        server: String,
-        field: ServerField,
-    },
-    /// The state of a frontend.
-    Frontend(String),
-    DnsSlot {
-        backend: String,
-        server: String,
-    },
-}
-
-/// A setting of a server that a script or an agent can change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum ServerField {
-    State,
-    Weight,
-    Maxconn,
-    Address,
-    Health,
-    Check,
-    Agent,
-    /// Whether the agent lets the server be up.
-    AgentHealth,
-}
-
-/// The DNS record that a server uses.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DnsSlot {
-    Address(IpAddr),
-    /// The target and the port of an SRV record.
-    Service(String, u16),
-}
 
 /// What has caused a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

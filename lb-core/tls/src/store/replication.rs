@@ -158,9 +158,16 @@ impl Store {
         self.file_hashes.lock().insert(key(LIST, name), xxh3_64(text.as_bytes()));
     }
 
-    /// Returns the hash of the file on this node's disk, or 0 if there is none.
-    fn file_hash(&self, key: &str) -> u64 {
+    /// Returns the hash of the file with this [`FileCopy::key`] on this node's disk, or 0 if there is none.
+    pub fn file_hash(&self, key: &str) -> u64 {
         self.file_hashes.lock().get(key).copied().unwrap_or(0)
+    }
+
+    /// Returns the [`FileCopy::key`] of each way in which the configuration reads the file `name`.
+    pub fn keys_of_file(&self, name: &str) -> Vec<String> {
+        let kinds = [Kind::Certificate, Kind::Authorities, Kind::Revoked].map(kind_name);
+        let keys = kinds.into_iter().chain([LIST, TICKETS]).map(|kind| key(kind, name));
+        keys.filter(|key| self.file_hash(key) != 0).collect()
     }
 
     /// Returns copies of the files that `edit` changed, to send to other nodes. Call it after applying the

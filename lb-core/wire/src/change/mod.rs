@@ -211,9 +211,9 @@ pub enum Change {
         /// Whether connections to the server use TLS.
         encrypted: bool,
     },
-    /// Starts the timer that undoes the preceding change (`--for`).
+    /// In the journal of lb 0.8, starts the timer that undoes the preceding change (`--for`).
     Timer(Box<Timer>),
-    /// Ends a timer, and is refused if that was cancelled. The changes that follow restore the earlier value.
+    /// Ends such a timer, and is refused if that was cancelled. The changes that follow restore the earlier value.
     Expiry(Box<Timer>),
 }
 
@@ -252,11 +252,6 @@ impl Change {
             | Self::Fqdn { backend, server, .. } => Some((backend, server)),
             _ => None,
         }
-    }
-
-    /// Returns whether the change starts or ends a timer.
-    pub fn is_timer(&self) -> bool {
-        matches!(self, Self::Timer(_) | Self::Expiry(_))
     }
 
     /// Returns the targets whose timers this change cancels or replaces.

@@ -40,17 +40,18 @@ pub struct Timer {
 }
 
 impl Timer {
+    /// Returns the time in the unit of `deadline`.
+    pub fn now() -> u64 {
+        whole_millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+    }
+
     /// Returns the `deadline` of a timer that starts now.
     pub fn deadline_after(lifetime: Duration) -> u64 {
-        unix_millis().saturating_add(whole_millis(lifetime))
+        Self::now().saturating_add(whole_millis(lifetime))
     }
 
     /// Returns the time until the timer is due.
     pub fn remaining(&self) -> Duration {
-        Duration::from_millis(self.deadline.saturating_sub(unix_millis()))
+        Duration::from_millis(self.deadline.saturating_sub(Self::now()))
     }
-}
-
-fn unix_millis() -> u64 {
-    whole_millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }

@@ -398,11 +398,6 @@ impl ConfigFile {
         self.installed_undo_record().notes
     }
 
-    /// Returns the commands that the last installation has ended.
-    pub fn displaced_commands(&self) -> CommandsByList {
-        self.installed_undo_record().ended_commands
-    }
-
     /// Undoes the last installation. `was_loaded` is false if its load has failed.
     pub fn restore(&self, was_loaded: bool) -> Result<Load, ArchiveError> {
         let record = self.install_record()?.ok_or_else(|| "no pushed version is installed".to_owned())?;

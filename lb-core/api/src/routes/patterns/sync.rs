@@ -10,7 +10,7 @@ use crate::routes::configuration::{deploy_file, lock_files};
 use haproxy_cfg_parser::raw;
 use lb_proxy::base::pattern::Entry;
 use lb_proxy::change::deploy::{OUTSIDE, Selection, Stored, is_file_name};
-use lb_proxy::change::{CheckChange, SettleChange, settle_edit};
+use lb_proxy::change::{CheckChange, settle_edit, without_ids};
 use lb_wire::change::{Change, PatternEdit};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(super) async fn edit_and_save(call: &Call, edit: PatternEdit) -> Result<()> 
     }
     // A reload renumbers the entries.
     let change =
-        pattern_change(&*Kind::Map.find(call)?, edit).portable(&call.plan()).map_err(Error::invalid)?;
+        without_ids(pattern_change(&*Kind::Map.find(call)?, edit), &call.plan()).map_err(Error::invalid)?;
     change.admit(&call.plan()).map_err(Error::invalid)?;
 
     let _files = lock_files(call).await;

@@ -40,7 +40,7 @@ pub enum Origin<'a> {
 }
 
 /// The description of a command or form.
-pub(super) struct Record {
+pub(in crate::admin) struct Record {
     text: String,
     /// Whether the timeline shows the record. It omits changes of entries, which are frequent and may hold secrets.
     is_notable: bool,
@@ -49,7 +49,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) fn new(actor: &Actor<'_>, changes: &[Change]) -> Option<Self> {
+    pub(in crate::admin) fn new(actor: &Actor<'_>, changes: &[Change]) -> Option<Self> {
         let peer = &actor.by.peer;
         match actor.origin {
             Origin::Command { words, name_length } => Some(Self::from_command(peer, words, name_length)),
@@ -80,7 +80,7 @@ impl Record {
         Self { text, is_notable, public }
     }
 
-    pub(super) fn write(&self, plan: &Plan) {
+    pub(in crate::admin) fn write(&self, plan: &Plan) {
         timeline::record_change(&self.public);
         if self.is_notable {
             timeline::record(timeline::Kind::Audit, Severity::Notice, &self.text);

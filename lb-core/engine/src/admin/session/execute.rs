@@ -9,10 +9,10 @@ use crate::admin::command::{self, Call, Command, Outcome};
 use crate::admin::execute::{Actor, AdminError, Role, execute_until};
 use crate::admin::{suggest, timers};
 use crate::extension;
-use lb_proxy::change::{CANNOT_BE_UNDONE, COMMIT_TIMEOUT, TemporaryChange};
+use lb_proxy::change::COMMIT_TIMEOUT;
 use lb_proxy::model::module::{CommandOutput, CommandSpec};
 use lb_proxy::model::written::Cause;
-use lb_wire::change::Change;
+use lb_wire::change::Timer;
 use lb_wire::thread::Label;
 use std::io;
 use std::time::{Duration, Instant};
@@ -216,17 +216,6 @@ impl Session<'_> {
             outcome => return Ok(outcome),
         };
 
-        let changes = match options.lifetime {
-            Some(lifetime) => {
-                let Ok([change]) = <[Change; 1]>::try_from(changes) else {
-                    return Ok(Outcome::Error(CANNOT_BE_UNDONE.into()));
-                };
-                let result = self.context.active_plan.with(|plan| change.with_lifetime(plan, lifetime));
-                result.map_err(AdminError::Invalid)?
-            }
-            None => changes,
-        };
-
         let renamed = command::rename::RenamedStatistics::capture(&plan, &changes);
         let actor = Actor {
             by: &self.by,
@@ -239,6 +228,7 @@ impl Session<'_> {
             &*self.context.authority,
             &actor,
             changes,
+            options.lifetime.map(Timer::deadline_after),
             options.catch_up_error,
             options.deadline,
         )

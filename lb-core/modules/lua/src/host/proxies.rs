@@ -7,7 +7,7 @@ use crate::run::Frame;
 use crate::value::Datum;
 use haproxy_cfg_parser::model::{Address, Config, Host, Mode, Proxy};
 use haproxy_cfg_parser::raw;
-use lb_proxy::change::{Applied, ChangeKeys};
+use lb_proxy::change::Applied;
 use lb_proxy::model::module;
 use lb_proxy::model::module::scripted::Subject;
 use lb_proxy::model::proxy::Backend;
@@ -132,7 +132,7 @@ fn set_certificate(environment: &Environment, frame: &mut Frame<'_>, args: &Args
 
 /// Applies a change on this node, and has a cluster copy its result to the others.
 fn apply_everywhere(environment: &Environment, frame: &mut Frame<'_>, change: Change) -> Applied {
-    let key = change.written_key();
+    let key = written::Key::of(&change);
     environment.shared.apply(change, frame.call.cause)?;
     if let Some(key) = key {
         written::mark(frame.call.cause, false, || key);

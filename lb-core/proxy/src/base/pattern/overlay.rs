@@ -17,14 +17,22 @@ pub(crate) type Line = (Arc<str>, Option<Arc<str>>);
 /// The values of one key, in order. There are none if the key is absent.
 pub(crate) type Values = Vec<Option<String>>;
 
-/// The keys in which a new file differs from both the loaded and the live entries. Each maps to the live values if they
-/// override the new file, or to `None` if the new file's values take effect.
-pub(crate) type ChangedKeys = BTreeMap<String, Option<Values>>;
+/// A key in which a new file differs from the previous one.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct KeyChange {
+    pub(crate) key: String,
+    /// The values in the previous file.
+    pub(crate) previous: Values,
+    /// The live values, if they differ from those.
+    pub(crate) running: Option<Values>,
+}
 
 /// A list that was edited at run time.
 #[derive(Debug)]
 pub(crate) struct Overlay {
     pub(crate) loaded: Arc<[Line]>,
+    /// The keys that the file on the disk was found to have with their live values, after it was loaded.
+    pub(crate) reread: BTreeMap<String, Values>,
     pub(crate) live: Versions,
 }
 
@@ -84,28 +92,37 @@ impl Overlay {
         text
     }
 
-    /// Applies the edits to the entries of a new `file`. If both have changed a key, `edits_win` selects whose values
-    /// apply.
-    pub(crate) fn rebase(&self, file: &[Line], edits_win: bool) -> (Vec<Line>, ChangedKeys) {
+    /// Applies the edits to the entries of a new `file`, whose changes take precedence.
+    pub(crate) fn rebase(&self, file: &[Line]) -> (Vec<Line>, Vec<KeyChange>) {
         let live_lines = self.live.lines();
         let loaded = Index::new(&self.loaded);
         let live = Index::new(&live_lines);
         let new = Index::new(file);
 
-        // Decide for each key that the new file changes. All other keys keep their live values.
         let mut from_file = HashSet::new();
-        let mut changed = ChangedKeys::new();
-        for key in new.keys_differing_from(&loaded) {
-            if live.0.get(key) == new.0.get(key) {
+        let mut changes = Vec::new();
+        let mut keys = new.keys_differing_from(&loaded);
+        keys.extend(self.reread.keys().map(String::as_str));
+        for key in keys {
+            let previous = self.reread.get(key).cloned().unwrap_or_else(|| loaded.values(key));
+            let running = Some(live.values(key)).filter(|running| *running != previous);
+            let is_changed = new.values(key) != previous;
+            if is_changed || running.is_none() {
                 from_file.insert(key);
-            } else if edits_win && live.0.get(key) != loaded.0.get(key) {
-                changed.insert(key.to_owned(), Some(live.values(key)));
-            } else {
-                from_file.insert(key);
-                changed.insert(key.to_owned(), None);
+            }
+            if is_changed {
+                changes.push(KeyChange { key: key.to_owned(), previous, running });
             }
         }
-        (self.arrange(file, &live_lines, &from_file), changed)
+
+        // A tool that commits a new version of a list and writes the same entries to its file expects the file's order.
+        if !changes.is_empty()
+            && new.keys_differing_from(&live).is_subset(&from_file)
+            && self.live.current() > 0
+        {
+            return (file.to_vec(), changes);
+        }
+        (self.arrange(file, &live_lines, &from_file), changes)
     }
 
     /// Builds the merged list, with the keys in `from_file` taken from `file` and all others from `live`.
@@ -152,15 +169,15 @@ mod tests {
         text.split_whitespace().map(|word| (Arc::from(&word[..1]), Some(Arc::from(&word[1..])))).collect()
     }
 
-    fn rebase(loaded: &str, live: &str, file: &str, edits_win: bool) -> Vec<Line> {
+    fn rebase(loaded: &str, live: &str, file: &str) -> Vec<Line> {
         let live = Versions::default().with_lines(&lines(live));
-        Overlay { loaded: lines(loaded).into(), live }.rebase(&lines(file), edits_win).0
+        Overlay { loaded: lines(loaded).into(), reread: BTreeMap::new(), live }.rebase(&lines(file)).0
     }
 
     #[test]
     fn only_the_edited_keys_can_be_lost() {
         let live = Versions::default().with_lines(&lines("a2 c1"));
-        let overlay = Overlay { loaded: lines("a1 b1 c1").into(), live };
+        let overlay = Overlay { loaded: lines("a1 b1 c1").into(), reread: BTreeMap::new(), live };
         assert!(overlay.is_kept_in(&lines("a2 d1")));
         assert!(!overlay.is_kept_in(&lines("a1 c1")));
         assert!(!overlay.is_kept_in(&lines("a2 b1 c1")));
@@ -169,19 +186,18 @@ mod tests {
 
     #[test]
     fn a_new_file_ends_only_the_edits_of_the_keys_that_it_changes() {
-        assert_eq!(rebase("a1 b1 c1", "a2 b2 d1", "e1 a1 b3 c1", false), lines("e1 a2 b3 d1"));
-        assert_eq!(rebase("a1 b1 c1", "a2 b2 d1", "e1 a1 b3 c1", true), lines("e1 a2 b2 d1"));
-        assert_eq!(rebase("a1", "", "a1 b1", false), lines("b1"));
+        assert_eq!(rebase("a1 b1 c1", "a2 b2 d1", "e1 a1 b3 c1"), lines("e1 a2 b3 d1"));
+        assert_eq!(rebase("a1", "", "a1 b1"), lines("b1"));
     }
 
     #[test]
     fn an_edit_that_the_file_takes_over_is_not_duplicated() {
-        assert_eq!(rebase("a1", "a1 b1", "b1 a1", false), lines("b1 a1"));
+        assert_eq!(rebase("a1", "a1 b1", "b1 a1"), lines("b1 a1"));
     }
 
     #[test]
     fn both_the_file_and_commands_can_reorder_a_list() {
-        assert_eq!(rebase("a1 b1", "a1 b1 c1", "b1 a1", false), lines("b1 a1 c1"));
-        assert_eq!(rebase("a1 b1", "b1 a1", "c1 a1 b1", false), lines("c1 b1 a1"));
+        assert_eq!(rebase("a1 b1", "a1 b1 c1", "b1 a1"), lines("b1 a1 c1"));
+        assert_eq!(rebase("a1 b1", "b1 a1", "c1 a1 b1"), lines("c1 b1 a1"));
     }
 }

@@ -36,6 +36,8 @@ pub struct Reference {
     pub(crate) place: model::Place,
     /// Cache of `Plan::list_hash`.
     pub(crate) owner: OnceLock<u64>,
+    /// Cache of `Plan::key_name`, for an inline list.
+    pub(crate) key_name: OnceLock<String>,
     id: AtomicU32,
     /// The ID that the ACL's `-u` flag sets.
     fixed_id: OnceLock<u32>,
@@ -54,6 +56,10 @@ pub struct Reference {
     content_hash: AtomicU64,
     /// Whether the runtime API has modified the list.
     edited: AtomicBool,
+    /// Whether a reload has given the list the entries of its predecessor.
+    is_inherited: AtomicBool,
+    /// The keys that the file on the disk was found to have with their running values, after it was loaded.
+    reread: Mutex<BTreeMap<String, Values>>,
     /// Set if the list was loaded through the [`ListCache`].
     pub(super) source: Option<FileSource>,
     /// The configured entries, which are recorded before the first edit.
@@ -96,6 +102,7 @@ impl Reference {
             former_place: Mutex::new(Some(place.clone())),
             place,
             owner: OnceLock::new(),
+            key_name: OnceLock::new(),
             id: AtomicU32::new(0),
             fixed_id: OnceLock::new(),
             position: Mutex::default(),
@@ -106,6 +113,8 @@ impl Reference {
             is_unused: AtomicBool::new(false),
             content_hash: AtomicU64::new(0),
             edited: AtomicBool::new(false),
+            is_inherited: AtomicBool::new(false),
+            reread: Mutex::default(),
             source: None,
             configured: OnceLock::new(),
             loaded: OnceLock::new(),
@@ -303,6 +312,42 @@ impl Reference {
         self.loaded.get_or_init(|| self.configured().lines().into())
     }
 
+    /// Returns the values that the file has for `key`. [`Self::versions`] must not be locked.
+    pub(crate) fn file_values(&self, key: &str) -> Values {
+        let reread = self.reread.lock().get(key).cloned();
+        reread.unwrap_or_else(|| match self.configured.get() {
+            Some(configured) => configured.values_of(key),
+            None => self.versions().values_of(key),
+        })
+    }
+
+    /// Records the values that the file on the disk has for `key`, after it was loaded.
+    pub(crate) fn set_file_values(&self, key: String, mut values: Values) {
+        let mut seen = HashSet::new();
+        values.retain(|value| seen.insert(value.clone()));
+        self.reread.lock().insert(key, values);
+    }
+
+    /// Returns what [`Self::set_file_values`] has recorded.
+    pub(crate) fn reread_keys(&self) -> BTreeMap<String, Values> {
+        self.reread.lock().clone()
+    }
+
+    /// Returns whether a reload can copy the entries, if the file has the content that was loaded.
+    pub(crate) fn is_inheritable(&self) -> bool {
+        self.is_edited() && self.reread.lock().is_empty()
+    }
+
+    pub(crate) fn is_inherited(&self) -> bool {
+        self.is_inherited.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the current entries or their order differ from the configured ones.
+    pub(crate) fn differs_from_file(&self) -> bool {
+        let lines = self.is_edited().then(|| self.versions().lines());
+        lines.is_some_and(|lines| lines[..] != self.loaded()[..])
+    }
+
     /// Returns the keys that differ from the configured entries, with their values. A deleted key has none.
     pub fn runtime_edits(&self) -> BTreeMap<String, Values> {
         if !self.is_edited() {
@@ -329,6 +374,7 @@ impl Reference {
         // Record the configured entries before they are replaced.
         self.configured();
         *self.versions() = versions;
+        self.is_inherited.store(true, Ordering::Relaxed);
         self.edited.store(true, Ordering::Relaxed);
         self.rebuild_views();
     }

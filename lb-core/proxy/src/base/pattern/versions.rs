@@ -391,10 +391,10 @@ impl Versions {
         self.record_removals(taken.into_iter().collect())
     }
 
-    /// Sets the current and latest version numbers, keeping only the current version's entries.
+    /// Sets the current and latest version numbers. The current entries stay, and so do the later prepared versions.
     pub(crate) fn renumber(&mut self, current: u32, next: u32) {
         let kept = self.entries.remove(&self.current);
-        self.entries.clear();
+        self.entries.retain(|version, _| *version > current && *version <= next);
         if let Some(entries) = kept {
             self.entries.insert(current, entries);
         }

@@ -8,8 +8,7 @@ mod names;
 mod servers;
 mod writes;
 
-use super::temporary::transition;
-use super::{ChangeBase, UndoTimer};
+use super::timers::transition;
 use crate::compile;
 use crate::model::plan::Plan;
 use crate::model::proxy::Backend;
@@ -38,10 +37,9 @@ pub enum Override {
 type TimersByTarget = BTreeMap<Target, Timer>;
 
 impl Plan {
-    /// Returns all runtime changes. They may contain secrets. The active plan must be locked.
-    pub fn overrides(&self) -> Vec<Override> {
-        let timers: TimersByTarget =
-            self.timers_in_force().map(|timer| (timer.target.clone(), timer)).collect();
+    /// Returns all runtime changes, of which those with `timers` are temporary. They may contain secrets. The active plan must be locked.
+    pub fn overrides(&self, timers: Vec<Timer>) -> Vec<Override> {
+        let timers: TimersByTarget = timers.into_iter().map(|timer| (timer.target.clone(), timer)).collect();
         // Lists and variables come first, so that a replay bans clients before it enables servers.
         let mut overrides = Vec::new();
         for list in self.references.iter().filter(|list| list.is_edited()) {
@@ -57,18 +55,8 @@ impl Plan {
     }
 
     /// Completes the state that this plan has inherited from a worker without a cluster, and returns its runtime changes
-    /// other than [`Self::written_keys`]. Each comes with its [`ChangeBase::base`], or 0. A temporary change is a permanent
-    /// one, followed by its timer.
-    pub fn adopt_overrides(&self) -> Vec<(Override, u64)> {
-        // The base of a deletion can be computed only while the server exists.
-        let mut deletions = HashMap::new();
-        let deleted_servers = self.inheritance().deleted_servers.clone();
-        for (backend, servers) in deleted_servers {
-            for server in servers.into_keys() {
-                let deletion = Change::DeleteServer { backend: backend.clone(), server: server.clone() };
-                deletions.insert((backend.clone(), server), deletion.base(self));
-            }
-        }
+    /// other than [`Self::written_keys`], as if all were permanent.
+    pub fn adopt_overrides(&self) -> Vec<Override> {
         compile::repeat_deletions_and_additions(self);
 
         let no_timers = TimersByTarget::new();
@@ -79,22 +67,6 @@ impl Plan {
         }
         overrides.extend(self.setting_overrides(&no_timers));
         overrides
-            .extend(self.timers_in_force().map(|timer| Override::Permanent(Change::Timer(Box::new(timer)))));
-        let with_base = |item: Override| {
-            let base = match &item {
-                Override::Permanent(Change::DeleteServer { backend, server }) => {
-                    deletions.get(&(backend.clone(), server.clone())).copied().unwrap_or(0)
-                }
-                Override::Permanent(change) => change.base(self),
-                _ => 0,
-            };
-            (item, base)
-        };
-        overrides.into_iter().map(with_base).collect()
-    }
-
-    fn timers_in_force(&self) -> impl Iterator<Item = Timer> {
-        self.timers.select(|_| true).into_iter().filter(|timer| timer.is_in_force(self))
     }
 
     fn variable_overrides(&self) -> Vec<Override> {

@@ -1,7 +1,8 @@
 //! Derives the runtime changes to servers. Values that come from an agent, DNS or service discovery are none.
 
 use super::{Override, TimersByTarget, temporary_changes};
-use crate::change::temporary::{forced_state, initial_state, transition};
+use crate::change::site::{forced_state, initial_state};
+use crate::change::timers::transition;
 use crate::model::plan::{Plan, literal_address};
 use crate::model::proxy::Backend;
 use crate::model::resolve::canonical;

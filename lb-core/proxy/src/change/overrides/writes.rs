@@ -5,12 +5,10 @@
 
 use super::Override;
 use crate::base::pattern::Reference;
-use crate::change::{ChangeKeys, settle_edit};
 use crate::model::plan::Plan;
-use crate::model::written::Key;
 use haproxy_cfg_parser::model::{ActionArg, Config, Proxy};
 use haproxy_cfg_parser::raw;
-use lb_wire::change::Change;
+use lb_overrides::Key;
 use std::collections::HashSet;
 
 /// The lists that rules or scripts can write.
@@ -40,41 +38,22 @@ impl WritableLists {
 }
 
 impl Plan {
-    /// Returns the written keys whose values come from neither the configuration nor the stored `commands`. Each comes
-    /// with whether a write has created it. The active plan must be locked.
-    pub fn written_keys(&self, commands: &[&Change]) -> Vec<(Key, bool)> {
+    /// Returns the keys that rules or scripts may have written. Each comes with whether the write has created it. The
+    /// active plan must be locked.
+    pub fn written_keys(&self) -> Vec<(Key, bool)> {
         let writable = WritableLists::new(&self.config);
         let mut keys = Vec::new();
         for list in self.references.iter().filter(|list| list.is_edited() && writable.contains(list)) {
-            keys.extend(written_entries(list, commands));
+            for key in list.runtime_edits().into_keys() {
+                keys.push((Key::entry(self.key_name(list), &key), list.file_values(&key).is_empty()));
+            }
         }
+
         for item in self.variable_overrides() {
-            if let Override::Permanent(change) = item
-                && !commands.contains(&&change)
-            {
-                keys.extend(change.written_key().map(|key| (key, false)));
+            if let Override::Permanent(change) = item {
+                keys.extend(Key::of(&change).map(|key| (key, false)));
             }
         }
         keys
     }
-}
-
-fn written_entries(list: &Reference, commands: &[&Change]) -> Vec<(Key, bool)> {
-    let name = list.stored_name();
-    let mut commanded = list.configured().clone();
-    for (edited, edit) in commands.iter().filter_map(|change| change.as_patterns()) {
-        if edited == name {
-            // An edit that fails here has had no effect on the running list either.
-            let _ = settle_edit(edit, &mut commanded, "list");
-        }
-    }
-
-    let mut keys = Vec::new();
-    for (key, values) in list.runtime_edits() {
-        let earlier = commanded.values_of(&key);
-        if earlier != values {
-            keys.push((Key::Entry { list: name.clone(), key }, earlier.is_empty()));
-        }
-    }
-    keys
 }

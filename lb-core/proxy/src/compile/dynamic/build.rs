@@ -11,7 +11,7 @@ use crate::model::connect::TransportOptions;
 use crate::model::plan::{Context, Plan, guid, keeps_changes};
 use crate::model::proxy::Backend;
 use crate::model::server::{InheritOptions, Server, ServerRecord};
-use haproxy_cfg_parser::model::{Address, Host, ServerLine};
+use haproxy_cfg_parser::model::{Address, Host, Proxy, ServerLine};
 use haproxy_cfg_parser::{Severity, World, setting};
 use lb_wire::net::ServerAddress;
 use std::sync::Arc;
@@ -60,6 +60,30 @@ pub(super) fn build_server(
         // "check"). A server that inherits its settings with `from` follows the rules for static servers.
         line.set_default(setting::NO_CHECK_SSL);
     }
+    let origin = if discovered { Origin::Discovered } else { Origin::Added(words) };
+    build_from_line(plan, backend, section, line, origin, world, batch)
+}
+
+/// What has created a server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin<'a> {
+    /// `add server`, with these arguments.
+    Added(&'a [String]),
+    Discovered,
+    /// A line of the file.
+    Declared,
+}
+
+pub(super) fn build_from_line(
+    plan: &Plan,
+    backend: &Backend,
+    section: &Proxy,
+    line: ServerLine,
+    origin: Origin<'_>,
+    world: Option<&dyn World>,
+    batch: &mut Batch,
+) -> Result<PendingServer, String> {
+    let discovered = origin == Origin::Discovered;
 
     // Compile the connection settings. Errors in their expressions accumulate in `context`.
     let mut context = Context::new(&plan.config, Some(section));
@@ -75,8 +99,9 @@ pub(super) fn build_server(
     let address = literal_address(&line)?;
 
     // During a reload, a server keeps its ID and state if it was previously added with the same arguments.
-    let added_with: &[String] = if discovered { &[] } else { words };
-    let previous = plan.inheritance().dynamic_servers.get(&(backend.name.clone(), name.to_owned())).cloned();
+    let added_with: &[String] = if let Origin::Added(words) = origin { words } else { &[] };
+    let previous =
+        plan.inheritance().dynamic_servers.get(&(backend.name.clone(), line.name.clone())).cloned();
     let previous = previous.filter(|previous| previous.added_with == added_with);
     let id = match &previous {
         Some(previous) if line.id.is_none() && backend.servers.find_by_id(previous.id).is_none() => {
@@ -96,10 +121,10 @@ pub(super) fn build_server(
     let mut server = Server::new(line, &backend.name, id, address, Arc::clone(&backend.pool), plan.threads);
     server.transport = transport;
     server.tlvs = tlvs;
-    server.dynamic = true;
+    server.dynamic = origin != Origin::Declared;
     server.added_with = added_with.into();
     server.discovered = discovered;
-    if !discovered {
+    if let Origin::Added(_) = origin {
         server.init_dynamic();
     }
     // During a reload, the server's state changes stay invisible until the new plan is activated.

@@ -27,7 +27,12 @@ impl DeleteBlocker {
 
 /// Checks that no rule names `server`, and that no other server tracks it.
 pub(crate) fn check_unreferenced(plan: &Plan, server: &Server) -> Result<(), DeleteBlocker> {
-    if plan.pinned.contains(&server.uid) || !server.live_trackers().is_empty() {
+    // A plan that is being prepared has not linked its trackers yet.
+    let is_tracker = |(tracker, target): &(Arc<Server>, Arc<Server>)| {
+        target.uid == server.uid && !tracker.retired.load(Relaxed)
+    };
+    let will_be_tracked = plan.inheritance().is_preparing && plan.tracking.iter().any(is_tracker);
+    if plan.pinned.contains(&server.uid) || !server.live_trackers().is_empty() || will_be_tracked {
         return Err(DeleteBlocker::Permanent(
             "This server cannot be removed at runtime due to other configuration elements pointing to it.",
         ));

@@ -19,12 +19,14 @@ pub(super) use discovered::{carry_over_discovered, check_discoveries};
 pub use line::dynamic_server_keywords;
 pub(super) use line::{inherited_from, message_without_location, quoted};
 
+use crate::compile::backend::with_proxy_settings;
 use crate::compile::check;
 use crate::model::check::CheckSpec;
 use crate::model::plan::{Plan, guid};
 use crate::model::proxy::Backend;
 use crate::model::server::{Server, events};
-use build::build_server;
+use build::{Origin, build_from_line, build_server};
+use haproxy_cfg_parser::model::ServerLine;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -94,6 +96,30 @@ pub(crate) fn check_server(
 pub(crate) fn add_server(plan: &Plan, backend: &Backend, name: &str, words: &[String]) -> Result<(), String> {
     let pending = build_server(plan, backend, name, words, false, None, &mut Batch::default())?;
     insert_servers(plan, backend, vec![pending])
+}
+
+/// Creates the server that the file declares under `name` again, if it has been deleted.
+///
+/// # Errors
+/// Fails if only a reload can create the server, as for a host name.
+pub(crate) fn restore_server(plan: &Plan, backend: &str, name: &str) -> Result<(), String> {
+    let Some(backend) = plan.backends.find(backend).filter(|backend| backend.servers.find(name).is_none())
+    else {
+        return Ok(());
+    };
+    let Some(section) = plan.sections_named(&backend.name).find(|proxy| proxy.kind.is_backend()) else {
+        return Ok(());
+    };
+    let Some(line) = section.servers.iter().find(|line| line.names().iter().any(|known| known == name))
+    else {
+        return Ok(());
+    };
+
+    let mut line = ServerLine::clone(&with_proxy_settings(line, section));
+    name.clone_into(&mut line.name);
+    let pending =
+        build_from_line(plan, &backend, section, line, Origin::Declared, None, &mut Batch::default())?;
+    insert_servers(plan, &backend, vec![pending])
 }
 
 /// Inserts servers into their backend, all or none.

@@ -6,7 +6,7 @@
 //! 100` was overridden with 50, a reload keeps 50 if the file still has 100, but applies 200 if the file now has 200.
 
 use super::membership::deleted_servers;
-use crate::model::plan::{Plan, Setting, keeps_changes};
+use crate::model::plan::{Plan, keeps_changes};
 use crate::model::proxy::{Backend, Frontend, Totals};
 use crate::model::server::cookie::DynamicCookie;
 use crate::model::server::{InheritOptions, Server, ServerRecord};
@@ -29,7 +29,8 @@ pub(crate) struct Snapshot {
     tls_rate: Tunable<u32>,
     frontends: HashMap<String, FrontendRecord>,
     backends: HashMap<String, BackendRecord>,
-    timers: Vec<Timer>,
+    /// For a worker of lb 0.8, or from one.
+    pub(crate) timers: Vec<Timer>,
 }
 
 /// A setting that the runtime API can override.
@@ -57,14 +58,10 @@ struct BackendRecord {
 }
 
 impl<T: PartialEq> Tunable<T> {
-    /// Returns the value that the new `plan` must use, given that its file has the value `configured`. If the runtime
-    /// value is kept, records `setting` as inherited, so that a cluster does not apply its stored command again.
-    fn resolve(self, configured: T, plan: &Plan, setting: Option<Setting>) -> T {
+    /// Returns the value that the new `plan` must use, given that its file has the value `configured`.
+    fn resolve(self, configured: T, plan: &Plan) -> T {
         if self.configured != configured || !keeps_changes(&plan.config) {
             return configured;
-        }
-        if let Some(setting) = setting {
-            plan.inheritance().settings.insert(setting);
         }
         self.current
     }
@@ -91,7 +88,7 @@ impl Snapshot {
                 .iter()
                 .map(|backend| (backend.name.clone(), BackendRecord::capture(plan, backend, &includes)))
                 .collect(),
-            timers: plan.timers.select(|_| true),
+            timers: Vec::new(),
         }
     }
 
@@ -125,20 +122,16 @@ impl Snapshot {
         if self.is_maxconn_automatic && plan.config.global.maxconn.is_none() {
             self.rebase_automatic_maxconn(plan.maxconn);
         }
-        plan.connections.set_max(self.maxconn.resolve(plan.maxconn, plan, Some(Setting::GlobalMaxconn)));
-        for (record, limit, setting) in [
-            (self.connection_rate, &plan.connection_rate, Some(Setting::ConnectionRate)),
-            (self.session_rate, &plan.session_rate, Some(Setting::SessionRate)),
-            (self.tls_rate, &plan.tls_rate, None),
+        plan.connections.set_max(self.maxconn.resolve(plan.maxconn, plan));
+        for (record, limit) in [
+            (self.connection_rate, &plan.connection_rate),
+            (self.session_rate, &plan.session_rate),
+            (self.tls_rate, &plan.tls_rate),
         ] {
-            limit.set_max(record.resolve(limit.configured(), plan, setting));
+            limit.set_max(record.resolve(limit.configured(), plan));
         }
 
-        if keeps_changes(&plan.config) {
-            for timer in self.timers {
-                plan.timers.insert(timer);
-            }
-        }
+        plan.inheritance().timers = self.timers;
 
         for frontend in &plan.frontends {
             if let Some(record) = self.frontends.remove(&frontend.name) {
@@ -162,15 +155,12 @@ impl FrontendRecord {
     }
 
     fn restore(self, plan: &Plan, frontend: &Frontend) {
-        let setting = Setting::FrontendMaxconn(frontend.name.clone());
-        let maxconn = self.maxconn.resolve(frontend.maxconn, plan, Some(setting));
+        let maxconn = self.maxconn.resolve(frontend.maxconn, plan);
         frontend.connections.set_max(maxconn);
 
         // Only `disable frontend` is inherited, so a reload reopens a frontend that was shut down. The file cannot
         // pause a frontend, so the configured value is `false` in both plans.
-        let setting = Setting::FrontendState(frontend.name.clone());
-        let is_paused =
-            Tunable { configured: false, current: self.is_paused }.resolve(false, plan, Some(setting));
+        let is_paused = Tunable { configured: false, current: self.is_paused }.resolve(false, plan);
         frontend.gate.set(if is_paused { FrontendState::Paused } else { FrontendState::Open });
     }
 }
@@ -214,10 +204,9 @@ impl BackendRecord {
     fn restore(self, plan: &Plan, backend: &Backend) {
         self.restore_renamed(backend);
 
-        let setting = Setting::Published(backend.name.clone());
-        let is_published = self.is_published.resolve(starts_published(backend), plan, Some(setting));
+        let is_published = self.is_published.resolve(starts_published(backend), plan);
         backend.published.store(is_published, Relaxed);
-        let cookie = self.dynamic_cookie.resolve(DynamicCookie::clone(&backend.dynamic_cookie), plan, None);
+        let cookie = self.dynamic_cookie.resolve(DynamicCookie::clone(&backend.dynamic_cookie), plan);
         // A store scans the slots of every thread, and the value rarely changes.
         if **backend.pool.dynamic_cookie.load() != cookie {
             backend.pool.dynamic_cookie.store(Arc::new(cookie));
@@ -235,6 +224,9 @@ impl BackendRecord {
         for (server, record) in pairs() {
             let is_other_machine = are_slots_reassigned
                 && (record.is_readdressed || record.has_other_address_than(&server.config));
+            if is_other_machine {
+                plan.inheritance().reassigned_servers.push((backend.name.clone(), server.name.clone()));
+            }
             // Staging hides the server's state changes until the plan is activated.
             server.history.set_staged(true);
             server.inherit(
@@ -269,7 +261,6 @@ impl Tunable<u64> {
     }
 
     pub(crate) fn restore_compression(self, plan: &Plan) {
-        plan.compression_rate
-            .store(self.resolve(Self::capture_compression(plan).configured, plan, None), Relaxed);
+        plan.compression_rate.store(self.resolve(Self::capture_compression(plan).configured, plan), Relaxed);
     }
 }

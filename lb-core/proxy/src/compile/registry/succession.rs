@@ -14,7 +14,7 @@ use crate::base::pattern::overlay::Overlay;
 use crate::compile::dynamic::carry_over_discovered;
 use crate::compile::state_file;
 use crate::model::module;
-use crate::model::plan::{Plan, Setting, keeps_changes};
+use crate::model::plan::{Plan, keeps_changes};
 use crate::model::proxy::Backend;
 use crate::model::sample::stage_process_variables;
 use crate::model::server::Server;
@@ -52,12 +52,12 @@ pub fn succeed(previous: &Plan, plan: &Plan) {
 }
 
 /// Gives `plan` the state of the running plan `previous`, and activates it. Just before the activation,
-/// `apply_stored_changes` can apply the commands that a cluster has stored. Traffic sees only their final result.
+/// `apply_overrides` corrects what the owner of the overrides decides differently. Traffic sees only their final result.
 ///
 /// The steps go from the oldest state to the newest, so that the later ones override the earlier: the running servers and
-/// listeners, the state files, the lists and process variables, and the stored commands. A refresh first adds the backends
+/// listeners, the state files, the lists and process variables, and the overrides. A refresh first adds the backends
 /// that commands have created, so that they receive their state too.
-pub fn prepare(previous: &Plan, plan: &Plan, apply_stored_changes: &dyn Fn(&Plan)) {
+pub fn prepare(previous: &Plan, plan: &Plan, apply_overrides: &dyn Fn(&Plan)) {
     if plan.config.is_refresh {
         crate::compile::dynamic_backend::repeat_backend_changes(previous, plan);
     }
@@ -66,9 +66,6 @@ pub fn prepare(previous: &Plan, plan: &Plan, apply_stored_changes: &dyn Fn(&Plan
     let new_servers = all_servers(plan);
     let new_uids: HashSet<usize> = new_servers.iter().map(|server| server.uid).collect();
     Snapshot::capture(previous, |server| server.dynamic || !new_uids.contains(&server.uid)).restore(plan);
-    for server in all_servers(previous).iter().filter(|server| new_uids.contains(&server.uid)) {
-        server.history.mark_reused();
-    }
 
     // A `del server` command may have retired a reused server while the new configuration was compiled. The new plan
     // contains that server, so it must be in service.
@@ -83,7 +80,6 @@ pub fn prepare(previous: &Plan, plan: &Plan, apply_stored_changes: &dyn Fn(&Plan
     apply_state_files(plan);
 
     // Carry over the runtime edits of maps and ACLs.
-    plan.note_rewritten_lists(&previous.list_stamps());
     if keeps_changes(&plan.config) {
         inherit_lists(previous, plan);
     }
@@ -92,11 +88,8 @@ pub fn prepare(previous: &Plan, plan: &Plan, apply_stored_changes: &dyn Fn(&Plan
 
     // Collect the assignments to process variables and apply them afterwards, so that traffic sees only final values.
     let assignments = stage_process_variables(|| {
-        // `replace` returns false if all variables keep their values, in which case they count as inherited.
-        if !plan.variables.replace(&previous.variables, &plan.config, &plan.checks) {
-            plan.inheritance().settings.insert(Setting::Variables);
-        }
-        apply_stored_changes(plan);
+        plan.variables.replace(&previous.variables, &plan.config, &plan.checks);
+        apply_overrides(plan);
     });
     repeat_server_changes(plan);
     // Setting a variable needs a request context, so borrow the dummy one that health checks use.
@@ -195,7 +188,7 @@ fn continue_balancing(old_backend: &Backend, backend: &Backend) {
 /// Copies the pattern lists that the runtime API has edited.
 fn inherit_lists(previous: &Plan, plan: &Plan) {
     if previous.references.iter().any(|list| list.is_edited()) {
-        let lists = previous.keyed_lists().map(|(key, list)| (key, list.is_edited().then_some(list)));
+        let lists = previous.keyed_lists().map(|(key, list)| (key, list.is_inheritable().then_some(list)));
         plan.inherit_lists(lists, |list, predecessor| list.inherit(predecessor.versions().clone()));
     }
 }
@@ -207,7 +200,7 @@ fn pass_on_list_edits(previous: &Plan, plan: &Plan) {
         if let Some(file) = &list.file {
             plan.save_overlay(file, || {
                 let loaded = Arc::clone(list.loaded());
-                Overlay { loaded, live: list.versions().clone() }
+                Overlay { loaded, reread: list.reread_keys(), live: list.versions().clone() }
             });
         }
     }

@@ -1,24 +1,21 @@
-//! Carries runtime changes, above all edits of pattern lists, over to the plan of a reload, and records which ones
-//! were inherited.
+//! Carries the runtime edits of pattern lists over to the plan of a reload, and holds the rest of what that plan inherits.
 //!
-//! A *list* is a map or the patterns of an ACL, from a file or written *inline* in a rule. Commands such as `add acl`
-//! edit it in memory. A reload treats these edits in one of three ways:
+//! A *list* is a map or the patterns of an ACL, from a file or written *inline* in a rule. If its source is unchanged, the
+//! new plan *inherits* its entries. If its file has changed, the edits are *rebased*: the changed keys come from the file,
+//! and all others keep their running values. An [`Overlay`] holds the old list's loaded and edited entries for that.
 //!
-//! - If the list's source is unchanged, the new plan *inherits* them.
-//! - If a push (a configuration change that the cluster distributes) has rewritten the file, they are *rebased*:
-//!   applied again on top of the new contents. An [`Overlay`] holds the old list's loaded and edited entries for that.
-//! - Otherwise they are *discarded*, and reported to the operator.
-//!
-//! All of this happens during the plan's *preparation*, after its compilation and before it carries traffic.
+//! All of this happens during the plan's *preparation*, after its compilation and before it carries traffic. The owner of
+//! the overrides then corrects the keys for which something else is in force.
 
 use super::Plan;
 use crate::base::pattern::Reference;
-use crate::base::pattern::overlay::{ChangedKeys, Overlay};
+use crate::base::pattern::overlay::{KeyChange, Overlay};
 use crate::model::server::ServerRecord;
 use haproxy_cfg_parser::model::{Condition, Config, Place, Proxy};
 use haproxy_cfg_parser::setting;
+use lb_wire::change::Timer;
 use parking_lot::MutexGuard;
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -64,38 +61,26 @@ pub fn keeps_changes(config: &Config) -> bool {
     config.is_refresh || ReloadState::from_config(config) != Ok(ReloadState::File)
 }
 
-/// A setting that the runtime API can change, other than those of servers. A `String` names the proxy or list.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Setting {
-    GlobalMaxconn,
-    ConnectionRate,
-    SessionRate,
-    Variables,
-    FrontendMaxconn(String),
-    FrontendState(String),
-    Published(String),
-    List(String),
-}
-
 /// The state that a plan has inherited at a reload. It is empty for the plan with which lb starts.
 #[derive(Debug, Default)]
 pub struct Inheritance {
     /// Whether the plan is being prepared, and so carries no traffic yet.
     pub(crate) is_preparing: bool,
-    /// The settings whose runtime values were carried over.
-    pub(crate) settings: HashSet<Setting>,
     /// During preparation, the previous configuration's added and discovered servers, by backend and name.
     pub(crate) dynamic_servers: BTreeMap<(String, String), Arc<ServerRecord>>,
     /// During preparation, the servers that `del server` had removed from each backend, with hashes of their addresses.
     pub(crate) deleted_servers: HashMap<String, HashMap<String, u64>>,
-    /// The pattern files that have been written since the previous configuration read them.
-    pub rewritten_lists: HashSet<String>,
     /// During preparation, the previous configuration's edited pattern files whose edits were not inherited.
     pub(crate) overlays: HashMap<String, Overlay>,
     /// The pattern files and TLS files whose runtime edits this reload has discarded.
     pub discarded_lists: Vec<String>,
     /// The servers from `add server` that this plan could not keep, as `backend/server (reason)`.
     pub(crate) removed_servers: Vec<String>,
+    /// The servers, by backend and name, whose runtime changes were dropped because the name denotes another machine.
+    pub(crate) reassigned_servers: Vec<(String, String)>,
+    /// The previous worker's owner of the overrides. One of lb 0.8 has only `timers`.
+    pub overrides: Option<lb_overrides::Inherited>,
+    pub timers: Vec<Timer>,
     /// Opaque state that the previous process exported from its `Authority`, the engine's interface to the cluster.
     pub authority: Vec<u8>,
 }
@@ -164,21 +149,7 @@ impl Plan {
         }
     }
 
-    /// Returns the modification time of each pattern file for which it is known.
-    pub fn list_stamps(&self) -> HashMap<String, u64> {
-        let files = self.references.iter().filter_map(|list| list.file.as_ref());
-        files.map(|file| (file.clone(), self.inputs.stamp(file))).filter(|(_, stamp)| *stamp != 0).collect()
-    }
-
-    /// Records the pattern files whose modification times differ from the `previous` ones. Their contents may be the same, as
-    /// after a line was appended and later deleted.
-    pub(crate) fn note_rewritten_lists(&self, previous: &HashMap<String, u64>) {
-        let mut stamps = self.list_stamps();
-        stamps.retain(|file, stamp| previous.get(file).is_some_and(|before| before != stamp));
-        self.inheritance().rewritten_lists = stamps.into_keys().collect();
-    }
-
-    /// Carries runtime edits over to the pattern lists whose source has not been rewritten. A list that this
+    /// Carries runtime edits over to the pattern lists whose source is unchanged. A list that this
     /// plan's scripts have already edited keeps those contents.
     ///
     /// `previous` yields each old list's key with its edits, if it has any. `inherit` applies those to a new list.
@@ -196,44 +167,38 @@ impl Plan {
         for (key, list) in self.keyed_lists() {
             let Some(queue) = edits_by_key.get_mut(&key) else { continue };
             let Some(Some(edits)) = queue.pop_front() else { continue };
-            let is_rewritten =
-                list.file.as_ref().is_some_and(|file| self.inheritance().rewritten_lists.contains(file));
-            if !list.is_edited() && !is_rewritten {
+            if !list.is_edited() {
                 inherit(list, edits);
-                self.inheritance().settings.insert(Setting::List(list.name()));
             }
         }
     }
 
     /// Keeps the previous state of the edited list `file` for [`Self::rebase_lists`], unless it was inherited.
     pub(crate) fn save_overlay(&self, file: &str, overlay: impl FnOnce() -> Overlay) {
-        let mut inheritance = self.inheritance();
-        if !inheritance.settings.contains(&Setting::List(file.to_owned())) {
-            inheritance.overlays.insert(file.to_owned(), overlay());
+        if !self.list_from_file(file).is_some_and(|list| list.is_inherited()) {
+            self.inheritance().overlays.insert(file.to_owned(), overlay());
         }
     }
 
-    /// Applies the runtime edits again to the pattern files that a push has rewritten. If both the file and an edit
-    /// have changed a key, the file takes precedence unless `edits_win`. Returns the changed keys by file.
-    pub fn rebase_lists(&self, edits_win: bool) -> HashMap<String, ChangedKeys> {
+    /// Applies the runtime edits again to the pattern files that have changed, and returns their changed keys by file.
+    /// With `reports_losses`, [`Self::take_discarded_lists`] reports the files whose changes have ended an edit.
+    pub(crate) fn rebase_lists(&self, reports_losses: bool) -> Vec<(String, Vec<KeyChange>)> {
         let mut overlays = std::mem::take(&mut self.inheritance().overlays);
-        let mut changed = HashMap::new();
-        for list in self.references.iter() {
-            let Some(file) = &list.file else { continue };
-            let Some(overlay) = overlays.remove(file) else { continue };
-            let (lines, keys) = overlay.rebase(list.loaded(), edits_win);
-            changed.insert(list.name(), keys);
-
-            // A version number that `prepare map` or `prepare acl` has allocated also counts as an edit.
-            let has_edits = lines[..] != list.loaded()[..] || overlay.live.next() > 0;
-            if has_edits && keeps_changes(&self.config) && !list.is_edited() {
-                list.inherit(overlay.live.with_lines(&lines));
-                self.inheritance().settings.insert(Setting::List(list.name()));
-            } else if has_edits {
-                // The edits were not applied, so leave them for `take_discarded_lists` to report.
-                overlays.insert(list.name(), overlay);
+        let mut changed = Vec::new();
+        overlays.retain(|file, overlay| {
+            let Some(list) = self.list_from_file(file) else { return true };
+            if !keeps_changes(&self.config) || list.is_edited() {
+                return true;
             }
-        }
+
+            let (lines, changes) = overlay.rebase(list.loaded());
+            // A version number that `prepare map` or `prepare acl` has allocated also counts as an edit.
+            if lines[..] != list.loaded()[..] || overlay.live.next() > 0 {
+                list.inherit(overlay.live.clone().with_lines(&lines));
+            }
+            changed.push((file.clone(), changes));
+            reports_losses
+        });
         self.inheritance().overlays = overlays;
         changed
     }
@@ -252,14 +217,6 @@ impl Plan {
         }
         self.inheritance().discarded_lists.extend(discarded.keys().cloned());
         discarded
-    }
-
-    /// Drops the edits that `list` has inherited, so that a cluster can replay its stored ones.
-    pub fn discard_inherited_edits(&self, list: &Reference) {
-        let was_inherited = self.inheritance().settings.remove(&Setting::List(list.name()));
-        if was_inherited {
-            list.inherit(list.configured().clone());
-        }
     }
 
     /// Locks the record of this plan's preparation.

@@ -7,6 +7,7 @@ use haproxy_cfg_parser::model::Proxy;
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::{Arc, OnceLock};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Positions in the vectors of a plan. Each map is built on first use, so a plan without commands has none.
 #[derive(Debug, Default)]
@@ -17,6 +18,8 @@ pub(super) struct Indexes {
     binds: OnceLock<HashMap<usize, usize>>,
     list_files: OnceLock<HashMap<String, usize>>,
     list_positions: OnceLock<HashMap<u32, usize>>,
+    inline_lists: OnceLock<HashMap<String, usize>>,
+    section_hashes: OnceLock<Vec<u64>>,
 }
 
 /// Maps each key to the position of the first item that has it.
@@ -80,6 +83,39 @@ impl Plan {
     pub fn lists_with_id(&self, id: u32) -> impl Iterator<Item = &Arc<Reference>> {
         let first = self.references.partition_point(|list| list.id() < id);
         self.references.iter().skip(first).take_while(move |list| list.id() == id)
+    }
+
+    /// Returns the name of `list` in the keys of overrides. An inline list is named by its line and its patterns, so that
+    /// no other edit of the configuration changes the name.
+    pub fn key_name<'a>(&self, list: &'a Reference) -> &'a str {
+        if list.file.is_none() {
+            self.inline_lists();
+        }
+        list.file.as_ref().or(list.key_name.get()).map_or("", String::as_str)
+    }
+
+    /// Returns the inline list with this [`Self::key_name`].
+    pub(crate) fn inline_list_named(&self, name: &str) -> Option<&Arc<Reference>> {
+        self.references.get(*self.inline_lists().get(name)?)
+    }
+
+    fn inline_lists(&self) -> &HashMap<String, usize> {
+        self.directory.indexes.inline_lists.get_or_init(|| {
+            // Equal lists are numbered in order.
+            let mut counts: HashMap<u64, usize> = HashMap::new();
+            for list in self.references.iter().filter(|list| list.file.is_none()) {
+                let hash = self.list_hash(list) ^ xxh3_64(list.origin().1.as_bytes());
+                let count = counts.entry(hash).or_default();
+                list.key_name.get_or_init(|| format!("#h{hash:x}.{count}"));
+                *count += 1;
+            }
+            index_by(&self.references, |list| list.key_name.get().cloned())
+        })
+    }
+
+    /// Returns the hash of each proxy section, in order, which `compute` yields on first use.
+    pub(crate) fn cached_section_hashes(&self, compute: impl FnOnce() -> Vec<u64>) -> &[u64] {
+        self.directory.indexes.section_hashes.get_or_init(compute)
     }
 
     /// Returns the list that stored edits call `#<position>`.

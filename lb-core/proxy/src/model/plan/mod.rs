@@ -15,7 +15,6 @@ mod memo;
 mod revision;
 mod routes;
 mod saved;
-mod timers;
 mod variables;
 
 pub(crate) use address::{literal_address, server_address};
@@ -23,8 +22,8 @@ pub use context::Context;
 pub(crate) use context::SharedObjects;
 pub use dependencies::{Dependencies, DependencyIndex};
 pub use directory::Directory;
+pub(crate) use inheritance::ReloadState;
 pub use inheritance::{Inheritance, keeps_changes};
-pub(crate) use inheritance::{ReloadState, Setting};
 pub use inputs::Inputs;
 pub(crate) use inputs::{Recording, list_path};
 pub use limits::MessageLimits;
@@ -34,7 +33,6 @@ pub use routes::{Routes, can_select, connects};
 pub use saved::Saved;
 pub(crate) use saved::States;
 pub(crate) use saved::{Overrides, mark};
-pub use timers::Timers;
 pub use variables::Variables;
 
 use crate::base::http::case::Cases;
@@ -149,8 +147,6 @@ thread_safe!(
         pub inputs: Inputs,
         /// What the plan has inherited at a reload.
         pub inheritance: Mutex<Inheritance>,
-        /// The timers of the temporary changes.
-        pub timers: Timers,
         /// UIDs of servers that the configuration references, which therefore cannot be deleted.
         pub pinned: HashSet<usize>,
         /// Names of backends that the configuration references, which therefore cannot be deleted.

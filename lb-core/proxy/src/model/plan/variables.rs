@@ -88,14 +88,14 @@ impl Variables {
         })
     }
 
-    /// Updates the process variables for a reload to `config`. Returns false if they all keep their values.
-    pub(crate) fn replace(&self, previous: &Self, config: &Config, settings: &Settings) -> bool {
+    /// Updates the process variables for a reload to `config`.
+    pub(crate) fn replace(&self, previous: &Self, config: &Config, settings: &Settings) {
         let obsolete = if !keeps_changes(config) {
             VarKey::process_keys()
         } else if previous.config_hash != self.config_hash {
             previous.values.iter().map(|(key, _)| *key).collect()
         } else {
-            return false;
+            return;
         };
 
         let mut exchange = settings.exchange();
@@ -103,7 +103,6 @@ impl Variables {
             exchange.set_var(key, None);
         }
         self.set(settings);
-        true
     }
 
     /// Returns whether a `set-var` line assigns to `key`.

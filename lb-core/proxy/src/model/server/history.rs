@@ -15,17 +15,14 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 
-/// A setting of a server that the runtime API can change.
+/// A setting of a server that both the runtime API and another source can change. A new worker inherits the numbers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ServerSetting {
-    Address,
-    State,
-    Weight,
-    Maxconn,
-    Health,
-    CheckEnabled,
-    AgentEnabled,
-    CheckTargets,
+    State = 1,
+    Weight = 2,
+    Maxconn = 3,
+    CheckEnabled = 5,
+    AgentEnabled = 6,
 }
 
 impl ServerSetting {
@@ -39,7 +36,7 @@ impl ServerSetting {
 pub(crate) struct History {
     is_staged: AtomicBool,
     is_readdressed: AtomicBool,
-    /// One bit for each [`ServerSetting`] whose runtime value the last reload carried over.
+    /// The bits of the state and the weight, if a reload has carried them over. Service discovery then sets neither.
     inherited: AtomicU8,
     /// One bit for each *derived* setting: one whose value an agent check or `add server` has set, not an operator.
     pub(super) derived: AtomicU8,

@@ -271,7 +271,6 @@ impl Server {
         }
         self.operational.store(state as u8, Relaxed);
         self.changed.store(clock::ago(previous.unchanged_millis), Relaxed);
-        self.history.mark_inherited(ServerSetting::Health);
         if self.check.as_ref().is_some_and(|check| !check.needs_first_check()) {
             self.mark_checked();
         }
@@ -308,7 +307,6 @@ impl Server {
         if previous.is_readdressed {
             self.history.mark_readdressed();
         }
-        self.history.mark_inherited(ServerSetting::Address);
     }
 
     /// Keeps the runtime value of each setting whose configured value is unchanged.
@@ -337,7 +335,6 @@ impl Server {
             && may_inherit(ServerSetting::Maxconn)
         {
             self.maxconn.store(previous.maxconn, Relaxed);
-            history.mark_inherited(ServerSetting::Maxconn);
         }
         // An edit of `ssl` in the file can only make the line agree with the override.
         if let Some(encrypted) = previous.encryption_override {
@@ -348,11 +345,9 @@ impl Server {
             let setting = if probe.agent { ServerSetting::AgentEnabled } else { ServerSetting::CheckEnabled };
             if may_inherit(setting) {
                 probe.enabled.store(!record.is_disabled, Relaxed);
-                history.mark_inherited(setting);
             }
             if configured.checks == before.checks {
                 probe.target().merge(&record.target);
-                history.mark_inherited(ServerSetting::CheckTargets);
             }
         }
     }

@@ -3,6 +3,7 @@
 use super::{Call, Command, Outcome};
 use crate::admin::{management, render};
 use lb_proxy::change::Override;
+use lb_proxy::change::timers::timers;
 use lb_proxy::model::service::pieces_of;
 use std::sync::Arc;
 
@@ -21,8 +22,9 @@ fn show(call: &Call<'_>) -> Outcome {
     let active_plan = Arc::clone(&call.context.active_plan);
     let tls_files = call.context.authority.edited_tls_files();
     // Comparing a large list with its file would stall a traffic thread.
-    let derived =
-        management::run(async move { active_plan.with(|plan| (active_plan.plan(), plan.overrides())) });
+    let derived = management::run(async move {
+        active_plan.with_owner(|owner, plan| (active_plan.plan(), plan.overrides(timers(owner, plan))))
+    });
 
     Outcome::DeferredChunks(Box::pin(async move {
         let (plan, mut overrides) = derived.await?;

@@ -1,0 +1,197 @@
+//! Restores the runtime state after a start, a reload or another worker.
+
+use super::import::{self, Import};
+use super::{CommandReplicator, Handle, queue};
+use crate::messages::secrets::Record;
+use crate::replication::records::broadcasts;
+use crate::state::NodeId;
+use lb_engine::admin::management;
+use lb_overrides::{Command, Key, Owner, Value};
+use lb_proxy::change::timers::import_timer;
+use lb_proxy::change::{ActivePlan, Authority, COMMIT_TIMEOUT, Override};
+use lb_proxy::compile::Plan;
+use lb_proxy::model::plan::keeps_changes;
+use lb_proxy::model::written::{self, Cause};
+use lb_push::Standalone;
+use lb_tls::FileCopy;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+
+/// The state that a worker passes to the one that replaces it, as JSON. The owner of the overrides travels with the plan's
+/// state.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct ExportedState {
+    /// `None` from a worker without a cluster.
+    node: Option<NodeId>,
+    /// The log index that the owner has reached.
+    followed_index: u64,
+    import: import::Progress,
+    local_values: Vec<(Key, super::differences::LocalValue)>,
+    secrets: Vec<(String, Record)>,
+    broadcasts: broadcasts::Inherited,
+}
+
+impl CommandReplicator {
+    /// Creates the owner of the overrides, and gives the first plan what is in force.
+    pub(super) fn start(&self, active_plan: &Arc<ActivePlan>) {
+        let Handle { shared, replication, .. } = &self.handle;
+        let plan = active_plan.plan();
+        let bytes = std::mem::take(&mut plan.inheritance().authority);
+        // Without a predecessor's state, the secrets come from the peers.
+        let exported: ExportedState = serde_json::from_slice(&bytes).unwrap_or_default();
+        if let Some(secrets) = replication.secrets() {
+            secrets.import(exported.secrets);
+            secrets.broadcasts().attach_engine(active_plan, shared.events.clone(), exported.broadcasts);
+        }
+
+        // Inherited log indexes are valid only if the node has kept its ID, and therefore its Raft log.
+        let is_same_node = exported.node == Some(shared.node);
+        let inherited = plan.inheritance().overrides.take().filter(|_| is_same_node);
+        let stored = queue::read_stored(&shared.replica);
+        let is_first = inherited.is_none() && stored.is_none();
+        let has_owner = inherited.is_some();
+        let (progress, owner) = match inherited {
+            Some(inherited) => {
+                shared.applied_index.send_replace(exported.followed_index);
+                shared.edit_differences(|differences| differences.local.extend(exported.local_values));
+                (exported.import, Owner::from_inherited(inherited))
+            }
+            None => {
+                let (progress, stored) = stored.unwrap_or_default();
+                let table = shared.replica.look(|state, _| state.overrides().cloned()).unwrap_or_default();
+                (progress, Owner::from_stored(shared.node.0, table, stored))
+            }
+        };
+        *shared.import.lock() = Import::new(progress, &shared.replica);
+        active_plan.owner(|known| *known = owner);
+
+        active_plan.with(|plan| {
+            let mut earlier = import::Earlier::default();
+            if !has_owner && exported.node.is_some() {
+                earlier = import::Earlier::from_worker(&bytes, is_same_node);
+            } else if is_first {
+                earlier = import::Earlier::from_disk(&shared.replica);
+            }
+            active_plan.owner(|owner| earlier.import_writes(owner, plan));
+            self.load(active_plan, plan, is_first, || {
+                active_plan.owner(|owner| earlier.import_commands(shared, owner, plan));
+                if exported.node.is_none() && !bytes.is_empty() {
+                    self.adopt(active_plan, plan, &bytes);
+                }
+            });
+            active_plan.owner(|owner| shared.note_waiting_commands(owner));
+        });
+    }
+
+    /// Gives a newly loaded `plan` its overrides, and then calls `complete`. `is_first` means that this node has never
+    /// loaded any files. The active plan must be locked.
+    pub(super) fn load(
+        &self,
+        active_plan: &ActivePlan,
+        plan: &Plan,
+        is_first: bool,
+        complete: impl FnOnce(),
+    ) {
+        let Handle { shared, replication, .. } = &self.handle;
+        let files = replication.files().cloned().unwrap_or_default();
+        let tls_commands = self.tls_commands(active_plan);
+        let version = files.take_version_load();
+        if !shared.is_witness.load(Relaxed) {
+            lb_push::load_overrides(active_plan, plan, version.as_ref(), is_first, |owner| {
+                if let Some(secrets) = replication.secrets() {
+                    secrets.prepare(owner, plan);
+                }
+            });
+            complete();
+        }
+
+        if let Some(writes) = replication.writes() {
+            writes.resolve_overflow();
+        }
+        active_plan.owner(|owner| shared.edit_differences(|differences| differences.load(owner, plan)));
+        files.record_load(shared.edit_differences(|differences| differences.files(plan)));
+        files.save_discarded_lists(plan);
+        for edit in &tls_commands {
+            files.warn_if_discarded(plan, edit, version.as_ref());
+        }
+    }
+
+    /// Returns the TLS files that commands have changed. Some may have ended.
+    pub(super) fn tls_commands(&self, active_plan: &ActivePlan) -> Vec<FileCopy> {
+        let mut copies =
+            self.handle.replication.secrets().map(|secrets| secrets.edited_files()).unwrap_or_default();
+        active_plan.owner(|owner| {
+            for (_, entry) in owner.commands_from(&Key::Tls(String::new())) {
+                if let Value::File(bytes) = &entry.value
+                    && let Ok(copy) = postcard::from_bytes::<FileCopy>(bytes)
+                {
+                    copies.retain(|known| known.key() != copy.key());
+                    copies.push(copy);
+                }
+            }
+        });
+        copies
+    }
+
+    /// Gives the cluster the runtime changes that `plan` has inherited from a worker without a cluster, whose authority
+    /// has `exported` its state.
+    fn adopt(&self, active_plan: &ActivePlan, plan: &Plan, exported: &[u8]) {
+        if !keeps_changes(&plan.config) {
+            return;
+        }
+        // An added server may use an edited certificate, so those come first.
+        let copies = active_plan.owner(|owner| Standalone::restore_tls_edits(exported, owner, plan));
+        self.spread(active_plan, plan, copies);
+
+        let mut changes = Vec::new();
+        for item in plan.adopt_overrides() {
+            match item {
+                Override::Permanent(change) => changes.push(change),
+                Override::Broadcast(words) => self.start_broadcast(words),
+                Override::Temporary(..) | Override::Unreplayable(_) => {}
+            }
+        }
+        let timers = std::mem::take(&mut plan.inheritance().timers);
+        let mut written = plan.written_keys();
+        active_plan.owner(|owner| {
+            let writes = self.handle.draft(owner, plan, Command::new(&changes));
+            owner.enqueue_applied(plan, writes);
+            for timer in &timers {
+                import_timer(owner, plan, timer, false);
+            }
+            written.retain(|(key, _)| owner.command(key).is_none());
+        });
+
+        // What rules and scripts have written stays out of the Raft log, because clients choose its keys.
+        written::enable();
+        for (key, is_created) in written {
+            written::mark(Cause::Client, is_created, || key);
+        }
+    }
+
+    fn start_broadcast(&self, words: Vec<String>) {
+        let Ok(runtime) = management::runtime() else { return };
+        let handle = self.handle.clone();
+        runtime.spawn(async move {
+            // A node that does not confirm the command receives it when it connects.
+            let _ = handle.broadcast(words, Instant::now() + COMMIT_TIMEOUT).await;
+        });
+    }
+
+    pub(super) fn export(&self) -> Vec<u8> {
+        let Handle { shared, replication, .. } = &self.handle;
+        let state = ExportedState {
+            node: Some(shared.node),
+            followed_index: *shared.applied_index.borrow(),
+            import: shared.import.lock().progress,
+            local_values: shared
+                .edit_differences(|differences| differences.local.clone().into_iter().collect()),
+            secrets: replication.secrets().map(|secrets| secrets.export()).unwrap_or_default(),
+            broadcasts: self.handle.broadcasts().export(),
+        };
+        serde_json::to_vec(&state).unwrap_or_default()
+    }
+}

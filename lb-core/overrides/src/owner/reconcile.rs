@@ -1,0 +1,305 @@
+//! Gives the running proxy the values that are in force.
+//!
+//! A value is assigned only when the write that decides it changes. Whatever has overwritten it since, such as an agent,
+//! `@local` or a rule on a single machine, thus stays. Such a write is recorded only when it matters (`observe`).
+
+use super::{Assignment, Chosen, Failure, Owner, Site, Winner};
+use crate::record::{Effect, Record};
+use crate::written::{Slot, Status};
+use crate::{Digest, Key, ServerField, Stamp, Value, Version, Written};
+use std::collections::BTreeSet;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Occasion {
+    /// Commands have just been received.
+    Command,
+    /// The proxy already has the values of the commands that have just been received.
+    Applied,
+    /// Older writes come into force.
+    Restore,
+    /// The proxy has new files, and has inherited the running values that no edit has changed.
+    Load,
+}
+
+/// An assignment with its place among the others.
+struct Step {
+    order: (u8, Stamp),
+    assignment: Assignment,
+}
+
+/// The number of values that [`phase`] returns.
+const PHASES: u8 = 4;
+
+/// Returns when a key is assigned. A server needs its backend and its CA file, and a setting needs its server.
+fn phase(key: &Key) -> u8 {
+    match key {
+        Key::Source(_) | Key::Tls(_) => 0,
+        Key::Backend(_) => 1,
+        Key::Server { field: ServerField::Line, .. } | Key::Cleared(_) => 2,
+        _ => 3,
+    }
+}
+
+impl Owner {
+    pub(super) fn reconcile(&mut self, site: &dyn Site, mut keys: BTreeSet<Key>, occasion: Occasion) {
+        let now = site.wall_millis();
+        // The keys whose server, backend or list is being replaced, and so loses their values.
+        let mut reset = BTreeSet::new();
+        let mut steps = Vec::new();
+
+        for current in 0..PHASES {
+            let (due, later): (BTreeSet<Key>, _) = keys.into_iter().partition(|key| phase(key) == current);
+            keys = later;
+            for key in due {
+                let is_reset = reset.contains(&key);
+                let before = self.command(&key).map(|entry| entry.stamp);
+                let step = self.step(site, &key, occasion, is_reset, now);
+                let is_replaced = step.as_ref().is_some_and(|step| {
+                    matches!(key, Key::Cleared(_)) || !step.assignment.is_restored_in(site)
+                });
+                if is_replaced || before != self.command(&key).map(|entry| entry.stamp) {
+                    let children = self.keys_within(&key);
+                    // A server that a load adds again inherits its values.
+                    if is_replaced && (occasion != Occasion::Load || key.list().is_some()) {
+                        reset.extend(children.iter().cloned());
+                    }
+                    keys.extend(children);
+                }
+                steps.extend(step);
+            }
+
+            // A list is cleared and filled in one go.
+            let is_last = current + 1 == PHASES;
+            let (due, later) =
+                steps.into_iter().partition(|step| is_last || step.assignment.key.list().is_none());
+            steps = later;
+            self.assign(site, due);
+        }
+    }
+
+    fn assign(&mut self, site: &dyn Site, mut steps: Vec<Step>) {
+        if steps.is_empty() {
+            return;
+        }
+
+        // Lists come first, so that clients are banned before servers are enabled.
+        steps.sort_by(|one, other| one.place().cmp(&other.place()));
+        let assignments: Vec<Assignment> = steps.into_iter().map(|step| step.assignment).collect();
+        for (key, failure) in site.assign(&assignments) {
+            match &failure {
+                Failure::Delayed => _ = self.delayed.insert(key.clone()),
+                Failure::Refused(reason) if self.applied.contains_key(&key) => {
+                    self.refusals.push((key.clone(), reason.clone()));
+                }
+                // A rule's write is applied once a load or a command has brought its list or server.
+                Failure::Refused(_) => {
+                    if self.written.get(&key).is_some_and(|slot| slot.status == Status::Applied) {
+                        self.written.set_status(&key, Status::Waiting);
+                    }
+                    continue;
+                }
+            }
+            self.failures.insert(key, failure);
+        }
+    }
+
+    /// Records which write decides `key`, and returns the assignment that the proxy needs for it.
+    fn step(
+        &mut self,
+        site: &dyn Site,
+        key: &Key,
+        occasion: Occasion,
+        is_reset: bool,
+        now: u64,
+    ) -> Option<Step> {
+        let was_delayed = self.delayed.remove(key);
+        if key.parent().is_some_and(|parent| self.delayed.contains(&parent)) {
+            self.delayed.insert(key.clone());
+            return None;
+        }
+        let has_new_files = self.report(site, key, None, Effect::Edit);
+        if let Key::Source(_) = key {
+            return None;
+        }
+
+        let record = self.record(key);
+        let parent = self.parent_record(key);
+        let is_intact = !is_reset && !was_delayed;
+        if is_intact && matches!(occasion, Occasion::Command | Occasion::Restore) {
+            let is_timed = record.as_ref().is_some_and(|record| record.deadline().is_some());
+            self.observe(site, key, is_timed);
+        }
+        if occasion == Occasion::Load && is_intact && !has_new_files {
+            self.end_lost_rule(site, key);
+        }
+
+        let winner = self.winner(self.rule(key), record.as_ref(), parent.as_deref(), now);
+        let old = self.applied.get(key).cloned();
+        let had_rule = self.written.get(key).is_some_and(|slot| slot.status == Status::Applied);
+        let is_unchanged = match &winner {
+            Winner::Command(new) => old.as_ref().is_some_and(|old| old.entry().stamp == new.entry().stamp),
+            Winner::Rule(_) => had_rule,
+            Winner::Files => old.is_none() && !had_rule,
+        };
+        self.record_winner(key, &winner, record.as_deref(), parent.as_deref());
+
+        let must_check = !is_intact
+            || self.reloaded_keys.contains(key)
+            || match winner {
+                Winner::Command(_) => has_new_files || occasion == Occasion::Load,
+                Winner::Rule(_) => has_new_files,
+                Winner::Files => false,
+            };
+        if (is_unchanged && !must_check) || occasion == Occasion::Applied {
+            return None;
+        }
+        self.failures.remove(key);
+
+        let base = || self.base(site, key, record.as_deref(), parent.as_deref());
+        let mut assignment =
+            Assignment { key: key.clone(), value: None, is_new: false, is_from_rule: false, is_moved: false };
+        let mut stamp = 0;
+        match winner {
+            Winner::Command(new) => {
+                let entry = new.entry();
+                let old_value = old.as_ref().filter(|_| is_intact).map(|old| &old.entry().value);
+                // Replacing a server or backend by an equal one would only drop its connections.
+                if key.is_exclusive() && occasion != Occasion::Load && old_value == Some(&entry.value) {
+                    return None;
+                }
+                if matches!(key, Key::Cleared(_)) && is_unchanged && site.holds(key, &entry.value) {
+                    return None;
+                }
+                assignment.is_new = occasion == Occasion::Command && !is_unchanged;
+                assignment.is_moved = is_moved(&entry.value, old_value, base);
+                assignment.value = Some(entry.value.clone());
+                stamp = entry.stamp;
+            }
+            Winner::Rule(value) => {
+                assignment.value = Some(value);
+                assignment.is_from_rule = true;
+                stamp = self.written.get(key).map_or(0, |slot| slot.written.version.stamp);
+            }
+            Winner::Files if phase(key) == 1 || phase(key) == 2 => {
+                if is_unchanged && !was_delayed {
+                    return None;
+                }
+            }
+            Winner::Files => assignment.value = Some(base()?),
+        }
+        Some(Step::new(assignment, stamp))
+    }
+
+    fn record_winner(
+        &mut self,
+        key: &Key,
+        winner: &Winner,
+        record: Option<&Record>,
+        parent: Option<&Record>,
+    ) {
+        let is_rule = matches!(winner, Winner::Rule(_));
+        if let Some(slot) = self.rule(key) {
+            let stamp = slot.written.version.stamp;
+            let status = if is_rule && record.is_none() && !slot.is_shared() {
+                // Nothing is left that could overwrite the running value.
+                Status::Ended
+            } else if is_rule {
+                Status::Applied
+            } else if stamp <= self.ended_for_good(key, record, parent) {
+                Status::Ended
+            } else {
+                Status::Waiting
+            };
+            self.written.set_status(key, status);
+        }
+
+        let chosen: Option<Chosen> = match winner {
+            Winner::Command(chosen) => Some(chosen.clone()),
+            Winner::Rule(_) | Winner::Files => None,
+        };
+        self.set_applied(key, chosen);
+    }
+
+    /// Returns the stamp up to which a rule's write can never be in force again. A queued edit does not count, because
+    /// the failure of a trial withdraws it.
+    fn ended_for_good(&self, key: &Key, record: Option<&Record>, parent: Option<&Record>) -> Stamp {
+        let edited = self.table.get(key).map_or(0, |record| record.date_on_all(self.table.members()));
+        let commands = [record, parent].into_iter().flatten().map(|record| record.last_command(None));
+        commands.fold(edited, Stamp::max)
+    }
+
+    /// Ends the rule's write of `key` if a reload has not kept it, as with `reload-state file`.
+    fn end_lost_rule(&mut self, site: &dyn Site, key: &Key) {
+        let applied = self.written.get(key).filter(|slot| slot.status == Status::Applied);
+        if applied.is_some_and(|slot| !site.holds(key, &slot.written.value)) {
+            self.written.set_status(key, Status::Ended);
+        }
+    }
+
+    /// Records the running value of `key` as a write of its own, if it is not the one that was last assigned. A value that
+    /// has replaced the configured one is recorded only if it `must_return`, after a timer.
+    pub(super) fn observe(&mut self, site: &dyn Site, key: &Key, must_return: bool) {
+        let slot = self.written.get(key).filter(|slot| slot.status == Status::Applied);
+        let (expected, stamp) = match (self.command(key), slot) {
+            (Some(_), _) if self.failures.contains_key(key) => return,
+            (Some(entry), _) => (entry.value.clone(), entry.stamp + 1),
+            (None, Some(slot)) if slot.is_shared() => return,
+            (None, Some(slot)) => (slot.written.value.clone(), slot.written.version.stamp),
+            (None, None) if must_return => {
+                let record = self.record(key);
+                let parent = self.parent_record(key);
+                let Some(base) = self.base(site, key, record.as_deref(), parent.as_deref()) else { return };
+                let replaced_up_to = parent.map_or(0, |parent| parent.last_command(Some(self.me)));
+                (base, record.map_or(0, |record| record.date_on(self.me)).max(replaced_up_to) + 1)
+            }
+            (None, None) => return,
+        };
+        if !site.holds(key, &expected)
+            && let Some(value) = site.read(key)
+        {
+            self.record_unshared(key, value, stamp, site.digest(key));
+        }
+    }
+
+    /// Records a value that the running proxy has, and that no other node receives.
+    pub(super) fn record_unshared(&mut self, key: &Key, value: Value, stamp: Stamp, configured: Digest) {
+        // An agent may never repeat its report, so a timer must be able to restore the value.
+        let value = if let Value::FromAgent(change) = value { Value::Setting(change) } else { value };
+        let written = Written { version: Version { stamp, ..Version::default() }, value, is_created: false };
+        self.written.put(key.clone(), Slot { written, status: Status::Applied, configured });
+        self.set_applied(key, None);
+    }
+}
+
+/// Returns whether a key with the value `new` must move to the end of its list, if the list has it.
+fn is_moved(new: &Value, old: Option<&Value>, base: impl FnOnce() -> Option<Value>) -> bool {
+    let Some(position) = new.position() else { return false };
+    match old.and_then(Value::position) {
+        Some(old) => old != position,
+        None => base().is_some_and(|base| base != Value::Absent),
+    }
+}
+
+impl Assignment {
+    /// Returns whether the assignment has no effect on `site`.
+    fn is_restored_in(&self, site: &dyn Site) -> bool {
+        !self.is_new && self.value.as_ref().is_some_and(|value| site.holds(&self.key, value))
+    }
+}
+
+impl Step {
+    fn new(assignment: Assignment, stamp: Stamp) -> Self {
+        let order = match (&assignment.key, &assignment.value) {
+            (Key::Versions(_), _) => (0, 0),
+            (Key::Cleared(_), _) => (1, 0),
+            (Key::Entry { .. }, Some(value @ Value::Entries { .. })) => (2, value.position().unwrap_or(0)),
+            _ => (2, stamp),
+        };
+        Self { order, assignment }
+    }
+
+    fn place(&self) -> (bool, Option<&str>, (u8, Stamp)) {
+        let list = self.assignment.key.list();
+        (list.is_none(), list, self.order)
+    }
+}

@@ -1,0 +1,94 @@
+//! Takes what rules, scripts, agents and DNS write, on this node and on others.
+
+use super::reconcile::Occasion;
+use super::{Owner, Site};
+use crate::record::Effect;
+use crate::written::{Slot, Status};
+use crate::{Digest, Key, Stamp, Value, Version, Written};
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+impl Owner {
+    /// Records that a rule has just given `key` its `value` here, and queues the write for the other nodes. `is_created`
+    /// means that the key did not exist before. The stamp of `version` is ignored.
+    pub fn record_write(
+        &mut self,
+        site: &dyn Site,
+        key: Key,
+        value: Value,
+        is_created: bool,
+        version: Version,
+    ) {
+        let in_force = self.written.get(&key).filter(|slot| slot.status == Status::Applied);
+        let is_created = in_force.map_or(is_created, |slot| slot.written.is_created);
+        // A deletion must outlast the command whose entry it removes.
+        let is_created = is_created && self.table.get(&key).is_none();
+        let written = Written { version: Version { stamp: self.tick(site), ..version }, value, is_created };
+        self.set_applied(&key, None);
+        self.unsent.insert(key.clone());
+        let configured = site.digest(&key);
+        self.written.put(key, Slot { written, status: Status::Applied, configured });
+    }
+
+    /// Returns the write of `key` that this node knows, even if it has ended.
+    pub fn written(&self, key: &Key) -> Option<&Written> {
+        self.written.get(key).filter(|slot| slot.is_shared()).map(|slot| &slot.written)
+    }
+
+    /// Puts the newer of other nodes' writes in force. Each comes with the digest of what the sender's files set for its
+    /// key, if that is known.
+    pub fn merge(&mut self, site: &dyn Site, writes: Vec<(Key, Written, Option<Digest>)>) {
+        let mut keys = BTreeSet::new();
+        for (key, written, of_sender) in writes {
+            if self.written(&key).is_some_and(|known| known.version >= written.version) {
+                continue;
+            }
+
+            self.clock = self.clock.max(written.version.stamp);
+            let configured = site.digest(&key);
+            self.written.put(key.clone(), Slot { written, status: Status::Waiting, configured });
+            if of_sender.is_some_and(|digest| digest != configured) && self.files_differ(&key) {
+                self.report(site, &key, of_sender, Effect::Edit);
+            }
+            keys.insert(key);
+        }
+        self.reconcile(site, keys, Occasion::Restore);
+    }
+
+    /// Queues the write of `key` for the other nodes again.
+    pub fn resend(&mut self, key: Key) {
+        self.unsent.insert(key);
+    }
+
+    pub fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
+    /// Returns this node's writes since the previous call, each with the digest of what the files set for its key.
+    pub fn take_unsent(&mut self) -> Vec<(Key, Written, Digest)> {
+        let with_write = |key: Key| {
+            let slot = self.written.get(&key).filter(|slot| slot.is_shared())?;
+            Some((key, slot.written.clone(), slot.configured))
+        };
+        let writes = self.unsent.iter().cloned().filter_map(with_write).collect();
+        self.unsent.clear();
+        writes
+    }
+
+    /// Iterates over the writes that a node needs when it connects, in the order of their keys.
+    pub fn writes_from(&self, start: Bound<&Key>) -> impl Iterator<Item = (&Key, &Written, Digest)> {
+        let slots = self.written.iter_from(start);
+        let needed = slots.filter(|(_, slot)| slot.is_shared() && slot.status != Status::Ended);
+        needed.map(|(key, slot)| (key, &slot.written, slot.configured))
+    }
+
+    /// Returns whether a write has exceeded the limits since the previous call, and so was not recorded.
+    pub fn take_overflow(&mut self) -> bool {
+        std::mem::take(&mut self.written.has_overflowed)
+    }
+
+    /// Returns the stamp of the newest deletion that has been forgotten since the previous call.
+    pub fn take_forgotten(&mut self) -> Option<Stamp> {
+        self.written.dropped_up_to.take()
+    }
+}

@@ -1,0 +1,296 @@
+//! The rules for one key: its overrides, and what the members' files set for it.
+
+use crate::{ABSENT, Digest, Key, Member, Stamp, Value};
+use serde::{Deserialize, Serialize};
+
+/// A value that a command has put over the files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Override {
+    pub stamp: Stamp,
+    /// The node that has received the command.
+    pub author: Member,
+    /// Whether the override is only for its author, because each node has its own copy of the server or frontend.
+    pub is_local: bool,
+    /// The end of a temporary override, in milliseconds since the Unix epoch.
+    pub deadline: Option<u64>,
+    /// The digest of the author's configured value, if the override only repeats that value.
+    pub(crate) repeats: Option<Digest>,
+    pub value: Value,
+}
+
+/// Something that has happened to a key on one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Event {
+    /// A command. Its author has loaded the value `configured` at `date`.
+    Write {
+        key: Key,
+        entry: Override,
+        configured: Digest,
+        date: Stamp,
+    },
+    Load {
+        key: Key,
+        loaded: Loaded,
+    },
+}
+
+/// A node's report that its files have another value for a key than the table assumes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Loaded {
+    pub(crate) member: Member,
+    /// The value that the other members are assumed to have if the key has no record.
+    pub(crate) previous: Digest,
+    pub(crate) digest: Digest,
+    /// The digest of the key's source on this node. If another node has loaded that content earlier, its date counts.
+    pub(crate) source: Digest,
+    pub(crate) date: Stamp,
+    pub(crate) effect: Effect,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Effect {
+    /// Ends the older overrides, unless it only catches up with the last edit.
+    Edit,
+    /// A push writes the key, and so ends its overrides even if the file's value stays the same.
+    Forced,
+    /// Ends nothing, because the edit is reported for each changed entry of the list.
+    Itemised,
+}
+
+/// The state of one key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Record {
+    /// The configured value after the last edit. All members have it, except for `others`.
+    newest: Digest,
+    /// The date of the last edit.
+    date: Stamp,
+    others: Vec<(Member, Digest)>,
+    /// For each value that a member has, the date of the last edit that has brought it.
+    edits: Vec<(Digest, Stamp)>,
+    /// Oldest first.
+    pub(crate) overrides: Vec<Override>,
+    /// The table's revision at the last write.
+    pub(crate) revision: u64,
+    /// Since when the record only repeats the files, in milliseconds since the Unix epoch.
+    pub(crate) idle_since: Option<u64>,
+}
+
+impl Event {
+    pub fn key(&self) -> &Key {
+        let (Self::Write { key, .. } | Self::Load { key, .. }) = self;
+        key
+    }
+
+    /// Returns the override that a command writes.
+    pub fn written(&self) -> Option<&Override> {
+        match self {
+            Self::Write { entry, .. } => Some(entry),
+            Self::Load { .. } => None,
+        }
+    }
+
+    pub(crate) fn stamp(&self) -> Stamp {
+        match self {
+            Self::Write { entry, .. } => entry.stamp,
+            Self::Load { loaded, .. } => loaded.date,
+        }
+    }
+
+    /// Returns `record` after this event. `source` is the record of the key's source.
+    pub(crate) fn apply(
+        &self,
+        record: Option<Record>,
+        source: Option<&Record>,
+        members: &[Member],
+    ) -> Record {
+        match self {
+            Self::Write { entry, configured, date, .. } => {
+                let mut record = record.unwrap_or_else(|| Record::new(*configured, *date));
+                record.write(entry);
+                record
+            }
+            Self::Load { loaded, .. } => {
+                let mut record = record.unwrap_or_else(|| {
+                    // If this node lacks the source's last edit, the value that others have is the newer one.
+                    let newer_source = source.filter(|source| source.newest != loaded.source);
+                    Record::new(loaded.previous, newer_source.map_or(0, |source| source.date))
+                });
+                let first_loaded = source.and_then(|source| source.edit_date(loaded.source));
+                // The source of a forced edit may be unchanged.
+                let date = match first_loaded {
+                    Some(date) if loaded.effect != Effect::Forced => date.min(loaded.date),
+                    _ => loaded.date,
+                };
+                record.load(loaded, date, members);
+                record
+            }
+        }
+    }
+}
+
+impl Override {
+    /// Returns whether `older` can never be in force again. A temporary override leaves the permanent one beneath it.
+    pub(crate) fn replaces(&self, older: &Self) -> bool {
+        self.stamp >= older.stamp
+            && (!self.is_local || (older.is_local && older.author == self.author))
+            && (self.deadline.is_none() || older.deadline.is_some())
+    }
+
+    pub(crate) fn is_for(&self, member: Member) -> bool {
+        !self.is_local || self.author == member
+    }
+
+    pub(crate) fn has_expired(&self, now: u64) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= now)
+    }
+}
+
+impl Record {
+    fn new(configured: Digest, date: Stamp) -> Self {
+        Self { newest: configured, date, edits: vec![(configured, date)], ..Self::default() }
+    }
+
+    /// Returns the record of a key about which only `entry` is known.
+    pub(crate) fn of(entry: Override) -> Self {
+        Self { overrides: vec![entry], ..Self::default() }
+    }
+
+    /// Returns the configured value that `member` has, as far as the table knows.
+    pub(crate) fn digest_on(&self, member: Member) -> Digest {
+        self.others.iter().find(|(other, _)| *other == member).map_or(self.newest, |(_, digest)| *digest)
+    }
+
+    fn edit_date(&self, digest: Digest) -> Option<Stamp> {
+        self.edits.iter().find(|(known, _)| *known == digest).map(|(_, date)| *date)
+    }
+
+    /// Returns the date of the edit that has brought the value which `member` has. Older writes have ended there.
+    pub(crate) fn date_on(&self, member: Member) -> Stamp {
+        self.edit_date(self.digest_on(member)).unwrap_or(0)
+    }
+
+    /// Returns the date up to which writes have ended on all `members`.
+    pub(crate) fn date_on_all(&self, members: &[Member]) -> Stamp {
+        members.iter().map(|member| self.date_on(*member)).min().unwrap_or(0)
+    }
+
+    pub(crate) fn is_uniform(&self) -> bool {
+        self.others.is_empty()
+    }
+
+    /// Returns whether no member has the key's list, proxy or server.
+    pub(crate) fn is_absent(&self) -> bool {
+        self.is_uniform() && self.newest == ABSENT
+    }
+
+    /// Returns the stamp of the last command that has ended the older writes of this key and of its children on `member`,
+    /// or with `None` on all members.
+    pub(crate) fn last_command(&self, member: Option<Member>) -> Stamp {
+        let applies = |entry: &&Override| member.map_or(!entry.is_local, |member| entry.is_for(member));
+        let permanent = self.overrides.iter().rev().filter(applies).find(|entry| entry.deadline.is_none());
+        permanent.map_or(0, |entry| entry.stamp)
+    }
+
+    fn write(&mut self, entry: &Override) {
+        if self.overrides.iter().any(|known| known.replaces(entry)) {
+            return;
+        }
+        self.overrides.retain(|known| !entry.replaces(known));
+        let position = self.overrides.partition_point(|known| known.stamp <= entry.stamp);
+        self.overrides.insert(position, entry.clone());
+    }
+
+    fn load(&mut self, loaded: &Loaded, date: Stamp, members: &[Member]) {
+        let Loaded { member, digest, effect, .. } = *loaded;
+        let is_catching_up = digest == self.newest || digest == self.digest_on(member);
+        if !is_catching_up || effect == Effect::Forced {
+            let ends_up_to = match effect {
+                Effect::Itemised => self.date_on(member),
+                Effect::Edit | Effect::Forced => date.max(self.edit_date(digest).unwrap_or(0)),
+            };
+            self.edits.retain(|(known, _)| *known != digest);
+            self.edits.push((digest, ends_up_to));
+            if date > self.date {
+                self.make_newest(digest, members);
+                self.date = date;
+            }
+        }
+
+        self.others.retain(|(other, _)| *other != member);
+        if digest != self.newest {
+            self.others.push((member, digest));
+            self.others.sort_unstable();
+        }
+        self.drop_unused_values(members);
+    }
+
+    fn make_newest(&mut self, digest: Digest, members: &[Member]) {
+        let all = members.iter().map(|member| (*member, self.digest_on(*member)));
+        self.others = all.filter(|(_, known)| *known != digest).collect();
+        self.newest = digest;
+    }
+
+    /// Forgets the configured values that no member has.
+    fn drop_unused_values(&mut self, members: &[Member]) {
+        if members.iter().all(|member| self.digest_on(*member) != self.newest)
+            && let Some(member) = members.iter().max_by_key(|member| self.date_on(**member))
+        {
+            self.date = self.date_on(*member);
+            self.make_newest(self.digest_on(*member), members);
+        }
+        let Self { newest, others, edits, .. } = self;
+        edits.retain(|(digest, _)| digest == newest || others.iter().any(|(_, other)| other == digest));
+    }
+
+    /// Forgets the nodes that have left the cluster.
+    pub(crate) fn retain_members(&mut self, members: &[Member]) {
+        self.others.retain(|(member, _)| members.contains(member));
+        self.drop_unused_values(members);
+    }
+
+    /// Forgets the overrides that are in force on no member. `parent` is the record of the key's parent.
+    pub(crate) fn prune(&mut self, parent: Option<&Self>, members: &[Member], now: u64) {
+        let replaced_up_to = parent.map_or(0, |parent| parent.last_command(None));
+        // An added server exists on no node until each has applied its parent.
+        let has_object = !self.is_absent() || parent.is_some_and(|parent| !parent.overrides.is_empty());
+        let mut overrides = std::mem::take(&mut self.overrides);
+        overrides.retain(|entry| {
+            let applies = |member: &Member| entry.is_for(*member) && entry.stamp > self.date_on(*member);
+            has_object
+                && entry.stamp > replaced_up_to
+                && !entry.has_expired(now)
+                && members.iter().any(applies)
+        });
+        self.overrides = overrides;
+    }
+
+    /// Returns whether the same is in force without this record. `hidden_since` is the stamp of the `clear` or `commit`
+    /// that hides the entries of the key's file.
+    pub(crate) fn is_idle(&self, hidden_since: Option<Stamp>) -> bool {
+        let is_redundant = |entry: &Override| {
+            entry.deadline.is_none()
+                && entry.repeats == Some(self.newest)
+                && entry.value.position().is_none()
+                && (hidden_since.is_none() || entry.value == Value::Absent)
+        };
+        self.is_uniform()
+            && hidden_since.is_none_or(|stamp| self.date < stamp)
+            && self.overrides.iter().all(is_redundant)
+    }
+
+    /// Gives the entries that repeat the file their place in it, once the file is no longer hidden.
+    pub(crate) fn restore_positions(&mut self) {
+        for entry in &mut self.overrides {
+            if entry.repeats == Some(self.newest)
+                && let Value::Entries { position, .. } = &mut entry.value
+            {
+                *position = None;
+            }
+        }
+    }
+
+    /// Returns the earliest deadline of the temporary overrides.
+    pub(crate) fn deadline(&self) -> Option<u64> {
+        self.overrides.iter().filter_map(|entry| entry.deadline).min()
+    }
+}

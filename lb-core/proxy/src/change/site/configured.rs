@@ -1,0 +1,263 @@
+//! What a plan's files set for each key.
+//!
+//! A cluster stores the digests, so they must be the same in all releases.
+
+use crate::change::{find, find_list};
+use crate::compile;
+use crate::model::plan::Plan;
+use crate::model::sample::RuntimeName;
+use crate::model::server::{Operational, Server, admin};
+use haproxy_cfg_parser::model::{Address, Host, Proxy, ServerLine};
+use haproxy_cfg_parser::pinned;
+use lb_overrides::{ABSENT, Digest, Key, Limit, ServerField, Value};
+use lb_wire::change::{Change, CheckTarget, FrontendState, ServerState};
+use lb_wire::net::ServerAddress;
+use std::collections::BTreeMap;
+use xxhash_rust::xxh3::Xxh3;
+
+/// The digest of a key whose list or proxy exists, and for which the files set nothing.
+const UNSET: Digest = 1;
+
+/// Keeps a hash from being taken for [`ABSENT`] or [`UNSET`].
+fn digest_of(hash: u64) -> Digest {
+    hash.max(UNSET + 1)
+}
+
+/// Returns the digests of the list files and TLS files. The sections are hashed only in a cluster, where the nodes load
+/// an edit at different times.
+pub(in crate::change) fn sources(plan: &Plan) -> BTreeMap<Key, Digest> {
+    let mut sources = BTreeMap::new();
+    for list in plan.lists_with_files() {
+        sources.insert(Key::list_source(plan.key_name(list)), digest_of(list.origin().2));
+    }
+    for (name, hash) in plan.store.file_hashes() {
+        sources.insert(Key::tls_source(&name), digest_of(hash));
+    }
+    if plan.config.cluster.is_none() {
+        return sources;
+    }
+
+    let maxconn = plan.config.global.maxconn;
+    for (proxy, hash) in plan.config.proxies.iter().zip(plan.section_hashes()) {
+        if proxy.kind.is_backend() {
+            sources.insert(Key::backend_source(&proxy.name), digest_of(*hash));
+        }
+        if proxy.kind.is_frontend() {
+            sources.insert(Key::frontend_source(&proxy.name), digest_of(pinned::hash(&(*hash, maxconn))));
+        }
+    }
+    let rates = (plan.connection_rate.configured(), plan.session_rate.configured());
+    let global = pinned::hash(&(maxconn, rates, plan.variables.config_hash));
+    sources.insert(Key::global_source(), digest_of(global));
+    sources
+}
+
+/// Returns the digest of a list key whose entries have `values`. A repeated value does not count.
+pub(in crate::change) fn entries_digest(values: &[Option<String>]) -> Digest {
+    if values.is_empty() {
+        return UNSET;
+    }
+
+    let mut hasher = Xxh3::new();
+    for (index, value) in values.iter().enumerate() {
+        if !values[..index].contains(value) {
+            hasher.update(value.as_deref().unwrap_or_default().as_bytes());
+            hasher.update(b"\n");
+        }
+    }
+    digest_of(hasher.digest())
+}
+
+pub(super) fn digest(plan: &Plan, key: &Key) -> Digest {
+    let list = |name: &str| find_list(plan, name).ok();
+    let found = match key {
+        Key::Entry { list: name, key } => list(name).map(|list| entries_digest(&list.file_values(key))),
+        Key::Cleared(name) => list(name).map(|list| digest_of(list.origin().2)),
+        Key::Versions(name) | Key::Part { list: name, .. } => list(name).map(|_| UNSET),
+        Key::Variable(name) => Some(digest_of(plan.variables.hash_of(&plan.config, name))),
+        Key::Server { backend, server, field: ServerField::Line } => {
+            let in_file =
+                with_file_line(plan, backend, server, |line| digest_of(pinned::hash(&line.address)));
+            in_file.or_else(|| has_backend(plan, backend).then_some(UNSET))
+        }
+        Key::Server { backend, server, field } => {
+            let running = find(plan, backend, server).ok();
+            let hash = |line: &ServerLine| digest_of(setting_hash(line, running.as_deref(), *field));
+            with_file_line(plan, backend, server, hash).or_else(|| Some(hash(&running.as_ref()?.config)))
+        }
+        Key::DnsSlot { backend, server } => find(plan, backend, server).ok().map(|_| UNSET),
+        Key::Frontend(name) => plan.frontend_named(name).map(|_| UNSET),
+        Key::FrontendMaxconn(name) => {
+            let section = plan.sections_named(name).find(|section| section.kind.is_frontend());
+            section.map(|section| match section.maxconn {
+                Some(own) => digest_of(pinned::hash(&own)),
+                None => digest_of(pinned::hash(&plan.config.global.maxconn)),
+            })
+        }
+        Key::Backend(name) => Some(if backend_section(plan, name).is_some() { UNSET + 1 } else { UNSET }),
+        Key::Published(name) => match plan.backends.find(name) {
+            Some(backend) => {
+                let starts_unpublished =
+                    backend.extras.as_ref().is_some_and(|extras| extras.starts_unpublished);
+                Some(UNSET + u64::from(starts_unpublished))
+            }
+            None => backend_section(plan, name).map(|_| UNSET),
+        },
+        Key::Limit(Limit::Maxconn) => Some(digest_of(pinned::hash(&plan.config.global.maxconn))),
+        Key::Limit(Limit::ConnectionRate) => {
+            Some(digest_of(pinned::hash(&plan.connection_rate.configured())))
+        }
+        Key::Limit(Limit::SessionRate) => Some(digest_of(pinned::hash(&plan.session_rate.configured()))),
+        Key::Tls(name) => Some(plan.store.file_hash(name).max(UNSET)),
+        Key::Source(_) => None,
+    };
+    found.unwrap_or(ABSENT)
+}
+
+fn backend_section<'a>(plan: &'a Plan, name: &str) -> Option<&'a Proxy> {
+    plan.sections_named(name).find(|section| section.kind.is_backend() && !section.disabled)
+}
+
+fn has_backend(plan: &Plan, name: &str) -> bool {
+    plan.backends.find(name).is_some() || backend_section(plan, name).is_some()
+}
+
+/// Calls `read` with the line that the file has for a server, even if a command has deleted that server.
+fn with_file_line<T>(
+    plan: &Plan,
+    backend: &str,
+    name: &str,
+    read: impl FnOnce(&ServerLine) -> T,
+) -> Option<T> {
+    if let Ok(server) = find(plan, backend, name)
+        && !server.dynamic
+    {
+        return Some(read(&server.config));
+    }
+
+    let declares = |line: &&ServerLine| match line.template {
+        None => line.name == name,
+        Some(_) => name.starts_with(&line.name) && line.names().into_iter().any(|known| known == name),
+    };
+    backend_section(plan, backend)?.servers.iter().map(|line| &**line).find(declares).map(read)
+}
+
+/// Hashes what `line` sets for `field`. A server with another address is another server, so the address always counts.
+fn setting_hash(line: &ServerLine, running: Option<&Server>, field: ServerField) -> u64 {
+    let check = &line.check;
+    let setting = match field {
+        ServerField::State => pinned::hash(&line.disabled),
+        ServerField::Weight => pinned::hash(&line.weight),
+        ServerField::Maxconn => pinned::hash(&(line.maxconn, line.minconn)),
+        ServerField::Address | ServerField::Fqdn => {
+            // Without `resolvers`, every load resolves the name again.
+            let is_resolved_once = matches!(line.address, Address::Inet { host: Host::Name(_), .. })
+                && line.resolve.resolvers.is_none();
+            let resolved = running.filter(|_| is_resolved_once).and_then(|server| server.start.ip());
+            pinned::hash(&(&line.resolve.resolvers, resolved))
+        }
+        ServerField::Health | ServerField::AgentHealth => pinned::hash(&(check.enabled, check.agent.enabled)),
+        ServerField::Check => pinned::hash(&check.enabled),
+        ServerField::Agent => pinned::hash(&check.agent.enabled),
+        ServerField::Encryption => pinned::hash(&line.ssl),
+        ServerField::CheckTarget => pinned::hash(&(check.enabled, &check.addr, check.port)),
+        ServerField::AgentTarget => pinned::hash(&(&check.agent.addr, check.agent.port, &check.agent.send)),
+        ServerField::Line => 0,
+    };
+    pinned::hash(&(&line.address, setting))
+}
+
+pub(super) fn value(plan: &Plan, key: &Key) -> Option<Value> {
+    let change = match key {
+        Key::Entry { list, key } => {
+            return Some(Value::from_entries(find_list(plan, list).ok()?.file_values(key)));
+        }
+        Key::Versions(_) => return Some(Value::Versions { current: 0, next: 0 }),
+        Key::Part { .. } => return Some(Value::Absent),
+        // Evaluating a `set-var` line again could give another result.
+        Key::Variable(name) => {
+            return (!plan.variables.assigns(RuntimeName::parse(name)?.key())).then_some(Value::Absent);
+        }
+        Key::Server { backend, server, field: ServerField::Line } => {
+            let is_discovered = find(plan, backend, server).is_ok_and(|server| server.discovered);
+            return (!is_discovered && with_file_line(plan, backend, server, |_| ()).is_none())
+                .then_some(Value::Absent);
+        }
+        Key::Backend(name) => return backend_section(plan, name).is_none().then_some(Value::Absent),
+        Key::Server { backend, server, field } => {
+            server_setting(&*find(plan, backend, server).ok()?, *field)?
+        }
+        Key::Frontend(name) => Change::Frontend { frontend: name.clone(), entrance: FrontendState::Open },
+        Key::FrontendMaxconn(name) => {
+            Change::FrontendMaxconn { frontend: name.clone(), maxconn: plan.frontend_named(name)?.maxconn }
+        }
+        Key::Published(name) => Change::Publish {
+            backend: name.clone(),
+            published: compile::starts_published(&*plan.backends.find(name)?),
+        },
+        Key::Limit(Limit::Maxconn) => Change::GlobalMaxconn { maxconn: plan.maxconn },
+        Key::Limit(Limit::ConnectionRate) => {
+            Change::RateLimit { sessions: false, max: plan.connection_rate.configured() }
+        }
+        Key::Limit(Limit::SessionRate) => {
+            Change::RateLimit { sessions: true, max: plan.session_rate.configured() }
+        }
+        Key::DnsSlot { .. } | Key::Cleared(_) | Key::Tls(_) | Key::Source(_) => return None,
+    };
+    Some(Value::setting(change))
+}
+
+/// Returns the change that gives `field` the value with which the server was created.
+fn server_setting(found: &Server, field: ServerField) -> Option<Change> {
+    let backend = found.backend.clone();
+    let server = found.name.clone();
+    let line = &found.config;
+
+    Some(match field {
+        ServerField::State => Change::State { backend, server, state: initial_state(found) },
+        ServerField::Weight => Change::Weight { backend, server, weight: line.weight },
+        ServerField::Maxconn => {
+            Change::ServerMaxconn { backend, server, maxconn: line.maxconn.max(line.minconn).unwrap_or(0) }
+        }
+        ServerField::Address => {
+            let ServerAddress::Inet(address) = &found.start else { return None };
+            if line.resolve.resolvers.is_some() && found.hostname().is_some() {
+                return None;
+            }
+            Change::Address { backend, server, ip: Some(address.ip()), port: Some(address.port()) }
+        }
+        ServerField::Fqdn => {
+            let Address::Inet { host: Host::Name(name), .. } = &line.address else { return None };
+            Change::Fqdn { backend, server, name: name.to_string() }
+        }
+        ServerField::Health => Change::Health { backend, server, health: Operational::Running as u8 },
+        ServerField::Check | ServerField::Agent => {
+            Change::Checks { backend, server, agent: field == ServerField::Agent, enabled: !found.is_added() }
+        }
+        ServerField::Encryption => Change::Encryption { backend, server, encrypted: line.ssl },
+        ServerField::CheckTarget | ServerField::AgentTarget => Change::Aim {
+            backend,
+            server,
+            agent: field == ServerField::AgentTarget,
+            aim: CheckTarget::default(),
+        },
+        ServerField::AgentHealth | ServerField::Line => return None,
+    })
+}
+
+/// Returns the server's own administrative state, without what it gets from `track` or DNS.
+pub(in crate::change) fn forced_state(server: &Server) -> ServerState {
+    let bits = server.admin_state();
+    if bits & admin::FORCED_MAINT != 0 {
+        ServerState::Maint
+    } else if bits & admin::FORCED_DRAIN != 0 {
+        ServerState::Drain
+    } else {
+        ServerState::Ready
+    }
+}
+
+/// Returns the administrative state in which the server was created.
+pub(in crate::change) fn initial_state(server: &Server) -> ServerState {
+    if server.config.disabled || server.is_added() { ServerState::Maint } else { ServerState::Ready }
+}
