@@ -73,6 +73,33 @@ def shell(name: str, *lines: str) -> None:
     subprocess.run(command_on(name, "sh", "-ec", "\n".join(lines)), check=True, stdout=subprocess.DEVNULL)
 
 
+def contained(*command: str) -> list[str]:
+    """Returns the arguments that run a command in new namespaces, with an empty /run. Needs root.
+
+    When the command or its parent ends, the kernel removes all its processes, its namespaces and its files in /run.
+    """
+    # The shell stays as process 1, and reaps the orphans of killed nodes.
+    script = 'mount -t tmpfs tmpfs /run && "$@"; exit $?'
+    unshare = ["setpriv", "--pdeathsig", "KILL", "unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
+    return [*unshare, "sh", "-c", script, "sh", *command]
+
+
+def build_lan(addresses: dict[str, str], gateway: str, client_network: str) -> None:
+    """Creates a namespace for each machine, and connects its `eth0` to the bridge `br0` in the namespace `switch`.
+
+    The machine `gateway` can also use all addresses of `client_network`. The caller should be `contained`.
+    """
+    switch = ["ip link add br0 type bridge mcast_snooping 0", "ip link set br0 up"]
+    for machine in "switch", *addresses:
+        ip(f"netns add {machine}")
+    for machine in addresses:
+        switch.append(f"ip link add name {machine} master br0 up type veth peer name eth0 netns {machine}")
+    shell("switch", *switch)
+    for machine, address in addresses.items():
+        route = f"local {client_network} dev lo" if machine == gateway else f"default via {addresses[gateway]}"
+        shell(machine, "ip link set lo up", "ip link set eth0 up", f"ip addr add {address}/24 dev eth0", f"ip route add {route}")
+
+
 def set_namespace(descriptor: int) -> None:
     if LIBC.setns(descriptor, CLONE_NEWNET):
         raise OSError(ctypes.get_errno(), "cannot enter a network namespace")

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from config import Kind
+from lab.namespaces import contained
 from scenario import Scenario
 
 
@@ -47,10 +48,7 @@ class Job:
 
     def play(self) -> Result:
         """Plays in new namespaces, so that the kernel removes all processes, machines and files afterwards."""
-        namespaces = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
-        # The shell stays as process 1, and reaps the orphans of killed nodes.
-        script = 'mount -t tmpfs tmpfs /run && "$@"; exit $?'
-        command = [*namespaces, "sh", "-c", script, "sh", sys.executable, "-B", str(Path(__file__).with_name("play.py"))]
+        command = contained(sys.executable, "-B", str(Path(__file__).with_name("play.py")))
         output = subprocess.run(command, input=pickle.dumps(self), stdout=subprocess.PIPE, check=True).stdout
         result: Result = pickle.loads(output)
         return result

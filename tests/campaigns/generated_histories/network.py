@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 from config import CLUSTER_PORT, PEERS_PORT, node_address
-from lab.namespaces import command_on, shell, visiting
+from lab.namespaces import build_lan, command_on, shell, visiting
 from scenario import ANYCAST, CLIENTS, MACHINES, SERVERS, Scenario
 
 SIOCGIFADDR = 0x8915
@@ -56,15 +56,7 @@ class Network:
         self.is_impaired = len(nodes) > 1 and bool(scenario.delay or scenario.loss)
 
         addresses = {"clients": CLIENTS, "servers": SERVERS} | {node: node_address(node) for node in nodes}
-        switch = ["ip link add br0 type bridge mcast_snooping 0", "ip link set br0 up"]
-        for machine in "switch", *addresses:
-            subprocess.run(["ip", "netns", "add", machine], check=True)
-        for machine in addresses:
-            switch.append(f"ip link add name {machine} master br0 up type veth peer name eth0 netns {machine}")
-        shell("switch", *switch)
-        for machine, address in addresses.items():
-            route = "local 10.81.0.0/16 dev lo" if machine == "clients" else f"default via {CLIENTS}"
-            shell(machine, "ip link set lo up", "ip link set eth0 up", f"ip addr add {address}/24 dev eth0", f"ip route add {route}")
+        build_lan(addresses, "clients", "10.81.0.0/16")
         shell("servers", *(f"ip addr add {address}/24 dev eth0" for address in MACHINES.values()))
 
         self.daemons: dict[str, RoutingDaemon] = {}
