@@ -3,6 +3,7 @@
 set working-directory := "../.."
 
 import "common.just"
+import "automation/recipe.just"
 import "compare_keepalived/recipe.just"
 import "cpu_starvation/recipe.just"
 import "demo_crashes/recipe.just"
