@@ -20,7 +20,8 @@ use crate::cli::Options;
 use crate::cli::transcript::Transcript;
 use crate::load::cluster::kept;
 use crate::load::refresh::Refresh;
-use crate::load::restricted::Protected;
+use crate::load::reload::run_yielding;
+use crate::load::restricted::{LoadedLists, Protected};
 use crate::load::{HostWorld, LoadKind, SavedFile, copies, restricted};
 use haproxy_cfg_parser::model::Config;
 use haproxy_cfg_parser::raw;
@@ -64,6 +65,7 @@ pub(crate) struct ConfigWriter {
     /// The text of `sources` as it was last loaded, for rehearsals. It is empty if one of them, such as a pipe, cannot
     /// be read again.
     running_sources: Vec<SavedFile>,
+    running_lists: LoadedLists,
     rehearsal: Option<rehearsal::Running>,
     /// Caches whether lb could start with the files that are on the disk.
     startup_check: StartupCheck,
@@ -131,6 +133,7 @@ impl ConfigWriter {
             node: enrolled.or_else(|| options.local_peer.clone()),
             sources: options.files.clone(),
             running_sources: Vec::new(),
+            running_lists: LoadedLists::default(),
             rehearsal: None,
             startup_check: StartupCheck::default(),
         };
@@ -252,8 +255,10 @@ impl ConfigWriter {
                 let verdict = self.startup_check.verdict(&self.sources, host);
                 Report::Text(serde_json::to_vec(&verdict).map_err(|error| error.to_string())?)
             }
-            Order::ListStamps => {
-                Report::Text(serde_json::to_vec(&restricted::pattern_file_times()).unwrap_or_default())
+            Order::WrittenLists(names) => Report::Names(self.written_lists(names)),
+            Order::ReadList(query) => {
+                let lists = &self.running_lists;
+                Report::ListValues(run_yielding(|| lists.look_up(&query))?)
             }
             Order::LoadLedger => Report::Text(std::fs::read(&self.ledger_path).unwrap_or_default()),
             Order::SaveLedger(_) if !self.is_in_cluster => {
@@ -268,6 +273,13 @@ impl ConfigWriter {
                 Report::Document(self.file()?.compose_config(self.merge_lines(&lines)?)?)
             }
         })
+    }
+
+    /// Returns those of the lists `names` whose files have been written since they were loaded.
+    fn written_lists(&self, mut names: Vec<String>) -> Vec<String> {
+        // The files of a rollback that has yet to be loaded are not edits.
+        names.retain(|name| self.pending_rollback.is_none() && self.running_lists.is_written(name));
+        names
     }
 
     /// Fails if one of the files `names` must not belong to a version. The worker, which names them, is not trusted.
@@ -452,6 +464,7 @@ impl ConfigWriter {
             self.record_load(Some(load));
         } else if let Some(file) = &mut self.file {
             file.record_refresh(&copies::take(), load);
+            self.running_lists = restricted::loaded_lists();
         }
         Ok(())
     }
@@ -459,6 +472,7 @@ impl ConfigWriter {
     /// Records the files that the last load has read as the running configuration. `load` is set for a version.
     fn record_load(&mut self, load: Option<&Load>) {
         let read = copies::take();
+        self.running_lists = restricted::loaded_lists();
         self.validated = None;
         self.pending_rollback = None;
         let hides_edits = load.is_some_and(Load::hides_edits);

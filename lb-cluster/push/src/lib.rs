@@ -23,6 +23,7 @@
 //! - `trial` decides, on the leader, whether to keep the version or roll it back. Without a quorum, each
 //!   node can still roll back its own file.
 //! - `freshness` detects files that are older than a peer's, also without pushes.
+//! - `reread` detects that a list's file has received the same edit as a command has made, also without pushes.
 //! - `standalone` runs the same tasks without a cluster, on a state file instead of the Raft log.
 //!
 //! # Design
@@ -54,6 +55,7 @@ mod history;
 mod merge;
 mod names;
 mod register;
+mod reread;
 mod scope;
 mod standalone;
 mod trial;
@@ -186,9 +188,12 @@ impl Files {
     }
 
     /// Attaches the running proxy, whose server states are monitored after a configuration push to decide
-    /// whether to roll it back.
+    /// whether to roll it back. If there is a writer, also starts comparing edited lists with their files.
     pub fn attach_engine(&self, active_plan: &Arc<ActivePlan>) {
-        self.0.active_plan.get_or_init(|| Arc::clone(active_plan));
+        let is_first = self.0.active_plan.set(Arc::clone(active_plan)).is_ok();
+        if is_first && self.0.writer.get().is_some() && !self.0.is_witness {
+            reread::start(self, active_plan);
+        }
     }
 
     /// Attaches the replicator of runtime commands.
@@ -287,12 +292,6 @@ impl Files {
             .map(|active_plan| lb_proxy::compile::tls_files(&active_plan.plan()))
             .unwrap_or_default();
         state::Sections::new(state::NodeId::default(), String::new(), files).sections
-    }
-
-    /// Returns the modification time of each pattern file on the disk, in nanoseconds since 1970.
-    pub async fn list_stamps(&self) -> Vec<(String, u64)> {
-        serde_json::from_slice(&self.request_text(Order::ListStamps).await.unwrap_or_default())
-            .unwrap_or_default()
     }
 
     /// Returns what a new worker needs in order to continue a trial.

@@ -10,9 +10,11 @@
 //! is the key under which a push sends it, normally its path relative to the `Tree`.
 
 mod lines;
+mod lists;
 mod secrets;
 mod variables;
 
+pub(crate) use lists::LoadedLists;
 pub(super) use secrets::SecretFinder;
 pub(super) use variables::variable_violations;
 
@@ -29,7 +31,6 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
-use std::time::UNIX_EPOCH;
 
 const MAX_KNOWN_PATHS: usize = 100_000;
 
@@ -73,8 +74,10 @@ struct Usage {
     opened: BTreeSet<PathBuf>,
     /// The queries about this machine that loads have made, such as running a passphrase command.
     facts: BTreeSet<Fact>,
-    /// The names, paths and kinds of the pattern files of the configuration that was compiled last.
-    lists: Vec<(String, PathBuf, ListKind)>,
+    /// The paths and kinds of the pattern files of the configuration that was compiled last.
+    lists: Vec<(PathBuf, ListKind)>,
+    /// What is needed to read those files again.
+    loaded_lists: LoadedLists,
     /// The certificates, CA files and CRLs of the configuration that was compiled last.
     tls_files: Vec<(PathBuf, TlsFile)>,
     /// The files with this node's own state, which belong to no version.
@@ -90,6 +93,7 @@ static USAGE: Mutex<Usage> = Mutex::new(Usage {
     opened: BTreeSet::new(),
     facts: BTreeSet::new(),
     lists: Vec::new(),
+    loaded_lists: LoadedLists::EMPTY,
     tls_files: Vec::new(),
     state_files: BTreeSet::new(),
     ticket_key_files: BTreeSet::new(),
@@ -129,7 +133,7 @@ pub(super) fn may_obtain(fact: &Fact) -> bool {
 
 /// Returns the maps and ACL lists, by their names in a bundle.
 pub(crate) fn pattern_files(tree: &Tree) -> Lists {
-    USAGE.lock().lists.iter().filter_map(|(_, path, kind)| Some((tree.any_name_of(path)?, *kind))).collect()
+    USAGE.lock().lists.iter().filter_map(|(path, kind)| Some((tree.any_name_of(path)?, *kind))).collect()
 }
 
 /// Returns the certificates, CA files and CRLs, by their names in a bundle.
@@ -138,15 +142,9 @@ pub(crate) fn tls_files(tree: &Tree) -> TlsFiles {
     files.iter().filter_map(|(path, file)| Some((tree.any_name_of(path)?, file.clone()))).collect()
 }
 
-/// Returns the modification time of each pattern file in nanoseconds since 1970, by its name in the configuration.
-pub(crate) fn pattern_file_times() -> Vec<(String, u64)> {
-    let stamp = |path: &Path| path.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok();
-    USAGE
-        .lock()
-        .lists
-        .iter()
-        .filter_map(|(name, path, _)| Some((name.clone(), stamp(path)?.as_nanos() as u64)))
-        .collect()
+/// Returns the lists of the configuration that was compiled last.
+pub(crate) fn loaded_lists() -> LoadedLists {
+    USAGE.lock().loaded_lists.clone()
 }
 
 fn absolute(path: &Path) -> PathBuf {
@@ -191,9 +189,10 @@ pub(crate) fn record_grants(plan: &Plan) {
     let lists = plan.references.iter().filter_map(|list| {
         let name = list.file.as_ref()?;
         let kind = if list.is_map() { ListKind::Map } else { ListKind::Acl };
-        Some((name.clone(), absolute(plan.inputs.path(name)?), kind))
+        Some((absolute(plan.inputs.path(name)?), kind))
     });
     USAGE.lock().lists = lists.collect();
+    USAGE.lock().loaded_lists = LoadedLists::new(plan);
     USAGE.lock().tls_files =
         tls_paths(plan).into_iter().map(|(path, file)| (absolute(&path), file)).collect();
     for path in lb_proxy::compile::state_files(&plan.config) {

@@ -61,7 +61,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "standalone",
             "commands",
             "deploy",
-            "freshness",
+            "freshness reread",
             "disk disk::writer",
             // The privileged process runs the layers from here on.
             "disk::config_file",

@@ -3,6 +3,7 @@
 //! The default run is small; `just proxy reloads-under-load` runs the full size at 5,000 requests per second and
 //! prints its measurements.
 
+mod appended_lines;
 mod derived_state;
 mod files_and_commands;
 mod handover;

@@ -27,6 +27,8 @@ use std::time::Duration;
 
 /// Maximum request size in bytes: the files of a change, the runtime commands, and the other nodes' edits.
 const MAX_MESSAGE_SIZE: usize = 4 * MAX_TEXT;
+/// Maximum size in bytes of the keys of a [`ListQuery`], and of the values in its response.
+pub(crate) const MAX_LIST_BATCH_SIZE: usize = 2 * MAX_TEXT;
 /// Timeout for a response. Loading a large configuration can take minutes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(330);
 /// Timeout for the remainder of a partly transferred message.
@@ -88,8 +90,10 @@ pub enum Order {
     Regrouping(Digest),
     /// Builds a witness's version with these shared lines in place of its own. Answered with `Document`.
     MergeLines(Vec<u8>),
-    /// Returns the names and modification times of the pattern files.
-    ListStamps,
+    /// Returns those of these lists whose files have been written since they were loaded, as `Names`.
+    WrittenLists(Vec<String>),
+    /// Looks up keys in the file of such a list. Answered with `ListValues`.
+    ReadList(ListQuery),
     /// Validates the files on the disk. Answered with `Text`, which holds a `FilesVerdict` as JSON.
     CheckInstalled,
     /// Keeps a copy of a list whose runtime edits have ended. Answered with `Done` and the copy's path.
@@ -127,6 +131,44 @@ pub enum Report {
     Done(String),
     Missing(Vec<Digest>),
     Failed(Failure),
+    Names(Vec<String>),
+    ListValues(ListValues),
+}
+
+/// The keys to look up in a list's file.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ListQuery {
+    /// The list's name in the configuration.
+    pub name: String,
+    /// Whether the patterns of an ACL leave out the spaces at the end of their lines.
+    pub trims_end: bool,
+    pub keys: Vec<String>,
+}
+
+/// The response to a [`ListQuery`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ListValues {
+    /// The hash that the list would have if its file were loaded.
+    pub content_hash: u64,
+    /// The values of the first keys, as far as they fit. A key that the file lacks has none.
+    pub values: Vec<Vec<Option<String>>>,
+}
+
+impl ListValues {
+    /// Copies the values of as many keys as fit into one response.
+    pub fn new(content_hash: u64, values_by_key: &[Vec<Option<&str>>]) -> Self {
+        let mut size = 0;
+        let mut values = Vec::new();
+        for of_key in values_by_key {
+            let text_size: usize = of_key.iter().flatten().map(|value| value.len()).sum();
+            size += text_size + (of_key.len() + 1) * size_of::<u64>();
+            if size > MAX_LIST_BATCH_SIZE {
+                break;
+            }
+            values.push(of_key.iter().map(|value| value.map(str::to_owned)).collect());
+        }
+        Self { content_hash, values }
+    }
 }
 
 /// A failed request.

@@ -1,6 +1,7 @@
 //! Replication tests with a cluster of three lb processes on loopback. Runtime API changes must reach every
 //! node in the same order and must persist.
 
+mod appended_lines;
 mod certificates;
 mod commands;
 mod linearizability;

@@ -19,6 +19,7 @@ use super::view::{MapView, View};
 use super::{ContentHash, ListFile};
 use crate::base::sample::Type;
 use haproxy_cfg_parser::model;
+use haproxy_cfg_parser::raw::list;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
@@ -174,6 +175,12 @@ impl Reference {
     /// Returns whether the list is used by an ACL.
     pub fn is_acl(&self) -> bool {
         self.is_acl.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the ACL that has loaded the file ignores the spaces at the end of its lines.
+    pub fn trims_line_ends(&self) -> bool {
+        let views = self.all_views();
+        views.iter().find_map(|view| view.acl_method()).is_some_and(list::is_scalar)
     }
 
     /// Returns whether only ACLs that no rule uses refer to the list.

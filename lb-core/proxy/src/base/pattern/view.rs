@@ -35,6 +35,10 @@ pub(crate) trait View: Send + Sync {
     fn as_map(self: Arc<Self>, _matcher: &str, _output: Type) -> Option<Arc<MapView>> {
         None
     }
+    /// Returns the match method, if this is an [`AclView`].
+    fn acl_method(&self) -> Option<&str> {
+        None
+    }
 }
 
 /// Frees a pattern set that has been replaced. First waits briefly for requests to stop using it. Otherwise a
@@ -518,6 +522,10 @@ fn index(references: &[Arc<Reference>], matcher: &str, options: matcher::Options
 }
 
 impl View for AclView {
+    fn acl_method(&self) -> Option<&str> {
+        Some(self.matcher)
+    }
+
     fn check(&self, key: &str, _: Option<&str>) -> Result<(), String> {
         check_key(self.matcher, key)
     }
