@@ -95,6 +95,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "state urgency sys",
         ],
     ),
+    ("lb-core/overrides", &["owner", "queue table written", "record", "key value"]),
     (
         "lb-core/wire",
         &[
@@ -160,15 +161,17 @@ fn mutually_dependent_modules_are_at_most_a_third_of_lb_proxy() {
 }
 
 /// The crates of the product, each with the lb crates on which it may depend. Every crate may also depend on the
-/// parser, lb-wire and lb-tls, and all but lb-consensus and lb-vip on lb-proxy; Cargo rejects a cycle among those.
+/// parser, lb-wire and lb-tls, and all but lb-consensus, lb-vip and lb-overrides on lb-proxy; Cargo rejects a cycle among
+/// those.
 const DEPENDENCIES: &[(&str, &[&str])] = &[
-    ("lb-core/engine", &[]),
+    ("lb-core/overrides", &[]),
+    ("lb-core/engine", &["lb-overrides"]),
     ("lb-core/api", &["lb-engine", "lb-acme", "lb-pingora"]),
     ("lb-core/rehearsal", &["lb-engine", "lb-acme"]),
-    ("lb-cluster/consensus", &[]),
+    ("lb-cluster/consensus", &["lb-overrides"]),
     ("lb-cluster/vip", &["lb-consensus"]),
-    ("lb-cluster/push", &["lb-consensus", "lb-engine"]),
-    ("lb-cluster", &["lb-consensus", "lb-engine", "lb-push", "lb-vip"]),
+    ("lb-cluster/push", &["lb-consensus", "lb-engine", "lb-overrides"]),
+    ("lb-cluster", &["lb-consensus", "lb-engine", "lb-overrides", "lb-push", "lb-vip"]),
 ];
 
 /// Returns the directories of the crates behind the facade, except the four at the bottom, with their allowed
