@@ -2,13 +2,13 @@
 //!
 //! The nodes run on the runtime's worker threads, so a test may block its own thread while it waits.
 
-use crate::state::{Decision, Member, NodeId, Outcome, Proposal, RequestId};
+use crate::state::{Decision, Member, NodeId, Outcome, RequestId};
 use crate::transport::keygen::Authority;
 use crate::transport::{Credentials, Identity};
+use crate::variables::{Variables, assignment};
 use lb_cluster::raft::{Prepared, Settings};
 use lb_consensus::raft::{Error, Node, Role, Status};
 use lb_harness::wait;
-use lb_wire::change::{Change, Requester};
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -177,18 +177,13 @@ async fn committed<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -
     }
 }
 
-fn weight(weight: u32) -> Decision {
-    let change = Change::Weight { backend: "b".into(), server: "s".into(), weight };
-    // Use a distinct request ID per weight, so that proposals are not deduplicated.
-    let id = RequestId { node: NodeId(1), life: u64::from(weight), number: 1 };
-    Decision::Change(Box::new(Proposal { id, floor: 0, change, base: 0, by: Requester::default(), at: 0 }))
+fn change(value: u32) -> Decision {
+    // Use a distinct request ID per value, so that proposals are not deduplicated.
+    assignment(RequestId { node: NodeId(1), life: u64::from(value), number: 1 }, "proc.a", value)
 }
 
-fn has_applied(node: &Node, expected: &Decision) -> bool {
-    let Decision::Change(expected) = expected else {
-        return false;
-    };
-    node.state().changes().after(0).iter().any(|(_, entry)| entry.change == expected.change)
+fn has_applied(node: &Node, value: u32) -> bool {
+    Variables::of(&node.state()).get("proc.a") == Some(value)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -212,10 +207,8 @@ async fn three_nodes_reelect_after_losing_the_leader() {
 
     // A change proposed on a follower reaches all nodes.
     let follower = (first + 1) % 3;
-    cluster.decide_in_term(follower, &weight(1), term).await;
-    wait::until("all nodes have the change", || {
-        cluster.running().all(|(_, node)| has_applied(node, &weight(1)))
-    });
+    cluster.decide_in_term(follower, &change(1), term).await;
+    wait::until("all nodes have the change", || cluster.running().all(|(_, node)| has_applied(node, 1)));
     committed(|| cluster.node(cluster.leader()).read_barrier()).await;
 
     // After the leader stops, another is elected in a later term and no acknowledged entry is lost.
@@ -224,12 +217,12 @@ async fn three_nodes_reelect_after_losing_the_leader() {
     let second = cluster.leader();
     assert_ne!(second, first);
     assert!(cluster.node(second).status().term > term);
-    cluster.decide_in_term(second, &weight(2), cluster.node(second).status().term).await;
+    cluster.decide_in_term(second, &change(2), cluster.node(second).status().term).await;
 
     // The old leader restarts from its disk and catches up.
     cluster.start(first).await;
-    wait::until("the node catches up", || has_applied(cluster.node(first), &weight(2)));
-    assert_eq!(cluster.node(first).state().changes().size().0, 1);
+    wait::until("the node catches up", || has_applied(cluster.node(first), 2));
+    assert_eq!(cluster.node(first).state().stored_changes().0, 1);
 
     // Leadership is transferred on request.
     let target = (cluster.leader() + 1) % 3;
@@ -249,7 +242,7 @@ async fn three_nodes_reelect_after_losing_the_leader() {
     for other in (0..3).filter(|index| *index != leader) {
         cluster.stop(other).await;
     }
-    cluster.node(leader).propose(weight(3)).await.unwrap_err();
+    cluster.node(leader).propose(change(3)).await.unwrap_err();
     cluster.node(leader).read_barrier().await.unwrap_err();
 }
 
@@ -260,7 +253,7 @@ async fn wiped_node_replaces_its_former_identity() {
     cluster.start_all().await;
     let leader = cluster.leader();
     for value in 0..20 {
-        cluster.decide(leader, &weight(value)).await;
+        cluster.decide(leader, &change(value)).await;
     }
 
     let lost = (leader + 1) % 3;
@@ -273,7 +266,7 @@ async fn wiped_node_replaces_its_former_identity() {
     assert!(cluster.node(lost).status().seats.is_empty());
     let new = cluster.admit(lost).await;
     assert_ne!(new, old);
-    wait::until("the node catches up", || has_applied(cluster.node(lost), &weight(19)));
+    wait::until("the node catches up", || has_applied(cluster.node(lost), 19));
 
     let leader = cluster.leader();
     let seats = cluster.node(leader).status().seats;
@@ -304,7 +297,7 @@ async fn voter_that_missed_a_join_admits_the_new_node() {
         let last = cluster.node(behind).status().last;
         cluster.stop(behind).await;
         // Only two of the four nodes are running, so they append the entry but cannot commit it.
-        let _ = cluster.node(leader).propose(weight(7)).await;
+        let _ = cluster.node(leader).propose(change(7)).await;
         if cluster.node(3).status().last > last {
             break behind;
         }

@@ -492,7 +492,7 @@ mod tests {
     fn start() -> (SecretReplicator, Seeds) {
         let replicator = SecretReplicator::default();
         let plan = plan();
-        replicator.prepare(&plan);
+        replicator.prepare(&Owner::default(), &plan);
         let seeds = plan.store.derived_ticket_keys.seeds().unwrap();
         replicator.attach_engine(&Arc::new(ActivePlan::new(Arc::new(ArcSwap::from_pointee(plan)))));
         (replicator, seeds)

@@ -8,8 +8,8 @@ use super::linear::{Act, Operation, is_linearizable};
 use super::{operator, with};
 use crate::raft::{Node, Undecided};
 use crate::runtime::{now, sleep};
-use crate::state::{Decision, NodeId, Outcome, Proposal, RequestId};
-use lb_wire::change::{Change, Requester};
+use crate::state::{NodeId, Outcome, RequestId};
+use crate::variables::{Variables, assignment};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -79,19 +79,12 @@ fn record_response(register: usize, op: usize, act: Act) {
 }
 
 async fn write(node: Arc<Node>, register: usize, number: u32, op: usize) {
-    let proposal = Proposal {
-        id: RequestId { node: NodeId(0), life: 1, number: number.into() },
-        floor: 0,
-        change: Change::Weight { backend: "b".into(), server: name(register), weight: number },
-        base: 1,
-        by: Requester { socket: "sim".into(), peer: "sim".into() },
-        at: 0,
-    };
-    match node.commit(Decision::Change(Box::new(proposal)), now() + REQUEST_TIMEOUT).await {
+    let id = RequestId { node: NodeId(0), life: 1, number: number.into() };
+    match node.commit(assignment(id, &name(register), number), now() + REQUEST_TIMEOUT).await {
         Ok((_, Outcome::Done)) => record_response(register, op, Act::Write(number.into())),
         // The write definitely failed, so no read may return its value. Recording it as starting infinitely
         // late makes the linearizability check enforce that.
-        Ok((_, Outcome::Refused(_))) | Err(Undecided::Not(_)) => {
+        Ok((_, Outcome::Refused(_) | Outcome::Conflict)) | Err(Undecided::Not(_)) => {
             with(|sim| sim.world.history.registers[register][op].called = Time::MAX);
         }
         Err(Undecided::Unknown(_)) => {}
@@ -118,12 +111,7 @@ async fn wait_until_applied(node: &Node, index: u64, deadline: Instant) -> bool 
 }
 
 fn value(node: &Node, register: usize) -> u32 {
-    let name = name(register);
-    let last = node.state().changes().after(0).into_iter().rev().find_map(|(_, entry)| match entry.change {
-        Change::Weight { server, weight, .. } if server == name => Some(weight),
-        _ => None,
-    });
-    last.unwrap_or(0)
+    Variables::of(&node.state()).get(&name(register)).unwrap_or(0)
 }
 
 fn name(register: usize) -> String {

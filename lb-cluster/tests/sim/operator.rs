@@ -6,9 +6,8 @@
 use super::with;
 use crate::control::DriverCommand;
 use crate::raft::Node;
-use crate::state::{Decision, NodeId, Outcome, Proposal, RequestId};
-use lb_wire::change::{Change, Requester};
-use std::collections::BTreeSet;
+use crate::state::{Decision, NodeId, Outcome, RequestId};
+use crate::variables::{Variables, assignment};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -35,17 +34,9 @@ pub(super) fn random_node() -> Option<(usize, Arc<Node>)> {
     })
 }
 
-/// Builds a weight change for the server named `number`. Each change has its own server, so none overwrites
-/// another.
-fn proposal(number: u32) -> Proposal {
-    Proposal {
-        id: RequestId { node: NodeId(0), life: 0, number: number.into() },
-        floor: 0,
-        change: Change::Weight { backend: "b".into(), server: number.to_string(), weight: number },
-        base: 1,
-        by: Requester { socket: "sim".into(), peer: "sim".into() },
-        at: 0,
-    }
+/// Builds the assignment of the variable named `number`. Each change has its own variable, so none overwrites another.
+fn change(number: u32) -> Decision {
+    assignment(RequestId { node: NodeId(0), life: 0, number: number.into() }, &number.to_string(), number)
 }
 
 pub(super) fn propose() {
@@ -54,7 +45,7 @@ pub(super) fn propose() {
         sim.world.proposed += 1;
         let number = sim.world.proposed;
         let work = async move {
-            let outcome = node.propose(Decision::Change(Box::new(proposal(number)))).await;
+            let outcome = node.propose(change(number)).await;
             if matches!(outcome, Ok(Outcome::Done)) {
                 with(|sim| {
                     let now = sim.executor.now();
@@ -89,20 +80,11 @@ fn read() {
     });
 }
 
-/// Returns the first of `numbers` whose change `node` has not applied. Each number identifies one server
-/// weight change that the simulated operator proposed.
+/// Returns the first of `numbers` whose change `node` has not applied. Each number identifies one
+/// change that the simulated operator proposed.
 pub(super) fn missing(node: &Node, numbers: &[u32]) -> Option<u32> {
-    let state = node.state();
-    let known: BTreeSet<u32> = state
-        .changes()
-        .after(0)
-        .into_iter()
-        .filter_map(|(_, entry)| match entry.change {
-            Change::Weight { weight, .. } => Some(weight),
-            _ => None,
-        })
-        .collect();
-    numbers.iter().copied().find(|number| !known.contains(number))
+    let variables = Variables::of(&node.state());
+    numbers.iter().copied().find(|number| variables.get(&number.to_string()).is_none())
 }
 
 /// Adds a machine to the Raft cluster if one is waiting to join, because it is new or its disk was wiped.

@@ -444,13 +444,17 @@ mod tests {
     use crate::testing::plan;
     use haproxy_cfg_parser::{Source, SystemWorld, parse};
 
+    fn capture(plan: &Plan) -> State {
+        State::capture(plan, &mut Owner::default(), b"")
+    }
+
     #[test]
     fn other_versions_and_damaged_data_are_tolerated_or_rejected() {
         let text = "backend b\n stick-table type ip size 9 store gpc0\n server s 127.0.0.1:1\n";
         let old = plan(text, None).unwrap();
         let new = plan(text, None).unwrap();
         old.tables.all()[0].enter(&[127, 0, 0, 1]).unwrap();
-        let bytes = State::capture(&old, b"").encode(&old);
+        let bytes = capture(&old).encode(&old);
         assert!(State::decode(&bytes).is_ok());
         assert!(State::decode(&bytes[..bytes.len() - 1]).is_err());
         assert!(State::decode(b"lb-state 2\n{}").is_err());
@@ -478,7 +482,7 @@ mod tests {
         let old = plan(text, None).unwrap();
         old.tables.all()[0].enter(&ipv6).unwrap();
         old.tables.all()[0].enter(&ipv4).unwrap();
-        let mut state = State::decode(&State::capture(&old, b"").encode(&old)).unwrap();
+        let mut state = State::decode(&capture(&old).encode(&old)).unwrap();
         let restored = |state: &State| {
             let new = plan(text, None).unwrap();
             state.restore_tables(&new);
@@ -502,7 +506,7 @@ mod tests {
                 option httpchk GET /ready
                 http-check expect status 200
                 server s 127.0.0.1:1 check inter 1h\n";
-        let state = serde_json::to_value(State::capture(&plan(text, None).unwrap(), b"")).unwrap();
+        let state = serde_json::to_value(capture(&plan(text, None).unwrap())).unwrap();
         let server = &state["settings"]["backends"]["b"]["servers"]["s"];
         assert_eq!(server["backend_checks"], 4532724054095442377_u64);
         assert_eq!(server["configured"]["address"], 17740129608303227806_u64);

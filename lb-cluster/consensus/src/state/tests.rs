@@ -1,17 +1,14 @@
 #![allow(clippy::unwrap_used)]
 
 use super::{
-    Batch, Decision, Entry, Journal, LeaseTerm, NodeId, Outcome, Proposal, RequestId, State, describe,
+    Batch, Decision, Journal, LeaseTerm, NodeId, Outcome, Proposal, RequestId, State, Submission, describe,
 };
-use lb_wire::change::{Change, PatternEdit, Requester, ServerState};
+use lb_overrides::{Key, Update, Value};
+use lb_wire::change::{Change, PatternEdit, Requester};
 use proptest::prelude::*;
 
 fn weight(server: &str, weight: u32) -> Change {
     Change::Weight { backend: "b".into(), server: server.into(), weight }
-}
-
-fn state(server: &str, state: ServerState) -> Change {
-    Change::State { backend: "b".into(), server: server.into(), state }
 }
 
 fn patterns(edit: PatternEdit) -> Change {
@@ -22,28 +19,29 @@ fn add(version: Option<u32>, key: &str) -> Change {
     patterns(PatternEdit::Add { version, entries: vec![(key.into(), Some("v".into()))] })
 }
 
-fn address(ip: Option<&str>, port: Option<u16>) -> Change {
-    let ip = ip.map(|ip| ip.parse().unwrap());
-    Change::Address { backend: "b".into(), server: "s".into(), ip, port }
+fn request_id(number: u64) -> RequestId {
+    RequestId { node: NodeId(1), life: 7, number }
 }
 
 fn proposal(number: u64, change: &Change) -> Proposal {
-    let id = RequestId { node: NodeId(1), life: 7, number };
+    let id = request_id(number);
     Proposal { id, floor: 0, change: change.clone(), base: 0, by: Requester::default(), at: 0 }
+}
+
+fn record(journal: &mut Journal, index: u64, change: &Change) -> Outcome {
+    journal.record_all(index, &[proposal(index, change)])
+}
+
+fn changes_after(journal: &Journal, index: u64) -> Vec<Change> {
+    journal.after(index).into_iter().map(|(_, entry)| entry.change).collect()
 }
 
 fn journal(changes: &[Change]) -> Vec<Change> {
     let mut journal = Journal::default();
     for (index, change) in (1..).zip(changes) {
-        assert_eq!(journal.record(index, &proposal(index, change)), Outcome::Done);
+        assert_eq!(record(&mut journal, index, change), Outcome::Done);
     }
-    journal.after(0).into_iter().map(|(_, entry)| entry.change).collect()
-}
-
-#[test]
-fn later_change_replaces_only_what_it_supersedes() {
-    let kept = journal(&[weight("a", 1), weight("b", 2), weight("a", 3)]);
-    assert_eq!(kept, [weight("b", 2), weight("a", 3)]);
+    changes_after(&journal, 0)
 }
 
 #[test]
@@ -57,11 +55,11 @@ fn only_a_timer_that_no_change_has_cancelled_expires() {
     let expiry = decode(25);
     let start = [weight("s", 6), timer.clone(), weight("other", 1)];
     assert_eq!(journal(&start), start);
-    assert_eq!(journal(&[weight("s", 6), timer.clone(), expiry.clone(), weight("s", 5)]), [weight("s", 5)]);
+    assert_eq!(journal(&[timer.clone(), expiry.clone(), weight("s", 5)]), [timer.clone(), weight("s", 5)]);
 
     let mut cancelled = Journal::default();
     for (index, change) in (1..).zip([&timer, &weight("s", 6)]) {
-        assert_eq!(cancelled.record(index, &proposal(index, change)), Outcome::Done);
+        assert_eq!(record(&mut cancelled, index, change), Outcome::Done);
     }
     let outcome = cancelled.record_all(3, &[proposal(3, &expiry), proposal(3, &weight("s", 5))]);
     assert!(matches!(outcome, Outcome::Refused(_)));
@@ -69,78 +67,16 @@ fn only_a_timer_that_no_change_has_cancelled_expires() {
 }
 
 #[test]
-fn disable_and_enable_leave_draining_as_it_was() {
-    use ServerState::{Disabled, Drain, Enabled, Ready};
-    let kept = journal(&[state("a", Drain), state("a", Disabled), state("a", Enabled)]);
-    assert_eq!(kept, [state("a", Drain), state("a", Enabled)]);
-    assert_eq!(journal(&[state("a", Drain), state("a", Disabled), state("a", Ready)]), [state("a", Ready)]);
-}
-
-#[test]
-fn maintenance_that_cleared_a_health_override_is_kept() {
-    use ServerState::{Disabled, Maint, Ready};
-    let down = || Change::Health { backend: "b".into(), server: "a".into(), health: 0 };
-    let all = [down(), state("a", Maint), state("a", Ready)];
-    assert_eq!(journal(&all), [state("a", Maint), state("a", Ready)]);
-    let again = [&all[..], &[state("a", Disabled), state("a", Maint), state("a", Ready), state("a", Ready)]];
-    assert_eq!(journal(&again.concat()), [state("a", Maint), state("a", Ready)]);
-    assert_eq!(journal(&[state("a", Maint), state("a", Ready)]), [state("a", Ready)]);
-}
-
-#[test]
-fn an_address_without_a_port_keeps_the_port() {
-    let kept = journal(&[address(Some("10.0.0.1"), Some(80)), address(Some("10.0.0.2"), None)]);
-    assert_eq!(kept.len(), 2);
-    let kept = journal(&[address(Some("10.0.0.1"), None), address(None, Some(81))]);
-    assert_eq!(kept.len(), 2);
-    let kept = journal(&[address(Some("10.0.0.1"), None), address(Some("10.0.0.2"), Some(80))]);
-    assert_eq!(kept.len(), 1);
-}
-
-#[test]
-fn pattern_list_edits_are_compacted() {
-    let clear = || patterns(PatternEdit::Clear { version: None });
-    let prepare = |version| patterns(PatternEdit::Prepare { version });
-    let commit = |version| patterns(PatternEdit::Commit { version });
-    let delete = |key: &str| patterns(PatternEdit::Delete { key: key.into() });
-    assert_eq!(journal(&[add(None, "a"), add(None, "b"), clear()]), [clear()]);
-    assert_eq!(journal(&[prepare(1), add(Some(1), "a"), clear()]).len(), 3);
-    assert_eq!(journal(&[add(None, "a"), add(None, "a"), add(None, "a")]), [add(None, "a")]);
-    let pairs = |pairs: &[(&str, &str)]| {
-        let entries = pairs.iter().map(|(key, value)| ((*key).to_owned(), Some((*value).to_owned())));
-        patterns(PatternEdit::Add { version: None, entries: entries.collect() })
-    };
-    // The journal skips a repeated `add map` of the same key and value, unless that key was set or deleted in
-    // between.
-    let one = pairs(&[("a", "1"), ("a", "2")]);
-    let other = pairs(&[("b", "1")]);
-    let both = pairs(&[("b", "1"), ("a", "2"), ("b", "1")]);
-    assert_eq!(journal(&[one.clone(), other.clone(), both]), [one.clone(), other.clone()]);
-    let more = pairs(&[("b", "1"), ("b", "2")]);
-    assert_eq!(journal(&[other.clone(), more.clone(), other.clone()]), [other, more]);
-    let set = patterns(PatternEdit::Set { key: "a".into(), value: "3".into() });
-    assert_eq!(journal(&[one.clone(), set.clone(), one.clone()]), [one.clone(), set, one]);
-    assert_eq!(journal(&[add(None, "a"), delete("a"), add(None, "a")]), [delete("a"), add(None, "a")]);
-    let versions = [add(None, "x"), prepare(1), add(Some(1), "a"), prepare(2), commit(1)];
-    assert_eq!(journal(&versions), [add(Some(1), "a"), prepare(2), commit(1)]);
-}
-
-#[test]
-fn counters_are_not_kept() {
-    assert_eq!(journal(&[Change::ClearCounters { all: true }]), []);
-}
-
-#[test]
 fn full_journal_rejects_changes_and_is_unchanged() {
-    let big = |key: &str| proposal(1, &add(None, &key.repeat(3 << 20)));
+    let big = |key: &str| add(None, &key.repeat(6 << 20));
     let mut journal = Journal::default();
-    assert_eq!(journal.record(1, &big("x")), Outcome::Done);
-    assert_eq!(journal.record(2, &big("y")), Outcome::Done);
+    assert_eq!(record(&mut journal, 1, &big("x")), Outcome::Done);
+    assert_eq!(record(&mut journal, 2, &big("y")), Outcome::Done);
     let before = journal.clone();
-    assert!(matches!(journal.record(3, &big("z")), Outcome::Refused(reason) if reason.contains("no room")));
+    assert!(
+        matches!(record(&mut journal, 3, &big("z")), Outcome::Refused(reason) if reason.contains("no room"))
+    );
     assert_eq!(journal, before);
-    journal.record(4, &proposal(1, &patterns(PatternEdit::Clear { version: None })));
-    assert_eq!(journal.record(5, &big("z")), Outcome::Done);
 }
 
 #[test]
@@ -152,8 +88,8 @@ fn retried_request_is_applied_once() {
     // A retry of request 1 arrives after request 2, as can happen after a leader change. It must report
     // success without being applied again.
     assert_eq!(state.apply(3, &request(1, 5)), Outcome::Done);
-    let kept: Vec<_> = state.changes().after(0).into_iter().map(|(_, entry)| entry.change).collect();
-    assert_eq!((kept, state.audit_history().count()), (vec![weight("a", 6)], 2));
+    assert_eq!(changes_after(state.changes(), 0), [weight("a", 5), weight("a", 6)]);
+    assert_eq!(state.audit_history().count(), 2);
 }
 
 fn batch(number: u64, changes: &[Change]) -> Decision {
@@ -178,8 +114,7 @@ fn batch_is_applied_once_and_in_order() {
         assert_eq!(state.apply(index, &batch(2, &changes)), Outcome::Done);
     }
 
-    let kept: Vec<_> = state.changes().after(1).into_iter().map(|(_, entry)| entry.change).collect();
-    assert_eq!(kept, changes);
+    assert_eq!(changes_after(state.changes(), 1), changes);
     assert!(state.changes().after(2).is_empty());
     assert_eq!(state.audit_history().count(), 4);
 }
@@ -204,22 +139,6 @@ fn refused_batch_changes_nothing() {
 }
 
 #[test]
-fn journal_has_its_released_form_until_it_holds_a_batch() {
-    // The first field of the journal up to 0.5.
-    type Released = std::collections::BTreeMap<u64, Entry>;
-    let mut state = State::default();
-    state.apply(1, &batch(1, &[weight("a", 1)]));
-    let bytes = postcard::to_allocvec(state.changes()).unwrap();
-    let released: Released = postcard::from_bytes(&bytes).unwrap();
-    assert_eq!(Vec::from_iter(released), state.changes().after(0));
-
-    state.apply(2, &batch(2, &[weight("b", 1), weight("c", 1)]));
-    let bytes = postcard::to_allocvec(state.changes()).unwrap();
-    assert!(postcard::from_bytes::<Released>(&bytes).is_err());
-    assert_eq!(postcard::from_bytes::<Journal>(&bytes).unwrap(), *state.changes());
-}
-
-#[test]
 fn stale_duplicate_request_is_rejected() {
     let mut state = State::default();
     let request = |number, value| {
@@ -232,31 +151,130 @@ fn stale_duplicate_request_is_rejected() {
     assert!(
         matches!(state.apply(3, &request(1, 5)), Outcome::Refused(reason) if reason.contains("completed"))
     );
-    let kept: Vec<_> = state.changes().after(0).into_iter().map(|(_, entry)| entry.change).collect();
-    assert_eq!((kept, state.audit_history().count()), (vec![weight("a", 6)], 2));
+    assert_eq!(changes_after(state.changes(), 0), [weight("a", 5), weight("a", 6)]);
+    assert_eq!(state.audit_history().count(), 2);
 }
 
 #[test]
-fn deleted_dynamic_server_leaves_only_a_tombstone() {
-    let words = vec!["127.0.0.1:1".to_owned()];
-    let add = |words: &[String]| Change::AddServer {
-        backend: "b".into(),
-        server: "n".into(),
-        words: words.to_vec(),
-    };
-    let delete = Change::DeleteServer { backend: "b".into(), server: "n".into() };
-    let mut journal = Journal::default();
-    assert!(!journal.holds(&add(&words)) && !journal.holds(&delete));
-    journal.record(1, &proposal(1, &add(&words)));
-    journal.record(2, &proposal(2, &weight("n", 4)));
-    assert!(journal.holds(&add(&words)) && !journal.holds(&add(&[])) && !journal.holds(&delete));
-    assert!(matches!(journal.record(3, &proposal(3, &add(&[]))), Outcome::Refused(_)));
-    journal.record(4, &proposal(4, &delete));
-    assert!(journal.holds(&delete) && journal.size() == (0, 0) && journal.reaches(0));
-    // Log entry 1 added a server and entry 4 deleted it. A node that has applied only entries 1 and 2 must
-    // still receive the deletion.
-    assert_eq!(journal.after(2).into_iter().map(|(_, entry)| entry.change).collect::<Vec<_>>(), [delete]);
+fn tombstone_of_0_8_is_read_as_a_deletion() {
+    // No entries, no lists, the deletion of `b/new` in log entry 4, and the horizon.
+    let journal: Journal = postcard::from_bytes(b"\x00\x00\x01\x04\x01b\x03new\x00").unwrap();
+    assert_eq!(changes_after(&journal, 2), [deletion_of_new_server()]);
     assert!(journal.after(4).is_empty());
+    assert_eq!(journal.last_index(), 4);
+}
+
+/// Returns the command that sets a variable to a string of `size` bytes.
+fn submission(size: usize) -> Submission {
+    let key = Key::Variable("proc.a".into());
+    let value = Value::Variable(lb_wire::change::Value::Str(vec![b'a'; size]));
+    // Only an owner can construct an override, and that needs a proxy.
+    let entry = serde_json::json!({ "stamp": 1, "author": 1, "is_local": false, "value": value });
+    let write = serde_json::json!({ "Write": { "key": key, "entry": entry, "configured": 1, "date": 0 } });
+    let update = Update { events: vec![serde_json::from_value(write).unwrap()], ..Update::default() };
+    Submission { update, descriptions: vec!["variable proc.a is set".into()], ..Submission::default() }
+}
+
+/// Applies a part of a submission as the state machine does.
+fn apply_part(state: &mut State, index: u64, decision: &Decision) -> Outcome {
+    let Decision::Overrides(part) = decision else { unreachable!("{decision:?}") };
+    let updated = state.begin_update(&[NodeId(1)]).apply(index, part);
+    state.finish_update(updated)
+}
+
+/// Applies a submission that has only one part.
+fn submit(state: &mut State, index: u64, submission: &Submission) -> Outcome {
+    apply_part(state, index, &submission.decisions(request_id(index), 0)[0])
+}
+
+#[test]
+fn submission_takes_effect_once_with_its_last_part() {
+    let parts = submission(150 << 10).decisions(request_id(1), 0);
+    assert_eq!(parts.len(), 3);
+    let effects = |state: &State| {
+        let table = state.overrides().unwrap();
+        (table.revision(), table.count(), state.audit_history().count())
+    };
+
+    // Without retries, and with those of the previous part and of an earlier one.
+    for before_last in [&[0_usize, 1][..], &[0, 0, 1, 1, 0][..]] {
+        let mut state = State::default();
+        for (index, part) in (1..).zip(before_last) {
+            assert_eq!(apply_part(&mut state, index, &parts[*part]), Outcome::Done);
+            assert_eq!(effects(&state), (0, 0, 0));
+        }
+        for (index, part) in (10..).zip([2_usize, 2, 0, 1, 2]) {
+            assert_eq!(apply_part(&mut state, index, &parts[part]), Outcome::Done);
+            assert_eq!(effects(&state), (1, 1, 1));
+            assert_eq!(state.last_change_index(), 10);
+        }
+    }
+}
+
+#[test]
+fn submission_that_lacks_a_part_is_refused() {
+    let parts = submission(150 << 10).decisions(request_id(1), 0);
+    let mut state = State::default();
+    assert_eq!(apply_part(&mut state, 1, &parts[0]), Outcome::Done);
+    assert!(matches!(apply_part(&mut state, 2, &parts[2]), Outcome::Refused(_)));
+    assert_eq!(state.overrides().unwrap().revision(), 0);
+}
+
+#[test]
+fn table_closes_the_journal_and_the_import_empties_it() {
+    let mut state = State::default();
+    assert_eq!(state.apply(1, &batch(1, &[weight("a", 1)])), Outcome::Done);
+    assert_eq!(submit(&mut state, 2, &submission(1)), Outcome::Done);
+
+    let single = Decision::Change(Box::new(proposal(3, &weight("a", 2))));
+    assert!(matches!(state.apply(3, &single), Outcome::Refused(_)));
+    assert!(matches!(state.apply(4, &batch(4, &[weight("a", 3)])), Outcome::Refused(_)));
+    // A retry of an accepted change still succeeds.
+    assert_eq!(state.apply(5, &batch(1, &[weight("a", 1)])), Outcome::Done);
+    assert_eq!(changes_after(state.changes(), 0), [weight("a", 1)]);
+
+    assert_eq!(
+        submit(&mut state, 6, &Submission { ends_journal: true, ..Submission::default() }),
+        Outcome::Done
+    );
+    assert_eq!(*state.changes(), Journal::default());
+    assert_eq!(state.stored_changes().0, 1);
+}
+
+#[test]
+fn snapshot_without_a_table_has_the_bytes_of_0_8() {
+    assert_eq!(postcard::to_allocvec(&State::default()).unwrap(), [0; 12]);
+
+    let holder = LeaseTerm { node: NodeId(1), term: 3 };
+    let mut state = State::default();
+    state.apply(1, &Decision::Acquired(holder));
+    state.apply(2, &batch(1, &[weight("a", 1), weight("b", 1)]));
+
+    // The fields of 0.8 in order. An entry has its index, request, base, change, list version, and part with flag.
+    let entry = |change: Change, part: u64| (2_u64, request_id(1), 0_u64, change, 0_u32, part << 1);
+    // The journal has no lists and no tombstones, and its horizon is 0.
+    let journal = (vec![entry(weight("a", 1), 0), entry(weight("b", 1), 1)], [0_u8; 3]);
+    let State { requests, history, files, health, .. } = &state;
+    let released = (Some(holder), Some(holder), 0_u32, journal, requests, history, files, health);
+
+    let bytes = postcard::to_allocvec(&released).unwrap();
+    assert_eq!(postcard::to_allocvec(&state).unwrap(), bytes);
+    assert_eq!(postcard::from_bytes::<State>(&bytes).unwrap(), state);
+}
+
+#[test]
+fn snapshot_with_a_table_is_read_whole_or_not_at_all() {
+    let mut state = State::default();
+    assert_eq!(submit(&mut state, 1, &submission(1)), Outcome::Done);
+    let bytes = postcard::to_allocvec(&state).unwrap();
+    let (decoded, rest) = postcard::take_from_bytes::<State>(&bytes).unwrap();
+    assert_eq!(decoded, state);
+    assert!(rest.is_empty());
+
+    let table_start = postcard::to_allocvec(&State { overrides: None, ..state }).unwrap().len();
+    for length in table_start + 1..bytes.len() {
+        assert!(postcard::from_bytes::<State>(&bytes[..length]).is_err(), "{length}");
+    }
 }
 
 #[test]

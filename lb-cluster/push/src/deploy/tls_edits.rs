@@ -193,12 +193,14 @@ mod tests {
         let options = Options { maxconn: 100, ..Options::new(&world) };
         let plan = compile(&Arc::new(config), &options).unwrap().0;
 
-        for (base, kept) in [(!10, 1), (NO_BASE, 0)] {
+        // With the base 0, the command has added the file.
+        for (base, kept) in [(10, 1), (0, 0)] {
             let copy = FileCopy { name: "ca.pem".into(), base, content: Content::Authorities(String::new()) };
-            let edit = TlsEdit { copy, stamp: 0, contents: 0, state: TlsCommandState::Ended };
+            let edit = TlsEdit { copy, times: 0, date: 1, has_ended: true };
             let mut edits = TlsEdits(vec![edit]);
-            edits.restore(&Files::default(), &plan, None);
+            edits.restore(&Files::default(), &Owner::default(), &plan, false);
             assert_eq!(edits.0.len(), kept);
+            assert_eq!(edits.in_force().count(), 0);
         }
     }
 }

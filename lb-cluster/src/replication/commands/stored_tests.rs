@@ -5,7 +5,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use haproxy_cfg_parser::{Source, SystemWorld, World, WorldWrapper, parse};
 use lb_engine::compile::compile;
-use lb_proxy::change::{ChangeBase, SettleChange};
+use lb_overrides::{Command, Owner};
+use lb_proxy::change::import::ChangeBase;
 use lb_proxy::compile::{Options, Plan, sections};
 use lb_wire::change::Change;
 use std::path::Path;
@@ -51,13 +52,23 @@ fn stored(text: &str) -> Vec<(String, Change, u64)> {
     found
 }
 
+/// Asserts that a stored command writes something, and that `plan` accepts it.
+fn assert_applies(owner: &mut Owner, plan: &Plan, title: &str, change: Change) {
+    let writes = owner.draft(plan, Command { is_replayed: true, ..Command::new(&[change]) });
+    assert!(!writes.is_empty(), "{title}");
+    owner.enqueue_imported(plan, writes);
+    let refusals = owner.take_refusals();
+    assert!(refusals.is_empty() && !owner.has_delayed_deletions(), "{title}: {refusals:?}");
+}
+
 #[test]
 fn commands_of_every_release_apply() {
     for release in ["0.1 ", "0.2 ", "0.3 ", "0.4 "] {
         let plan = plan(CONFIG, AUTOMATIC_MAXCONN);
+        let mut owner = Owner::new(1);
         for (title, change, base) in stored(release) {
             assert!(change.matches_base(&plan, base), "{title}");
-            assert_eq!(change.settle(&plan), Ok(()), "{title}");
+            assert_applies(&mut owner, &plan, &title, change);
         }
     }
 }
@@ -66,9 +77,10 @@ fn commands_of_every_release_apply() {
 fn the_reserve_of_descriptors_discards_no_stored_maxconn() {
     let mut plan = plan(CONFIG, AUTOMATIC_MAXCONN - 400);
     plan.maxconn_reserve = 400;
+    let mut owner = Owner::new(1);
     for (title, change, base) in stored("maxconn") {
         assert!(change.matches_base(&plan, base), "{title}");
-        assert_eq!(change.settle(&plan), Ok(()), "{title}");
+        assert_applies(&mut owner, &plan, &title, change);
     }
 }
 

@@ -4,10 +4,11 @@ use super::{CommandReplicator, RequestQueue, SessionRequest};
 use crate::state::{Decision, Outcome};
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::{Source, SystemWorld, parse};
+use lb_consensus::raft::fits_in_entry;
 use lb_engine::admin::audit::Origin;
 use lb_engine::admin::{Actor, Role, execute_on};
 use lb_engine::compile::compile;
-use lb_proxy::change::{ActivePlan, Applied, Authority, ChangeBase};
+use lb_proxy::change::{ActivePlan, Applied, Authority, Request};
 use lb_proxy::compile::{Options, Plan};
 use lb_wire::change::{Change, Requester};
 use std::sync::Arc;
@@ -37,7 +38,10 @@ async fn propose(replicator: &CommandReplicator) -> Applied {
     let change = Change::Weight { backend: "b".into(), server: "s".into(), weight: 2 };
     let deadline = Instant::now() + Duration::from_secs(60);
     let active_plan = ActivePlan::new(Arc::new(ArcSwap::from_pointee(plan())));
-    replicator.propose(&active_plan, change, &Requester::default(), deadline).await
+    let by = Requester::default();
+    let changes = [change];
+    let request = Request { changes: &changes, ends_at: None, by: &by, deadline };
+    replicator.commit(&active_plan, request).await.map_err(|error| error.to_string())
 }
 
 #[tokio::test]
@@ -57,7 +61,7 @@ async fn proposal_in_flight_at_shutdown_has_unknown_outcome() {
 }
 
 #[test]
-fn running_proxy_lags_until_the_applier_reaches_the_index() {
+fn running_proxy_lags_until_the_follower_reaches_the_index() {
     let (_, RequestQueue { shared, .. }) =
         CommandReplicator::new(Default::default(), Default::default(), Arc::default(), Default::default());
     assert!(!shared.proxy_lags_behind(5), "a witness has no proxy");
@@ -96,7 +100,7 @@ async fn entries_of_a_request(server: &str) -> Vec<Decision> {
                     entries.push(decision);
                     answer.send(Ok((0, Outcome::Done))).unwrap();
                 }
-                SessionRequest::Broadcast { .. } | SessionRequest::StoreDeferred { .. } => {}
+                SessionRequest::Broadcast { .. } | SessionRequest::StoreQueue { .. } => {}
             }
         }
     };
@@ -106,10 +110,10 @@ async fn entries_of_a_request(server: &str) -> Vec<Decision> {
 
 #[tokio::test]
 async fn request_is_one_log_entry_unless_it_is_too_large() {
-    let base = Change::Weight { backend: "b".into(), server: "s".into(), weight: 2 }.base(&plan());
     let entries = entries_of_a_request("new").await;
-    assert!(matches!(&entries[..], [Decision::Batch(batch)] if batch.rest[0].1 == base), "{entries:?}");
+    assert!(matches!(&entries[..], [Decision::Overrides(_)]), "{entries:?}");
 
     let entries = entries_of_a_request(&"a".repeat(40 << 10)).await;
-    assert!(matches!(&entries[..], [Decision::Change(_), Decision::Change(_)]), "{entries:?}");
+    assert!(entries.len() > 1);
+    assert!(entries.iter().all(|entry| matches!(entry, Decision::Overrides(_)) && fits_in_entry(entry)));
 }

@@ -258,7 +258,6 @@ pub(crate) fn plan() -> Arc<Plan> {
             ..model::Config::default()
         }),
         saved: Default::default(),
-        timers: Default::default(),
         pinned: Default::default(),
         referenced_backends: Default::default(),
         directory: Default::default(),

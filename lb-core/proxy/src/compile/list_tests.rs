@@ -102,7 +102,8 @@ fn edits_reach_a_plan_that_shares_the_file_only_by_inheritance() {
             running = new;
         }
 
-        running.discard_inherited_edits(list(&running));
+        // The edits have left the shared entries of the file as they were.
+        list(&running).inherit(list(&running).configured().clone());
         assert!(matches(&running, "192.0.2.1") && !matches(&running, "192.0.2.2"), "{rule}");
     }
 }

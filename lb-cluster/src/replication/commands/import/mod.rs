@@ -5,6 +5,8 @@
 
 mod list_history;
 mod propose;
+#[cfg(test)]
+mod tests;
 
 pub(super) use propose::{fits_in_journal, proposals, queued_proposals};
 

@@ -5,7 +5,8 @@ use crate::admin::{ClientInfo, Context, resume};
 use crate::extension::{self, Extension};
 use async_trait::async_trait;
 use haproxy_cfg_parser::model::Level;
-use lb_proxy::change::{ActivePlan, Applied, Authority, CheckChange, SettleChange};
+use lb_overrides::Command;
+use lb_proxy::change::{ActivePlan, Applied, Authority, CheckChange, CommitError, Request, without_ids};
 use lb_wire::change::{Change, Requester};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -21,11 +22,17 @@ struct Cluster {
 
 #[async_trait]
 impl Authority for Cluster {
-    async fn propose(&self, active_plan: &ActivePlan, change: Change, by: &Requester, _: Instant) -> Applied {
-        let plan = &active_plan.plan();
-        change.check(plan)?;
-        self.proposals.lock().unwrap().push((change.clone(), by.clone()));
-        change.settle(plan)
+    async fn commit(&self, active_plan: &ActivePlan, request: Request<'_>) -> Result<(), CommitError> {
+        active_plan.with_owner(|owner, plan| {
+            for change in request.changes {
+                let change = without_ids(change.clone(), plan).map_err(CommitError::Refused)?;
+                change.check(plan).map_err(CommitError::Refused)?;
+                self.proposals.lock().unwrap().push((change.clone(), request.by.clone()));
+                let writes = owner.draft(plan, Command::new(&[change]));
+                owner.enqueue(plan, writes);
+            }
+            Ok(())
+        })
     }
 
     async fn catch_up(&self, _: Instant) -> Applied {
@@ -96,10 +103,14 @@ async fn versions_are_numbered_once_and_entries_are_named_by_their_keys() {
         ("commit acl @2 #0", "\n"),
         ("commit acl @2 #0", "\n"),
         ("commit acl @1 #0", "Version number out of range.\n\n"),
-        ("del acl #0 #0x3", "\n"),
-        ("del acl #0 #0x3", "Key not found.\n\n"),
     ] {
         assert_eq!(run_line(&context, true, line).await, expected, "{line}");
+    }
+
+    let listed = run_line(&context, true, "show acl #0").await;
+    let deletion = format!("del acl #0 #{}", listed.strip_suffix(" /z\n\n").unwrap());
+    for expected in ["\n", "Key not found.\n\n"] {
+        assert_eq!(run_line(&context, true, &deletion).await, expected);
     }
     let proposals = cluster.proposals.lock().unwrap();
     let (last, _) = proposals.last().unwrap();

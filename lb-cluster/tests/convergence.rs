@@ -1,12 +1,12 @@
-//! Checks that replaying the compacted journal of runtime API changes leaves a proxy in the same state as
-//! applying every change.
+//! Checks that a node which obtains only the final table of overrides has the same state as one that has followed
+//! every command.
 
 use haproxy_cfg_parser::{Source, SystemWorld, parse};
-use lb_consensus::state::{Entry, Journal, NodeId, Outcome, Proposal, RequestId, is_gone};
 use lb_engine::compile::compile;
-use lb_proxy::change::{CheckChange, SettleChange};
+use lb_overrides::{Command, Owner, Site, Table, Update};
+use lb_proxy::change::CheckChange;
 use lb_proxy::compile::{Options, Plan};
-use lb_wire::change::{Change, PatternEdit, Requester, ServerState, VERSION_CONFLICT};
+use lb_wire::change::{Change, PatternEdit, ServerState};
 use proptest::prelude::*;
 use std::fmt::Write;
 use std::path::Path;
@@ -38,8 +38,9 @@ backend b
     compile(&Arc::new(config), &options).unwrap().0
 }
 
-/// Renders all proxy state that runtime API commands can change, so that two proxies can be compared.
-fn engine_state(plan: &Plan) -> String {
+/// Renders all proxy state that runtime API commands can change, so that two proxies can be compared. The health of a
+/// server with checks counts only `with_checked_health`.
+fn engine_state(plan: &Plan, with_checked_health: bool) -> String {
     let mut out = String::new();
     for server in plan.backends.load()[0].servers.load().iter() {
         let checked = server.check.as_ref().map(|check| check.enabled.load(Relaxed));
@@ -51,7 +52,7 @@ fn engine_state(plan: &Plan) -> String {
             server.admin_state(),
             server.address(),
             server.maxconn(),
-            server.state(),
+            (with_checked_health || checked.is_none()).then(|| server.state()),
         );
     }
     let list = plan.references[0].versions();
@@ -123,10 +124,18 @@ fn change(map: String) -> impl Strategy<Value = Change> {
     ]
 }
 
-fn replay(plan: &Plan, entries: Vec<(u64, Entry)>) {
-    for (_, entry) in entries {
-        // A change may fail. Only the resulting state is compared.
-        let _ = entry.change.settle(plan);
+struct Node {
+    plan: Plan,
+    owner: Owner,
+}
+
+impl Node {
+    fn start(member: u64, map: &Path) -> Self {
+        Self { plan: plan(map), owner: Owner::new(member) }
+    }
+
+    fn follow(&mut self, table: &Table, is_new: bool) {
+        self.owner.follow(&self.plan, table.clone(), &[], is_new);
     }
 }
 
@@ -143,68 +152,57 @@ fn config() -> ProptestConfig {
     }
 }
 
-/// Applies the runtime API `changes` to three proxies and asserts that they end in the same state. The first
-/// proxy applies every change. The second replays only the final, compacted journal. The third acts like a
-/// lagging node: it receives the first `seen_by_all` changes, then catches up from the final journal.
-fn assert_converges(changes: Vec<Change>, seen_by_all: usize) -> Result<(), TestCaseError> {
+/// Applies the runtime API `changes` to three proxies, asserts that they end in the same state, and returns the first.
+/// That one follows every change. The second starts from the final table. The third acts like a lagging node: it
+/// receives the first `seen_by_all` changes, then catches up from the final table.
+fn assert_converges(changes: Vec<Change>, seen_by_all: usize) -> Result<Plan, TestCaseError> {
     let home = tempfile::tempdir().unwrap();
     let map = home.path().join("a.map");
     std::fs::write(&map, "a 1\na 2\nb 1\n").unwrap();
-    let reference = plan(&map);
-    let lagging = plan(&map);
-    let mut journal = Journal::default();
-    let mut reached = 0;
-    for (index, change) in (1u64..).zip(changes) {
+    let mut reference = Node::start(1, &map);
+    let mut lagging = Node::start(2, &map);
+    let mut table = Table::default();
+    table.set_members(vec![1, 2, 3]);
+    for (index, change) in changes.into_iter().enumerate() {
         let change = match change {
             Change::Patterns { edit, .. } => {
                 Change::Patterns { list: map.to_string_lossy().into_owned(), edit }
             }
             other => other,
         };
-        if index == seen_by_all as u64 + 1 {
-            replay(&lagging, journal.after(0));
-            reached = seen_by_all as u64;
-        }
 
         // Skip invalid changes, as a real node does before proposing them to Raft.
-        if change.check(&reference).is_err() {
+        if change.check(&reference.plan).is_err() {
             continue;
         }
-        let id = RequestId { node: NodeId(1), life: 1, number: index };
-        let proposal = Proposal { id, floor: 0, change, base: 0, by: Requester::default(), at: 0 };
-        match journal.record(index, &proposal) {
-            Outcome::Done => {
-                // A change may fail. Only the resulting state is compared.
-                let _ = proposal.change.settle(&reference);
-            }
-            Outcome::Refused(reason) => {
-                let is_expected = reason == VERSION_CONFLICT
-                    || reason.starts_with("Version")
-                    || reason.starts_with("Already");
-                prop_assert!(is_expected, "{}", reason);
-            }
+        let events = reference.owner.draft(&reference.plan, Command::new(&[change]));
+        let update = Update { now: reference.plan.wall_millis(), revision: Some(table.revision()), events };
+        prop_assert_eq!(table.commit(&update), Ok(()));
+        // A change may fail. Only the resulting state is compared.
+        reference.follow(&table, true);
+        if index < seen_by_all {
+            lagging.follow(&table, true);
         }
     }
 
-    // Serialise and deserialise the journal, as happens when it is stored in a Raft snapshot.
-    let stored = postcard::to_allocvec(&journal).unwrap();
-    prop_assert_eq!(&postcard::from_bytes::<Journal>(&stored).unwrap(), &journal);
+    // Serialise and deserialise the table, as happens when it is stored in a Raft snapshot.
+    let restored: Table = postcard::from_bytes(&postcard::to_allocvec(&table).unwrap()).unwrap();
+    prop_assert_eq!(&restored, &table);
 
-    prop_assert_eq!(journal.last_index(), journal.after(0).last().map_or(0, |(index, _)| *index));
-
-    let fresh = plan(&map);
-    replay(&fresh, journal.after(0).into_iter().filter(|(_, entry)| !is_gone(entry)).collect());
-    prop_assert_eq!(engine_state(&reference), engine_state(&fresh));
-    replay(&lagging, journal.after(reached));
-    prop_assert_eq!(engine_state(&reference), engine_state(&lagging));
-    Ok(())
+    // A node that starts leaves the health to the checks.
+    let mut fresh = Node::start(3, &map);
+    fresh.follow(&restored, false);
+    prop_assert_eq!(engine_state(&reference.plan, false), engine_state(&fresh.plan, false));
+    lagging.follow(&restored, true);
+    prop_assert_eq!(engine_state(&reference.plan, true), engine_state(&lagging.plan, true));
+    Ok(reference.plan)
 }
 
 proptest! {
     #![proptest_config(config())]
     #[test]
     #[ignore = "runs with ./tests/run --all"]
-    fn compacted_journal_matches_full_history(
+    fn final_table_matches_full_history(
         before in prop::collection::vec(change("/MAP".to_owned()), 0..20),
         after in prop::collection::vec(change("/MAP".to_owned()), 0..20),
     ) {
@@ -231,4 +229,43 @@ fn lagging_node_clears_health_override_after_maintenance() {
         .unwrap();
     assert_converges(vec![state("t", Ready), health("t", 0), state("t", Maint), state("t", Ready)], 2)
         .unwrap();
+}
+
+#[test]
+fn an_address_without_a_port_keeps_the_port() {
+    let address = |ip: Option<&str>, port| {
+        let ip = ip.map(|ip| ip.parse().unwrap());
+        Change::Address { backend: "b".into(), server: "s".into(), ip, port }
+    };
+    for changes in [
+        vec![address(Some("127.0.0.5"), Some(81)), address(Some("127.0.0.6"), None)],
+        vec![address(Some("127.0.0.6"), None), address(None, Some(81))],
+    ] {
+        let plan = assert_converges(changes, 1).unwrap();
+        let address = lb_proxy::change::find(&plan, "b", "s").unwrap().address();
+        assert_eq!(address.ip(), Some("127.0.0.6".parse().unwrap()));
+        assert_eq!(address.port(), 81);
+    }
+}
+
+#[test]
+fn edits_of_a_list_have_the_effect_of_their_sequence() {
+    let add =
+        |version, key: &str| PatternEdit::Add { version, entries: vec![(key.into(), Some("1".into()))] };
+    let delete = |key: &str| PatternEdit::Delete { key: key.into() };
+    let prepare = |version| PatternEdit::Prepare { version };
+    let clear = || PatternEdit::Clear { version: None };
+    let commit = || PatternEdit::Commit { version: 1 };
+    for (edits, expected) in [
+        (vec![add(None, "c"), clear()], ""),
+        (vec![add(None, "c"), add(None, "c"), add(None, "b")], "aabc"),
+        (vec![add(None, "c"), delete("a"), add(None, "a")], "bca"),
+        (vec![prepare(1), add(Some(1), "c"), clear(), commit()], "c"),
+        (vec![add(None, "x"), prepare(1), add(Some(1), "c"), prepare(2), commit()], "c"),
+    ] {
+        let changes = edits.into_iter().map(|edit| Change::Patterns { list: String::new(), edit });
+        let plan = assert_converges(changes.collect(), 1).unwrap();
+        let keys: String = plan.references[0].versions().entries().map(|entry| &*entry.key).collect();
+        assert_eq!(keys, expected);
+    }
 }
