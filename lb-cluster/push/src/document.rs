@@ -1,7 +1,7 @@
 //! The description of a version that nodes store and exchange. No I/O.
 //!
 //! It names each content by its digest, and a node fetches those that it lacks. It lists only the files that some change
-//! has written. For all others, each node has its own version 0, which leaves per-node files alone.
+//! has written. For all others, each node uses its copy of version 0, which leaves per-node files alone.
 
 use crate::change::Push;
 use crate::merge::{CONFIG, FileTree, Lists, Write};

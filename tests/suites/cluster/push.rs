@@ -1,6 +1,7 @@
 //! `lb cluster push` on three nodes: a configuration that is accepted, rejected by one node, rolled
 //! back, or applied late by a node that was down.
 
+mod new_node;
 mod section;
 
 use crate::cluster::backend::BackendServer;

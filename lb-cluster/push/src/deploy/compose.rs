@@ -4,7 +4,6 @@
 //! runtime commands, and words the result for the operator.
 
 use super::overrides::MAX_COMMANDS_SIZE;
-use super::push::download_from_voters;
 use crate::disk::config_file::{
     Action, Composed, Inventory, NodeCommands, Refusal, Request, Situation, Upload, VersionRef,
 };
@@ -12,7 +11,7 @@ use crate::disk::writer::{Failure, Order, Report};
 use crate::history::{Entry, History};
 use crate::merge::CONFIG;
 use crate::merge::list::EntryCounts;
-use crate::messages::config::{ConfigRequest, Digest};
+use crate::messages::config::Digest;
 use crate::register::{Register, Trial, Version};
 use crate::{Files, join_names};
 use haproxy_cfg_parser::setting::RollbackLevel;
@@ -255,13 +254,13 @@ impl Files {
         edited_tls_files: &BTreeSet<String>,
     ) -> Result<Situation, DeployError> {
         let inventory = self.inventory().await?;
-        let downloads = download_from_voters(self, ConfigRequest::LocalEdits).await;
+        let peers = self.edits_of_peers().await;
         let accepted = register.kept.as_ref().filter(|version| version.number > 0);
         Ok(Situation {
             accepted_number: register.accepted_number(),
             accepted: accepted.map(|version| version.digest.clone()),
             next_number: register.next_number(),
-            peers: downloads.iter().filter_map(|(_, download)| download.decode()).collect(),
+            peers,
             commands: self.node_commands(&inventory, edited_tls_files, MAX_COMMANDS_SIZE),
         })
     }

@@ -1,6 +1,6 @@
 //! Copies the contents of versions between nodes. The privileged process names those that it lacks.
 
-use super::push::{chunk_response, download_from_voters};
+use super::push::{Download, chunk_response, download_from_voters};
 use crate::disk::config_file::Edits;
 use crate::disk::writer::{Failure, Order, Report};
 use crate::messages::config::{CHUNK_SIZE, ConfigRequest, ConfigResponse, Digest};
@@ -53,11 +53,28 @@ impl Files {
         if self.version() > 0 {
             return Ok(());
         }
-        let downloads = download_from_voters(self, ConfigRequest::LocalEdits).await;
-        let mut peers: Vec<Edits> = downloads.iter().filter_map(|(_, download)| download.decode()).collect();
-        peers.retain(|peer| peer.version >= version.number);
-        self.call_with_contents(Order::AdoptEdits(version.digest.clone(), peers)).await?;
+        self.adopt_from_peers(version).await
+    }
+
+    /// Takes version 0 from the older nodes that run the `accepted` version.
+    pub(super) async fn adopt_from_peers(&self, accepted: &Version) -> Result<(), Failure> {
+        let mut peers = self.edits_of_peers().await;
+        peers.retain(|peer| peer.version >= accepted.number);
+        if !peers.is_empty() {
+            self.call_with_contents(Order::AdoptEdits(accepted.digest.clone(), peers)).await?;
+        }
         Ok(())
+    }
+
+    /// Returns the edits of the other nodes that are reachable.
+    pub(super) async fn edits_of_peers(&self) -> Vec<Edits> {
+        let mut peers = Vec::new();
+        for (_, download) in download_from_voters(self, ConfigRequest::LocalEdits).await {
+            if let Download::Complete(bytes) = download {
+                peers.extend(Edits::decode(&bytes));
+            }
+        }
+        peers
     }
 
     fn lines_to_peers(&self, first: Option<&str>) -> Vec<Line> {

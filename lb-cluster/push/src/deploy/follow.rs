@@ -29,6 +29,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const STEP_RETRY_DELAY: Duration = Duration::from_secs(3);
 /// Delay before a failed fetch of the configuration is retried.
 const FETCH_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Polling interval while a starting node has yet to install the accepted version.
+const INSTALL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Debounce delay after a commit, so that one pass handles a burst of log entries.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(20);
 /// Delays between attempts to reach the accepted version, after one has failed.
@@ -41,7 +43,23 @@ const VERSION_MISMATCH_PROBLEM: &str = "other-version";
 
 /// Validates, installs and rolls back configurations until the future is dropped.
 pub(crate) async fn follow(log: &Log, files: &Files, me: &str) {
-    join(await_current_register(log, files), follow_register(log, files, me)).await;
+    let start = async {
+        await_current_register(log, files).await;
+        if matches!(log, Log::Raft { .. }) && !files.0.is_witness {
+            adopt_original(files).await;
+        }
+    };
+    join(start, follow_register(log, files, me)).await;
+}
+
+/// Takes version 0 from the older nodes, before an edit can hide which files this node shares with them.
+async fn adopt_original(files: &Files) {
+    while files.register().is_ahead_of(files.version()) {
+        sleep(INSTALL_POLL_INTERVAL).await;
+    }
+    let accepted = files.register().kept.unwrap_or_default();
+    // After a failure, the next start or change tries again.
+    _ = files.adopt_from_peers(&accepted).await;
 }
 
 /// Records when this node has the register that the cluster had at the node's start.

@@ -13,7 +13,7 @@ mod supervisor;
 mod validation;
 
 pub(crate) use endpoint::{
-    Endpoint, Endpoints, chunk_response, download_from_voters, endpoints, send_request,
+    Download, Endpoint, Endpoints, chunk_response, download_from_voters, endpoints, send_request,
 };
 pub(crate) use supervisor::supervise_trials;
 

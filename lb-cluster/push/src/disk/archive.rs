@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 const CONTENTS_DIR: &str = "contents";
-/// The files as they were at the first start with `shared-config`.
+/// The files as they were at the first start with `shared-config`. Its modification time is that of the start.
 const ORIGINAL_FILE: &str = "version-0";
 /// Directory with copies of the edits that a version or a reload has discarded.
 const DISCARDED_DIR: &str = "replaced";
@@ -70,6 +70,29 @@ impl Archive {
         let encoded = postcard::to_allocvec(&files).unwrap_or_default();
         self.original.replace(Some(tree));
         write_private(&self.create("")?.join(ORIGINAL_FILE), &encoded)
+    }
+
+    pub(super) fn original_time(&self) -> Option<SystemTime> {
+        self.directory.join(ORIGINAL_FILE).metadata().and_then(|file| file.modified()).ok()
+    }
+
+    /// Replaces some `files` of version 0.
+    pub(super) fn amend_original(&self, files: &Manifest) -> Result<(), ArchiveError> {
+        let old = self.original()?;
+        let new = self.overlay(old.clone(), files)?;
+        // A version may name these contents, which `add` has not written because version 0 had them.
+        for content in files.keys().filter_map(|name| old.get(name)) {
+            let path = self.create(CONTENTS_DIR)?.join(content.digest().hex().unwrap_or_default());
+            write_private(&path, content)?;
+        }
+
+        let time = self.original_time();
+        self.save_original(new)?;
+        if let Some(time) = time {
+            // After a failure, this node only counts as newer.
+            _ = File::open(self.directory.join(ORIGINAL_FILE)).and_then(|file| file.set_modified(time));
+        }
+        Ok(())
     }
 
     pub(super) fn original(&self) -> Result<FileTree, String> {

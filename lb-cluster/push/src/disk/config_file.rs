@@ -1,12 +1,14 @@
 //! A node's configuration and its files, as the privileged process manages them.
 //!
 //! This file tracks which version is installed, and what is loaded. `edits` finds what was changed on the node,
-//! `compose` builds the next version, and `installation` writes one or undoes that.
+//! `original` makes the nodes agree on version 0, `compose` builds the next version, and `installation` writes one or
+//! undoes that.
 
 mod compose;
 mod edits;
 mod installation;
 mod loaded;
+mod original;
 mod replacement;
 
 pub(crate) use compose::{Action, TlsWrite, Upload, VersionRef};

@@ -210,14 +210,13 @@ impl ConfigFile {
             None => Document::default(),
         };
         self.archive.require(current.contents())?;
+        let nodes = self.edits_of_all(situation, &current.files)?;
         let accepted = State {
             tree: self.archive.tree(&current.files)?,
             head: self.archive.push(&current.head)?,
             unrecorded: self.archive.push(&current.unrecorded)?,
         };
 
-        let own = Edits { commands: situation.commands.clone(), ..self.edits()? };
-        let nodes = Vec::from_iter(std::iter::once(own).chain(situation.peers.iter().cloned()));
         let are_all_current = nodes.iter().all(|node| node.version == situation.accepted_number);
         let mut state = accepted.clone();
         if are_all_current {
@@ -278,6 +277,15 @@ impl ConfigFile {
                 .labels(&(&document.overwritten | &draft.change.stale) | &draft.change.superseded),
             tls_writes: self.tls_writes(&next.tree, written, &nodes)?,
         }))
+    }
+
+    /// Returns the edits of this node and then those of its peers, against a common version 0. `versioned` are the files
+    /// that the accepted version lists.
+    fn edits_of_all(&self, situation: &Situation, versioned: &Manifest) -> Result<Vec<Edits>, ArchiveError> {
+        let own = self.adopt_original(situation.accepted.as_ref(), &situation.peers)?;
+        let mut nodes = vec![Edits { commands: situation.commands.clone(), ..own }];
+        nodes.extend(situation.peers.iter().cloned());
+        Ok(nodes.iter().map(|node| node.rebased(&nodes, versioned)).collect())
     }
 
     /// Applies `request` to `state`, which is the `accepted` version with the recorded edits.

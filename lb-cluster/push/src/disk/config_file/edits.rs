@@ -1,5 +1,6 @@
 //! Finds the edits on this node, and those that are in force on every node, which the next change records.
 
+use super::original::Original;
 use super::{ConfigFile, Usage};
 use crate::MAX_TEXT;
 use crate::change::node::{NodeFiles, with_common_keys};
@@ -23,6 +24,8 @@ pub struct Edits {
     pub(super) disk: Manifest,
     /// The worker adds these.
     pub(crate) commands: NodeCommands,
+    /// lb 0.8 neither sends nor reads this field, so it must follow the others.
+    pub(super) original: Option<Original>,
 }
 
 /// The runtime commands that override files on one node.
@@ -34,6 +37,11 @@ pub(crate) struct NodeCommands {
 }
 
 impl Edits {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        // postcard ignores trailing bytes, and reads this one as `None` if `original` is missing.
+        postcard::from_bytes(&[bytes, &[0]].concat()).ok()
+    }
+
     pub(super) fn has(&self, name: &str) -> bool {
         self.loaded.contains_key(name) || self.disk.contains_key(name)
     }
@@ -82,42 +90,47 @@ impl ConfigFile {
             loaded: manifest(&node.loaded, loaded.keys()),
             disk: manifest(&node.disk, disk.keys()),
             commands: NodeCommands::default(),
+            original: self.describe_original(),
         })
     }
 
-    /// Prepares a node without a version for the accepted version `digest`. If the node was set up with a file that all
-    /// `peers` have loaded as an edit of that version, the file becomes an edit here too, and so is not overwritten.
+    /// Takes version 0 from the older `peers`. `digest` is the accepted version, or empty if there is none.
+    ///
+    /// If this node has yet to install a version, and has a file that all `peers` have loaded as an edit of the accepted
+    /// one, the file becomes an edit here too, and so is not overwritten.
     pub fn adopt_edits(&self, digest: &Digest, peers: &[Edits]) -> Result<(), ArchiveError> {
-        if peers.is_empty() || self.install_record()?.is_some() {
+        let accepted = digest.hex().is_some().then_some(digest);
+        self.adopt_original(accepted, peers)?;
+        if accepted.is_none() || peers.is_empty() || self.install_record()?.is_some() {
             return Ok(());
         }
-        let original = self.archive.original()?;
+
+        let own = [self.archive.original()?, self.loaded.tree()];
         let mut bases = self.archive.document(digest)?.files;
         bases.retain(|name, _| {
-            let own = original.get(name).map(|content| content.digest().clone());
-            peers.iter().all(|peer| peer.loaded.get(name) == Some(&own))
+            own.iter().any(|tree| {
+                let content = tree.get(name).map(|content| content.digest().clone());
+                peers.iter().all(|peer| peer.loaded.get(name) == Some(&content))
+            })
         });
         if !bases.is_empty() {
-            self.archive.save_original(self.archive.overlay(original, &bases)?)?;
+            self.archive.amend_original(&bases)?;
         }
         Ok(())
     }
 
-    /// Returns the base from which this node merges `document`. That is its `version`, except for the files of its
-    /// version 0 that are edits on other nodes.
-    pub(super) fn without_adopted_edits(
-        &self,
-        version: FileTree,
-        document: &Document,
-    ) -> Result<FileTree, ArchiveError> {
+    /// Returns the base from which `node` merges `document`. That is its version, except for the files of its version 0
+    /// that are edits on other nodes, or that it has since edited to what `document` replaces.
+    pub(super) fn base_for(&self, node: &NodeFiles, document: &Document) -> Result<FileTree, ArchiveError> {
         let versioned = self.installed_document()?.files;
         let mut bases = document.before.clone();
-        bases.retain(|name, _| {
-            let contents = document.edited.get(name).zip(version.get(name));
-            !versioned.contains_key(name)
-                && contents.is_some_and(|(edited, own)| edited.contains(own.digest()))
+        bases.retain(|name, before| {
+            let contents = document.edited.get(name).zip(node.version.get(name));
+            let is_edit = contents.is_some_and(|(edited, own)| edited.contains(own.digest()));
+            let is_current = node.loaded.get(name).map(Blob::digest) == before.as_ref();
+            !versioned.contains_key(name) && (is_edit || is_current)
         });
-        self.archive.overlay(version, &bases)
+        self.archive.overlay(node.version.clone(), &bases)
     }
 
     /// Returns `tree`, the version of all `nodes`, with the edits that are in force on every one of them.

@@ -142,7 +142,7 @@ impl ConfigFile {
 
         let lists = &self.loaded.usage.lists;
         let mut current = self.node_files(document.files.keys())?;
-        current.version = self.without_adopted_edits(current.version, &document)?;
+        current.version = self.base_for(&current, &document)?;
         let installed = self.status()?.installed;
         let includes_recorded = document.recorded.as_ref().is_some_and(|recorded| recorded.base == installed);
         let mut before = current.clone();
