@@ -58,6 +58,22 @@ fn a_first_push_needs_force_to_replace_a_certificate_or_remove_entries() {
 }
 
 #[test]
+fn a_first_push_of_the_installed_files_needs_no_force() {
+    let mut site = Site::new();
+    site.write("site.pem", self_signed("site.test", 1));
+    site.write("maps/words", "/word one\n/other two\n");
+    site.start(&CONFIG.replace("#RULE", "bind <2> ssl crt site.pem"));
+    site.write("site.pem", self_signed("site.test", 2));
+    site.write("maps/words", "/word one\n");
+    // The directory's record must not be what permits the push.
+    fs::remove_dir_all(site.path(".lb")).unwrap();
+
+    run(&site, &format!("push {QUICK} ../haproxy.cfg"), 0, "maps/words: 0 entries added, 1 removed");
+    assert!(site.cli("show ssl cert site.pem").contains("Serial: 02\n"));
+    assert!(!site.cli("show map maps/words").contains("/other"));
+}
+
+#[test]
 #[ignore = "runs with ./tests/run --all"]
 fn an_older_commit_needs_force() {
     let Some(git) = (Tool { program: "git", package: "git" }).require() else { return };
