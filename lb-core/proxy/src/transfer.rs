@@ -12,7 +12,7 @@ mod live;
 pub use live::LiveState;
 
 use crate::base::discover::{DiscoveredServer, ServerChange};
-use crate::base::pattern::overlay::{Line, Overlay};
+use crate::base::pattern::overlay::{Line, Overlay, Reread};
 use crate::base::pattern::{Reference, Versions};
 use crate::base::table::wire::Part;
 use crate::base::table::{OpenConnections, Table};
@@ -29,7 +29,7 @@ use lb_overrides::{Inherited, Owner};
 use lb_tls::Seeds;
 use lb_wire::change::Value;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
@@ -108,8 +108,9 @@ struct ListRecord {
     entries: Vec<(u32, String, Option<String>)>,
     /// The configured entries of an edited file.
     loaded: Option<Vec<(String, Option<String>)>>,
-    /// The keys that the file on the disk was found to have with their running values.
-    reread: BTreeMap<String, Vec<Option<String>>>,
+    reread: Reread,
+    /// The result of `Plan::list_stamp`.
+    stamp: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -141,7 +142,7 @@ impl State {
             discoveries,
             lists: plan
                 .keyed_lists()
-                .map(|(key, list)| ListRecord::new(key, list).with_loaded(list))
+                .map(|(key, list)| ListRecord::new(key, list).with_loaded(plan, list))
                 .collect(),
             assignments: plan.variables.config_hash,
             variables: variables(plan),
@@ -229,10 +230,11 @@ impl State {
     fn restore_lists(&self, plan: &Plan) {
         let lists = self.lists.iter().map(|list| {
             let key = (list.file.as_deref(), list.title.as_str(), list.content_hash);
-            (key, (list.is_edited && list.reread.is_empty()).then_some(list))
+            (key, list.is_edited.then_some(list))
         });
         plan.inherit_lists(lists, |list, record| {
-            list.inherit(Versions::from_entries(record.current, record.next, &record.entries))
+            let versions = Versions::from_entries(record.current, record.next, &record.entries);
+            plan.inherit_list(list, versions, record.reread.clone(), record.stamp);
         });
     }
 
@@ -360,16 +362,18 @@ impl ListRecord {
             next: versions.next(),
             entries,
             loaded: None,
-            reread: BTreeMap::new(),
+            reread: Reread::default(),
+            stamp: 0,
         }
     }
 
     /// Adds the entries that an edited list had when its file was loaded. Comparing with them reveals the edits.
-    fn with_loaded(mut self, list: &Reference) -> Self {
+    fn with_loaded(mut self, plan: &Plan, list: &Reference) -> Self {
         if self.is_edited && self.file.is_some() {
             let owned = |(key, value): &Line| (key.to_string(), value.as_deref().map(str::to_owned));
             self.loaded = Some(list.loaded().iter().map(owned).collect());
-            self.reread = list.reread_keys();
+            self.reread = list.reread().clone();
+            self.stamp = plan.list_stamp(list);
         }
         self
     }
@@ -382,7 +386,7 @@ impl ListRecord {
         };
         plan.save_overlay(file, || Overlay {
             loaded: loaded.iter().map(shared).collect(),
-            reread: self.reread.clone(),
+            reread: self.reread.keys.clone(),
             live: Versions::from_entries(self.current, self.next, &self.entries),
         });
     }

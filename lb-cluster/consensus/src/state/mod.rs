@@ -107,7 +107,8 @@ impl State {
             Decision::Change(proposal) => self.apply_changes(index, std::slice::from_ref(&**proposal)),
             Decision::Batch(batch) => self.apply_changes(index, &batch.proposals()),
             Decision::Overrides(part) => {
-                let overrides = self.overrides.clone().unwrap_or_default();
+                // Without a membership, the first sender is the only member.
+                let overrides = self.overrides.clone().unwrap_or_else(|| self.begin_update(&[part.id.node]));
                 self.finish_update(overrides.apply(index, part))
             }
             Decision::Sections(sections) => {

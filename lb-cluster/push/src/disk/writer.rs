@@ -52,7 +52,8 @@ pub enum Order {
     Version(Digest),
     /// Answered with `Edits`.
     Edits,
-    /// Makes a node without a version keep its files that these other nodes have as edits of this version.
+    /// Takes version 0 from the older of these nodes, and keeps a new node's files that they have as edits of this
+    /// version. The digest is empty if no version is accepted.
     AdoptEdits(Digest, Vec<Edits>),
     /// Builds the next version. Answered with `Composed` or `Refused`.
     Compose(Request, Situation),

@@ -267,7 +267,7 @@ impl CommandReplicator {
         counts.took.observe(begun.elapsed());
         match error {
             None => counts.made.inc(),
-            Some(CommitError::Refused(_)) => counts.refused.inc(),
+            Some(CommitError::Refused(_) | CommitError::Failed(_)) => counts.refused.inc(),
             Some(CommitError::NotCommitted(_)) => counts.uncommitted.inc(),
             Some(CommitError::Unknown(_) | CommitError::NotYetApplied) => counts.unknown.inc(),
         }

@@ -233,7 +233,7 @@ fn is_repetition(owner: &Owner, plan: &Plan, change: &Change) -> bool {
 
 fn first_refusal(owner: &Owner, keys: &[Key]) -> Result<(), CommitError> {
     match keys.iter().find_map(|key| owner.refusal(key)) {
-        Some(reason) => Err(CommitError::Refused(reason.to_owned())),
+        Some(reason) => Err(CommitError::Failed(reason.to_owned())),
         None => Ok(()),
     }
 }

@@ -69,7 +69,7 @@ pub enum AdminError {
 impl From<CommitError> for AdminError {
     fn from(error: CommitError) -> Self {
         match error {
-            CommitError::Refused(text) => Self::Invalid(text),
+            CommitError::Refused(text) | CommitError::Failed(text) => Self::Invalid(text),
             CommitError::NotCommitted(_) => Self::Unavailable(format!("{error} {LOCAL_HINT}")),
             CommitError::Unknown(_) | CommitError::NotYetApplied => Self::Unavailable(error.to_string()),
         }
@@ -208,14 +208,20 @@ struct Batch<'a> {
 impl Batch<'_> {
     async fn apply_all(&mut self, changes: Vec<Change>) -> Result<(), AdminError> {
         if self.is_shared && needs_single_commit(&changes) {
-            return self.commit(&changes).await;
+            return match self.commit(&changes).await {
+                Err(CommitError::Failed(reason)) => {
+                    self.has_irreversible_change = true;
+                    Err(AdminError::Overtaken(reason))
+                }
+                result => Ok(result?),
+            };
         }
         self.apply_each(changes).await
     }
 
-    async fn commit(&self, changes: &[Change]) -> Result<(), AdminError> {
+    async fn commit(&self, changes: &[Change]) -> Result<(), CommitError> {
         let request = Request { changes, ends_at: self.ends_at, by: self.actor.by, deadline: self.deadline };
-        Ok(self.authority.commit(self.active_plan, request).await?)
+        self.authority.commit(self.active_plan, request).await
     }
 
     async fn apply_each(&mut self, changes: Vec<Change>) -> Result<(), AdminError> {
@@ -252,7 +258,7 @@ impl Batch<'_> {
         let Self { authority, active_plan, .. } = *self;
         let is_for_one_of_many = authority.is_shared() && !self.is_shared;
         if change.is_shared() && !is_for_one_of_many {
-            return self.commit(&[change]).await;
+            return Ok(self.commit(&[change]).await?);
         }
         if self.is_shared
             && let Change::Tls(Edit::Set(kind, name, content, _)) = &change

@@ -26,6 +26,9 @@ pub enum CommitError {
     /// The change is invalid, for example because its server does not exist.
     #[error("{0}")]
     Refused(String),
+    /// The changes are committed, but this node cannot apply one of them.
+    #[error("{0}")]
+    Failed(String),
     #[error("Not committed: {0}. Nothing was changed.")]
     NotCommitted(String),
     /// The change was submitted without a confirmation, so the cluster may still commit it.

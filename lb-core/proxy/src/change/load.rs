@@ -57,7 +57,7 @@ impl ActivePlan {
                     && digest == entries_digest(&list.versions().values_of(&name))
                     && !is_temporary
                 {
-                    list.set_file_values(name, values);
+                    list.set_file_values(content, name, values);
                     keys.push((key, previous));
                 }
             }

@@ -7,6 +7,7 @@
 //! `b 3`, the result is `a 2` and `b 3`.
 
 use super::Versions;
+use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -27,11 +28,20 @@ pub(crate) struct KeyChange {
     pub(crate) running: Option<Values>,
 }
 
+/// What the file on the disk was found to have after it was loaded.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Reread {
+    /// The hash of the file's content at that time.
+    pub(crate) content: Option<u64>,
+    /// The keys that had the same values in the file and in the running list.
+    pub(crate) keys: BTreeMap<String, Values>,
+}
+
 /// A list that was edited at run time.
 #[derive(Debug)]
 pub(crate) struct Overlay {
     pub(crate) loaded: Arc<[Line]>,
-    /// The keys that the file on the disk was found to have with their live values, after it was loaded.
+    /// [`Reread::keys`].
     pub(crate) reread: BTreeMap<String, Values>,
     pub(crate) live: Versions,
 }

@@ -13,7 +13,7 @@
 //! still needed because a cluster's log may contain edits from those releases, which identify a list in that way.
 
 use super::cache::{FileSource, ListCache};
-use super::overlay::{self, Line, Values};
+use super::overlay::{self, Line, Reread, Values};
 use super::versions::{Edit, ListEvent, PendingChanges, Versions};
 use super::view::{MapView, View};
 use super::{ContentHash, ListFile};
@@ -59,8 +59,7 @@ pub struct Reference {
     edited: AtomicBool,
     /// Whether a reload has given the list the entries of its predecessor.
     is_inherited: AtomicBool,
-    /// The keys that the file on the disk was found to have with their running values, after it was loaded.
-    reread: Mutex<BTreeMap<String, Values>>,
+    reread: Mutex<Reread>,
     /// Set if the list was loaded through the [`ListCache`].
     pub(super) source: Option<FileSource>,
     /// The configured entries, which are recorded before the first edit.
@@ -321,28 +320,26 @@ impl Reference {
 
     /// Returns the values that the file has for `key`. [`Self::versions`] must not be locked.
     pub(crate) fn file_values(&self, key: &str) -> Values {
-        let reread = self.reread.lock().get(key).cloned();
+        let reread = self.reread.lock().keys.get(key).cloned();
         reread.unwrap_or_else(|| match self.configured.get() {
             Some(configured) => configured.values_of(key),
             None => self.versions().values_of(key),
         })
     }
 
-    /// Records the values that the file on the disk has for `key`, after it was loaded.
-    pub(crate) fn set_file_values(&self, key: String, mut values: Values) {
+    /// Records the values that the file on the disk has for `key`, while its content has the hash `content`.
+    pub(crate) fn set_file_values(&self, content: u64, key: String, mut values: Values) {
         let mut seen = HashSet::new();
         values.retain(|value| seen.insert(value.clone()));
-        self.reread.lock().insert(key, values);
+        let mut reread = self.reread.lock();
+        reread.content = Some(content);
+        reread.keys.insert(key, values);
     }
 
-    /// Returns what [`Self::set_file_values`] has recorded.
-    pub(crate) fn reread_keys(&self) -> BTreeMap<String, Values> {
-        self.reread.lock().clone()
-    }
 
-    /// Returns whether a reload can copy the entries, if the file has the content that was loaded.
-    pub(crate) fn is_inheritable(&self) -> bool {
-        self.is_edited() && self.reread.lock().is_empty()
+    /// Locks what [`Self::set_file_values`] has recorded.
+    pub(crate) fn reread(&self) -> MutexGuard<'_, Reread> {
+        self.reread.lock()
     }
 
     pub(crate) fn is_inherited(&self) -> bool {

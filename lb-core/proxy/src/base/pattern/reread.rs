@@ -66,7 +66,7 @@ impl Reference {
         // A copy shares the loaded entries, and keeps the list unlocked during the comparison.
         let live = self.versions().clone();
 
-        let mut keys: BTreeSet<String> = self.reread_keys().into_keys().collect();
+        let mut keys: BTreeSet<String> = self.reread().keys.keys().cloned().collect();
         // Only a list that still shares its entries with `configured` can have fewer edits than entries.
         match live.edits_since(configured, live.count()) {
             Some(edits) => {

@@ -28,7 +28,8 @@ fn digest_of(hash: u64) -> Digest {
 pub(in crate::change) fn sources(plan: &Plan) -> BTreeMap<Key, Digest> {
     let mut sources = BTreeMap::new();
     for list in plan.lists_with_files() {
-        sources.insert(Key::list_source(plan.key_name(list)), digest_of(list.origin().2));
+        let content = list.reread().content.unwrap_or(list.origin().2);
+        sources.insert(Key::list_source(plan.key_name(list)), digest_of(content));
     }
     for (name, hash) in plan.store.file_hashes() {
         sources.insert(Key::tls_source(&name), digest_of(hash));

@@ -188,8 +188,12 @@ fn continue_balancing(old_backend: &Backend, backend: &Backend) {
 /// Copies the pattern lists that the runtime API has edited.
 fn inherit_lists(previous: &Plan, plan: &Plan) {
     if previous.references.iter().any(|list| list.is_edited()) {
-        let lists = previous.keyed_lists().map(|(key, list)| (key, list.is_inheritable().then_some(list)));
-        plan.inherit_lists(lists, |list, predecessor| list.inherit(predecessor.versions().clone()));
+        let lists = previous.keyed_lists().map(|(key, list)| (key, list.is_edited().then_some(list)));
+        plan.inherit_lists(lists, |list, predecessor| {
+            let versions = predecessor.versions().clone();
+            let reread = predecessor.reread().clone();
+            plan.inherit_list(list, versions, reread, previous.list_stamp(predecessor));
+        });
     }
 }
 
@@ -200,7 +204,7 @@ fn pass_on_list_edits(previous: &Plan, plan: &Plan) {
         if let Some(file) = &list.file {
             plan.save_overlay(file, || {
                 let loaded = Arc::clone(list.loaded());
-                Overlay { loaded, reread: list.reread_keys(), live: list.versions().clone() }
+                Overlay { loaded, reread: list.reread().keys.clone(), live: list.versions().clone() }
             });
         }
     }

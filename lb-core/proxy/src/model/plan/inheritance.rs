@@ -8,8 +8,8 @@
 //! the overrides then corrects the keys for which something else is in force.
 
 use super::Plan;
-use crate::base::pattern::Reference;
-use crate::base::pattern::overlay::{KeyChange, Overlay};
+use crate::base::pattern::{Reference, Versions};
+use crate::base::pattern::overlay::{KeyChange, Overlay, Reread};
 use crate::model::server::ServerRecord;
 use haproxy_cfg_parser::model::{Condition, Config, Place, Proxy};
 use haproxy_cfg_parser::setting;
@@ -170,6 +170,21 @@ impl Plan {
             if !list.is_edited() {
                 inherit(list, edits);
             }
+        }
+    }
+
+    /// Returns a number that differs if the file of `list` was written before it was loaded again.
+    pub(crate) fn list_stamp(&self, list: &Reference) -> u64 {
+        list.file.as_ref().map_or(0, |file| self.inputs.stamp(file))
+    }
+
+    /// Gives `list` the `versions` of a predecessor that was loaded with the same content and the [`Self::list_stamp`]
+    /// `stamp`. If the file had gained some of those edits since, the load may have removed them, so they are rebased
+    /// instead. A refresh does not read that file again.
+    pub(crate) fn inherit_list(&self, list: &Reference, versions: Versions, reread: Reread, stamp: u64) {
+        if reread.keys.is_empty() || stamp == self.list_stamp(list) {
+            list.inherit(versions);
+            *list.reread() = reread;
         }
     }
 
