@@ -105,6 +105,8 @@ impl Event {
     ) -> Record {
         match self {
             Self::Write { entry, configured, date, .. } => {
+                // The edit that has brought the key's server or list may be committed after the command.
+                let record = record.filter(|record| !record.is_absent() || !record.overrides.is_empty());
                 let mut record = record.unwrap_or_else(|| Record::new(*configured, *date));
                 record.write(entry);
                 record
