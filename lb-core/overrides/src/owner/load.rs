@@ -124,9 +124,9 @@ impl Owner {
             self.queue_load(key, previous, site.digest(key), Effect::Forced);
         }
 
-        self.reloaded_keys = load.changes.iter().map(|change| change.key.clone()).collect();
+        self.stale_keys = load.changes.iter().map(|change| change.key.clone()).collect();
         self.reconcile(site, keys, Occasion::Load);
-        self.reloaded_keys.clear();
+        self.stale_keys.clear();
     }
 
     /// Records that a list's file on the disk has the digest `content`, and the running values of `keys`. `site` must

@@ -132,8 +132,9 @@ pub struct Owner {
     clock: Stamp,
     /// The stamp of the last command that was replayed.
     replay_clock: Stamp,
-    /// During a load, the keys that the proxy has taken from a changed list file, whatever is in force for them.
-    reloaded_keys: BTreeSet<Key>,
+    /// During a load or a merge, the keys whose running values come from a changed list file or a replaced write,
+    /// whatever is in force for them.
+    stale_keys: BTreeSet<Key>,
 }
 
 impl Owner {

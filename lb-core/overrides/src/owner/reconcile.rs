@@ -17,6 +17,8 @@ pub(super) enum Occasion {
     Applied,
     /// Older writes come into force.
     Restore,
+    /// Other nodes' rules have written. Their writes have replaced the record of what the proxy has.
+    Merge,
     /// The proxy has new files, and has inherited the running values that no edit has changed.
     Load,
 }
@@ -144,7 +146,7 @@ impl Owner {
         self.record_winner(key, &winner, record.as_deref(), parent.as_deref());
 
         let must_check = !is_intact
-            || self.reloaded_keys.contains(key)
+            || self.stale_keys.contains(key)
             || match winner {
                 Winner::Command(_) => has_new_files || occasion == Occasion::Load,
                 Winner::Rule(_) => has_new_files,

@@ -45,6 +45,9 @@ impl Owner {
             }
 
             self.clock = self.clock.max(written.version.stamp);
+            if self.written.get(&key).is_some_and(|slot| slot.status == Status::Applied) {
+                self.stale_keys.insert(key.clone());
+            }
             let configured = site.digest(&key);
             self.written.put(key.clone(), Slot { written, status: Status::Waiting, configured });
             if of_sender.is_some_and(|digest| digest != configured) && self.files_differ(&key) {
@@ -52,7 +55,8 @@ impl Owner {
             }
             keys.insert(key);
         }
-        self.reconcile(site, keys, Occasion::Restore);
+        self.reconcile(site, keys, Occasion::Merge);
+        self.stale_keys.clear();
     }
 
     /// Queues the write of `key` for the other nodes again.
