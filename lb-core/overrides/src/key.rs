@@ -152,6 +152,10 @@ impl Key {
         }
     }
 
+    pub(crate) fn is_server_setting(&self) -> bool {
+        matches!(self, Self::Server { field, .. } if *field != ServerField::Line)
+    }
+
     /// Returns the section or file that configures the key.
     pub(crate) fn source(&self) -> Option<Self> {
         Some(match self {

@@ -219,6 +219,10 @@ impl Table {
             Key::Entry { .. } => {
                 record.is_idle(parent.map(|cleared| cleared.last_command(None)).filter(|stamp| *stamp > 0))
             }
+            // An added server starts in another state than one that the file declares.
+            _ if key.is_server_setting() && parent.is_some_and(|line| !line.overrides.is_empty()) => {
+                record.overrides.is_empty() && record.is_idle(None)
+            }
             _ => record.is_idle(None),
         };
         record.idle_since = if is_idle { record.idle_since.or(Some(now)) } else { None };

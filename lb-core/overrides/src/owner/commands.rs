@@ -78,16 +78,22 @@ impl Owner {
     /// Adds what the files set for `key` to a write.
     fn complete(&self, site: &dyn Site, key: Key, mut entry: Override) -> Event {
         let configured = site.digest(&key);
-        let is_repetition = site.configured(&key).is_some_and(|value| match key {
-            Key::Entry { .. } => value.entries() == entry.value.entries(),
-            _ => value == entry.value,
-        });
-        entry.repeats = is_repetition.then_some(configured);
+        entry.repeats = self.is_in_files(site, &key, &entry.value).then_some(configured);
 
         // The last edit of a hidden list has not restored this key, or the key would have a record.
         let is_hidden = self.is_hidden(&key, None, self.parent_record(&key).as_deref());
         let date = if is_hidden { 0 } else { self.edit_date(&key).min(entry.stamp - 1) };
         Event::Write { key, entry, configured, date }
+    }
+
+    /// Returns whether this node's files give `key` that `value`. They set nothing for an added server.
+    pub(super) fn is_in_files(&self, site: &dyn Site, key: &Key, value: &Value) -> bool {
+        let is_configured = site.configured(key).is_some_and(|configured| match key {
+            Key::Entry { .. } => configured.entries() == value.entries(),
+            _ => configured == *value,
+        });
+        is_configured
+            && !(key.is_server_setting() && key.parent().is_some_and(|line| self.command(&line).is_some()))
     }
 
     /// Puts `events` in force on this node, and queues them.
