@@ -13,7 +13,7 @@ pub struct Override {
     pub is_local: bool,
     /// The end of a temporary override, in milliseconds since the Unix epoch.
     pub deadline: Option<u64>,
-    /// The digest of the author's configured value, if the override only repeats that value.
+    /// The digest of a configured value that the override only repeats.
     pub(crate) repeats: Option<Digest>,
     pub value: Value,
 }
@@ -55,6 +55,8 @@ pub(crate) enum Effect {
     Forced,
     /// Ends nothing, because the edit is reported for each changed entry of the list.
     Itemised,
+    /// No edit: the override with this stamp only repeats the value, which its author's files did not have.
+    Repeated(Stamp),
 }
 
 /// The state of one key.
@@ -176,6 +178,10 @@ impl Record {
         members.iter().map(|member| self.date_on(*member)).min().unwrap_or(0)
     }
 
+    pub(crate) fn newest(&self) -> Digest {
+        self.newest
+    }
+
     pub(crate) fn is_uniform(&self) -> bool {
         self.others.is_empty()
     }
@@ -204,11 +210,18 @@ impl Record {
 
     fn load(&mut self, loaded: &Loaded, date: Stamp, members: &[Member]) {
         let Loaded { member, digest, effect, .. } = *loaded;
+        if let Effect::Repeated(stamp) = effect {
+            for entry in self.overrides.iter_mut().filter(|entry| entry.stamp == stamp) {
+                entry.repeats = Some(digest);
+            }
+            return;
+        }
+
         let is_catching_up = digest == self.newest || digest == self.digest_on(member);
         if !is_catching_up || effect == Effect::Forced {
             let ends_up_to = match effect {
                 Effect::Itemised => self.date_on(member),
-                Effect::Edit | Effect::Forced => date.max(self.edit_date(digest).unwrap_or(0)),
+                _ => date.max(self.edit_date(digest).unwrap_or(0)),
             };
             self.edits.retain(|(known, _)| *known != digest);
             self.edits.push((digest, ends_up_to));

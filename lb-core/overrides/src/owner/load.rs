@@ -3,7 +3,7 @@
 use super::reconcile::Occasion;
 use super::{Owner, Site};
 use crate::queue::Queued;
-use crate::record::{Effect, Event, Loaded};
+use crate::record::{Effect, Event, Loaded, Record};
 use crate::written::Status;
 use crate::{ABSENT, Digest, Key, Stamp, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -185,6 +185,20 @@ impl Owner {
             self.queue_load(key, known, digest, effect);
         }
         known != digest || with_rule.is_some_and(|configured| configured != digest)
+    }
+
+    /// Reports the overrides in `record` that have come to repeat the newest files, so that the table can forget them.
+    pub(super) fn report_repetitions(&mut self, site: &dyn Site, key: &Key, record: &Record) {
+        let digest = record.newest();
+        for entry in &record.overrides {
+            if record.digest_on(self.me) == digest
+                && entry.stamp > record.date_on(self.me)
+                && entry.repeats != Some(digest)
+                && self.is_in_files(site, key, &entry.value)
+            {
+                self.queue_load(key, digest, digest, Effect::Repeated(entry.stamp));
+            }
+        }
     }
 
     fn queue_load(&mut self, key: &Key, previous: Digest, digest: Digest, effect: Effect) {

@@ -126,6 +126,9 @@ impl Owner {
 
         let record = self.record(key);
         let parent = self.parent_record(key);
+        if let Some(record) = &record {
+            self.report_repetitions(site, key, record);
+        }
         let is_intact = !is_reset && !was_delayed;
         if is_intact && matches!(occasion, Occasion::Command | Occasion::Restore) {
             let is_timed = record.as_ref().is_some_and(|record| record.deadline().is_some());
