@@ -66,6 +66,8 @@ pub(crate) struct Record {
     newest: Digest,
     /// The date of the last edit.
     date: Stamp,
+    /// The time since which no other edit is known. A load of the newest value after it has been that edit.
+    quiet_since: Stamp,
     others: Vec<(Member, Digest)>,
     /// For each value that a member has, the date of the last edit that has brought it.
     edits: Vec<(Digest, Stamp)>,
@@ -218,13 +220,18 @@ impl Record {
         }
 
         let is_catching_up = digest == self.newest || digest == self.digest_on(member);
-        if !is_catching_up || effect == Effect::Forced {
+        let is_catching_up = is_catching_up || (date < self.date && self.newest_at(date) == Some(digest));
+        if digest == self.newest && effect != Effect::Forced {
+            self.backdate(date);
+        } else if !is_catching_up || effect == Effect::Forced {
             let ends_up_to = match effect {
                 Effect::Itemised => self.date_on(member),
                 _ => date.max(self.edit_date(digest).unwrap_or(0)),
             };
             self.edits.retain(|(known, _)| *known != digest);
             self.edits.push((digest, ends_up_to));
+            let superseded = if effect == Effect::Forced { date } else { date.min(self.date) };
+            self.quiet_since = self.quiet_since.max(superseded);
             if date > self.date {
                 self.make_newest(digest, members);
                 self.date = date;
@@ -237,6 +244,23 @@ impl Record {
             self.others.sort_unstable();
         }
         self.drop_unused_values(members);
+    }
+
+    /// Returns the value of the last edit up to `date` that a member still has.
+    fn newest_at(&self, date: Stamp) -> Option<Digest> {
+        let earlier = self.edits.iter().filter(|(_, edited)| *edited <= date);
+        earlier.max_by_key(|(_, edited)| *edited).map(|(digest, _)| *digest)
+    }
+
+    /// Dates the last edit by a load that has been committed after a later one.
+    fn backdate(&mut self, date: Stamp) {
+        if date <= self.quiet_since || date >= self.date {
+            return;
+        }
+        self.date = date;
+        for (_, edited) in self.edits.iter_mut().filter(|(digest, _)| *digest == self.newest) {
+            *edited = date.min(*edited);
+        }
     }
 
     fn make_newest(&mut self, digest: Digest, members: &[Member]) {
