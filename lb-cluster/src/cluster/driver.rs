@@ -12,7 +12,6 @@
 //! - The *backend* configures the VIPs in the kernel, through a privileged agent.
 
 mod alone;
-mod broadcasts;
 mod catch_up;
 mod clearance;
 mod commands;
@@ -149,9 +148,14 @@ fn spawn_services(node: &Arc<Node>, config: &mut DriverConfig) -> Tasks {
     if let Some(parent) = &config.parent {
         tasks.spawn(members::reconcile(node(), Arc::clone(&parent.node)));
     }
-    if let Some(secrets) = config.replication.secrets() {
-        tasks.spawn(replication::records::run(node(), secrets.clone(), view()));
-    }
+    let replication = config.replication.clone();
+    let upgrading_node = node();
+    tasks.spawn(async move {
+        if let Some(older_nodes) = replication.older_nodes() {
+            older_nodes.run(&upgrading_node, || replication.active_plan()).await;
+        }
+        std::future::pending().await
+    });
     if let Some(files) = config.replication.files() {
         tasks.spawn(lb_push::run(node(), files.clone(), view()));
     }
@@ -335,7 +339,6 @@ impl Driver {
         self.keep_granted_lease(&mut inputs);
         self.apply_alone_rules(status, &backend, &mut inputs);
         self.step_conflict(status, is_claimed, &mut inputs);
-        self.await_broadcasts(&mut inputs);
         self.await_catch_up(status, &mut inputs);
         self.step_holder(status, &inputs);
         self.advance_grace();

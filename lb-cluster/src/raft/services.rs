@@ -6,6 +6,7 @@ use crate::messages::config::{ConfigRequest, ConfigResponse};
 use crate::messages::health::Frame;
 use crate::messages::secrets::SyncMessage;
 use crate::messages::tables::TableUpdatesWithAck;
+use crate::replication::memory::older;
 use crate::replication::tables::TableReplicator;
 use async_trait::async_trait;
 use lb_consensus::raft::Services;
@@ -29,11 +30,11 @@ impl Services for Handlers {
     }
 
     async fn sync_secrets(&self, message: &SyncMessage) -> Option<SyncMessage> {
-        Some(self.tables.secrets()?.handle_sync(message).await)
+        Some(older::respond(self.tables.active_plan()?, Some(message.clone())).await)
     }
 
-    async fn sync_broadcasts(&self, from: &str, update: Update) -> Option<Update> {
-        self.tables.secrets()?.broadcasts().handle_update(from, update).await
+    async fn sync_broadcasts(&self, _from: &str, update: Update) -> Option<Update> {
+        Some(self.tables.older_nodes()?.handle_broadcasts(self.tables.active_plan()?, update).await)
     }
 
     async fn handle_push(&self, from: &str, request: ConfigRequest) -> ConfigResponse {

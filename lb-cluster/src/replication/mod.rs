@@ -1,12 +1,12 @@
 //! The state that nodes copy to each other.
 //!
 //! - [`commands`]: runtime API changes, through the Raft log.
-//! - `records`: certificates, ticket keys, broadcast commands and what rules write, in memory only.
+//! - `memory`: certificates, secrets and what rules write, which never reach a disk.
 //! - [`tables`]: stick tables, also outside the Raft log.
 //! - `sessions`: the session thread, which resets or resumes the TCP connections of a node that has stopped serving.
 //!   Its counterpart in lb-proxy is `lease::failover`.
 
 pub mod commands;
-pub(crate) mod records;
+pub(crate) mod memory;
 pub(crate) mod sessions;
 pub mod tables;

@@ -237,8 +237,7 @@ fn change_metrics(observer: &Observer) -> Vec<Metric> {
         ),
         counter(
             "lb_cluster_unmade_changes_total",
-            "Total number of replicated changes that failed on this node or were superseded by its \
-             configuration",
+            "Total number of replicated changes that failed on this node",
             unlabelled(number(counts.unmade.get())),
         ),
         gauge(

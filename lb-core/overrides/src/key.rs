@@ -1,5 +1,6 @@
 //! The settings and list entries that can be overridden.
 
+use crate::Member;
 use lb_wire::change::Change;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -40,6 +41,12 @@ pub enum Key {
         version: u32,
         number: u64,
     },
+    /// Whether a backend has dynamic cookies.
+    DynamicCookie(String),
+    DynamicCookieKey(String),
+    Secret(Secret),
+    /// Written whenever this node has not confirmed a `purge cache`. It has no value.
+    MissedPurge(Member),
     /// A file of the TLS store, by its kind and name.
     Tls(String),
     /// A section or a whole file. It is never overridden, and its edits date those of the keys that it configures.
@@ -72,6 +79,17 @@ pub enum Limit {
     Maxconn,
     ConnectionRate,
     SessionRate,
+    TlsRate,
+    CompressionRate,
+}
+
+/// A random value that all nodes must share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Secret {
+    /// The secrets from which the keys of TLS session tickets are derived, with the time of their last rotation.
+    TicketSeeds,
+    /// The key of QUIC's stateless resets.
+    ResetKey,
 }
 
 impl Key {
@@ -166,11 +184,13 @@ impl Key {
             Self::Server { backend, .. }
             | Self::DnsSlot { backend, .. }
             | Self::Backend(backend)
+            | Self::DynamicCookie(backend)
+            | Self::DynamicCookieKey(backend)
             | Self::Published(backend) => Self::backend_source(backend),
             Self::Frontend(name) | Self::FrontendMaxconn(name) => Self::frontend_source(name),
             Self::Variable(_) | Self::Limit(_) => Self::global_source(),
             Self::Tls(name) => Self::tls_source(name),
-            Self::Source(_) => return None,
+            Self::Secret(_) | Self::MissedPurge(_) | Self::Source(_) => return None,
         })
     }
 
@@ -213,6 +233,11 @@ impl Key {
         }
     }
 
+    /// Returns whether the key belongs to the TLS store, which a load creates anew.
+    pub(crate) fn is_in_tls_store(&self) -> bool {
+        matches!(self, Self::Tls(_) | Self::Secret(_))
+    }
+
     /// Returns whether two nodes that write this key at the same time must not both succeed.
     pub(crate) fn is_exclusive(&self) -> bool {
         matches!(self, Self::Versions(_) | Self::Backend(_) | Self::Server { field: ServerField::Line, .. })
@@ -241,6 +266,13 @@ impl fmt::Display for Key {
             Self::Limit(Limit::Maxconn) => f.write_str("global maxconn"),
             Self::Limit(Limit::ConnectionRate) => f.write_str("global maxconnrate"),
             Self::Limit(Limit::SessionRate) => f.write_str("global maxsessrate"),
+            Self::Limit(Limit::TlsRate) => f.write_str("global maxsslrate"),
+            Self::Limit(Limit::CompressionRate) => f.write_str("global maxcomprate"),
+            Self::DynamicCookie(name) => write!(f, "backend {name} dynamic-cookie"),
+            Self::DynamicCookieKey(name) => write!(f, "backend {name} dynamic-cookie-key"),
+            Self::Secret(Secret::TicketSeeds) => f.write_str("the ticket secrets"),
+            Self::Secret(Secret::ResetKey) => f.write_str("the reset key"),
+            Self::MissedPurge(_) => f.write_str("the record of a missed purge"),
             Self::Tls(name) | Self::Source(name) => f.write_str(name),
         }
     }

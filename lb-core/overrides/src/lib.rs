@@ -13,7 +13,7 @@
 //! - [`Owner`] is one node's part. It turns commands and loads into [`Event`]s, and makes the running proxy, its
 //!   [`Site`], follow the table. On a single machine, it commits the events to its own table.
 //! - `queue` has the events that are in force on one node, and have yet to be committed.
-//! - `written` has what rules write, which stays in memory.
+//! - `written` has what stays in memory: what rules write, and secrets.
 //!
 //! # Invariants
 //!
@@ -33,7 +33,7 @@ mod table;
 mod value;
 mod written;
 
-pub use key::{Key, Limit, ServerField};
+pub use key::{Key, Limit, Secret, ServerField};
 pub use owner::{Assignment, Command, EntryChange, Failure, Load, LoadKind, Owner, Site, Temporary};
 pub use owner::{Inherited, Stored};
 pub use queue::{Queued, Ticket};

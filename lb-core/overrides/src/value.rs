@@ -30,7 +30,7 @@ pub enum Value {
         /// The latest prepared version.
         next: u32,
     },
-    /// The encoded content of a TLS file that has no private key.
+    /// The encoded content of a TLS file or a secret. The table has only files without a private key.
     File(Vec<u8>),
 }
 

@@ -82,7 +82,7 @@ impl Slots {
         self.slots.get(key).map(|(slot, _)| slot)
     }
 
-    pub(crate) fn iter_from(&self, start: Bound<&Key>) -> impl Iterator<Item = (&Key, &Slot)> {
+    pub(crate) fn iter_from(&self, start: Bound<&Key>) -> impl Iterator<Item = (&Key, &Slot)> + use<'_> {
         self.slots.range((start, Bound::Unbounded)).map(|(key, (slot, _))| (key, slot))
     }
 
@@ -94,10 +94,13 @@ impl Slots {
     }
 
     /// Stores a slot in place of any other for its key. If it does not fit, the other one is removed all the same.
+    /// Clients can fill the slots, which must not keep a certificate out.
     pub(crate) fn put(&mut self, key: Key, slot: Slot) {
         self.remove(&key);
         let encoded = postcard::experimental::serialized_size(&(&key, &slot.written)).unwrap_or(usize::MAX);
-        if encoded > MAX_WRITE_SIZE || self.size + encoded + SLOT_OVERHEAD > MAX_WRITTEN_SIZE {
+        if encoded > MAX_WRITE_SIZE
+            || (self.size + encoded + SLOT_OVERHEAD > MAX_WRITTEN_SIZE && !key.is_in_tls_store())
+        {
             self.has_overflowed = true;
             return;
         }

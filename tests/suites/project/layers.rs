@@ -49,7 +49,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "raft",
             "replication replication::commands",
             "replication::tables",
-            "replication::records",
+            "replication::memory",
             "replication::sessions",
             "health",
             "control",

@@ -1,4 +1,4 @@
-//! Messages that replicate broadcast commands and the key of QUIC's stateless resets. They contain secrets, so
+//! Messages with which lb 0.8 replicates broadcast commands and the key of QUIC's stateless resets. They contain secrets, so
 //! they do not implement `Debug`.
 //!
 //! A *broadcast command*, such as `purge cache`, runs on every node but bypasses Raft. Each node keeps a log of recent

@@ -1,4 +1,4 @@
-//! Messages that replicate certificates and TLS ticket secrets.
+//! Messages with which lb 0.8 replicates certificates and TLS ticket secrets.
 
 use crate::state::NodeId;
 use lb_tls::{FileCopy, Seeds};

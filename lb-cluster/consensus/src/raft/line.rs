@@ -5,7 +5,6 @@ use super::messenger::Messenger;
 use super::network::{Request, Response, send_request};
 use super::relay_inbox::HandoverMessage;
 use super::{Error, SelfReport};
-use crate::messages::broadcasts::Update;
 use crate::messages::config::{ConfigRequest, ConfigResponse};
 use crate::messages::health::Frame;
 use crate::messages::secrets::SyncMessage;
@@ -87,33 +86,6 @@ impl Line {
         match self.request(Request::SyncSecrets(sync), limit).await.map_err(request_failed)? {
             Response::SecretsSynced(sync) => Ok(sync),
             _ => Err(unexpected_response()),
-        }
-    }
-
-    /// Exchanges broadcast commands with the peer. Returns `None` if it runs no proxy yet.
-    ///
-    /// # Errors
-    /// Fails if no response arrives within `limit`.
-    pub async fn sync_broadcasts(
-        &mut self,
-        update: Update,
-        limit: Duration,
-    ) -> Result<Option<Update>, transport::Error> {
-        match self.request(Request::SyncBroadcasts(Box::new(update)), limit).await? {
-            Response::BroadcastsSynced(update) => Ok(update.map(|update| *update)),
-            _ => Err(transport::Error::Malformed("unexpected response type")),
-        }
-    }
-
-    /// Runs a runtime API command, such as `purge cache`, on the peer.
-    ///
-    /// # Errors
-    /// Returns the reason why the command failed there or was not confirmed within `limit`.
-    pub async fn run_command(&mut self, words: Vec<String>, limit: Duration) -> Result<(), String> {
-        match self.request(Request::Command(words), limit).await {
-            Ok(Response::Executed(result)) => result,
-            Ok(_) => Err("unexpected response type".to_owned()),
-            Err(error) => Err(error.to_string()),
         }
     }
 

@@ -8,6 +8,7 @@
 
 use super::Driver;
 use super::ranking::is_candidate;
+use crate::replication::memory::purges;
 use crate::runtime::{now, since, sleep, timeout};
 use crate::state::NodeId;
 use futures_util::future::{join, join_all};
@@ -139,6 +140,16 @@ impl Driver {
     }
 
     fn start_acquisition(&mut self, status: &Status, term: u64) -> Acquisition {
+        // Without a quorum, the log may lack the record of a purge that this node has missed.
+        let replication =
+            self.config.parent.as_ref().map_or(&self.config.replication, |parent| &parent.replication);
+        if self.holds_alone()
+            && self.node.replica().look(|state, _| state.last_holder()) != Some(status.node)
+            && let Some(plan) = replication.plan()
+        {
+            purges::empty_caches(plan, &self.config.events, "it takes over without a quorum");
+        }
+
         let mut tables = Vec::new();
         if self.serve_alone.follows_outage {
             for seat in status.seats.iter().filter(|seat| is_candidate(seat, status)) {

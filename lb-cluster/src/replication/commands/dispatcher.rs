@@ -4,7 +4,6 @@
 
 use super::config_drift::{DRIFT_CHECK_INTERVAL, DriftDetector};
 use super::{RequestQueue, SharedState};
-use crate::replication::records::broadcasts::Broadcasts;
 use crate::runtime::{now, sleep, sleep_coarse};
 use crate::state::{Decision, Outcome};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -32,13 +31,6 @@ pub(super) enum SessionRequest {
     ReadIndex { deadline: Instant, answer: oneshot::Sender<Result<u64, String>> },
     /// Writes the encoded queue of uncommitted events to the disk. `answer` receives whether that has succeeded.
     StoreQueue { bytes: Vec<u8>, answer: oneshot::Sender<bool> },
-    /// Runs a runtime API command on all other nodes. `answer` receives each node that did not confirm it, and why.
-    Broadcast {
-        broadcasts: Broadcasts,
-        words: Vec<String>,
-        deadline: Instant,
-        answer: oneshot::Sender<Vec<(String, String)>>,
-    },
 }
 
 /// Serves requests while the node runs. Dropping the future cancels all requests in flight.
@@ -93,9 +85,6 @@ async fn handle_request(node: &Node, request: SessionRequest) {
         }
         SessionRequest::StoreQueue { bytes, answer } => {
             let _ = answer.send(node.store_queue(bytes).await.is_ok());
-        }
-        SessionRequest::Broadcast { broadcasts, words, deadline, answer } => {
-            let _ = answer.send(broadcasts.send(node, &words, deadline).await);
         }
     }
 }

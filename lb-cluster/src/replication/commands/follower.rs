@@ -2,6 +2,7 @@
 
 use super::failure_log::FailureLog;
 use super::{Handle, queue};
+use crate::replication::memory::purges;
 use lb_overrides::{Key, Owner, Ticket};
 use lb_proxy::change::ActivePlan;
 use lb_wire::process::Severity;
@@ -92,7 +93,7 @@ impl Handle {
             let mut keys = shared.import.lock().import(owner, plan, &entries, live_after, shared.node);
             let mut committed = committed.to_vec();
             if let Some(writes) = self.replication.writes().filter(|_| table.is_some()) {
-                writes.exchange_digests();
+                writes.set_upgraded();
             }
             if table.is_some() && !has_journal {
                 committed.extend(
@@ -102,6 +103,9 @@ impl Handle {
 
             let is_new = applied_index >= live_after;
             let written = owner.follow(plan, table.unwrap_or_default(), &committed, is_new);
+            if is_new && written.contains(&Key::MissedPurge(shared.node.0)) {
+                purges::empty_caches(active_plan.plan(), &shared.events, "it was out of reach");
+            }
             if is_new {
                 keys.extend(written);
             }
@@ -124,7 +128,7 @@ fn announce(active_plan: &ActivePlan, owner: &Owner, keys: &[Key]) {
     // A command is a possible cause of later problems. Only the node that has received it knows its author.
     let is_by_peer = |key: &&Key| owner.command(key).is_some_and(|entry| entry.author != owner.member());
     let object = match keys.iter().rfind(is_by_peer) {
-        None => return,
+        None | Some(Key::MissedPurge(_)) => return,
         Some(Key::Server { backend, server, .. }) => format!("server {backend}/{server}"),
         Some(key) => key.list().unwrap_or("a setting").to_owned(),
     };

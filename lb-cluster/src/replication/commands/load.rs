@@ -2,13 +2,12 @@
 
 use super::import::{self, Import};
 use super::{CommandReplicator, Handle, queue};
-use crate::messages::secrets::Record;
-use crate::replication::records::broadcasts;
+use crate::replication::memory::secrets;
 use crate::state::NodeId;
-use lb_engine::admin::management;
+use lb_engine::admin::broadcast;
 use lb_overrides::{Command, Key, Owner, Value};
 use lb_proxy::change::timers::import_timer;
-use lb_proxy::change::{ActivePlan, Authority, COMMIT_TIMEOUT, Override};
+use lb_proxy::change::{ActivePlan, Authority, Override};
 use lb_proxy::compile::Plan;
 use lb_proxy::model::plan::keeps_changes;
 use lb_proxy::model::written::{self, Cause};
@@ -17,7 +16,6 @@ use lb_tls::FileCopy;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Instant;
 
 /// The state that a worker passes to the one that replaces it, as JSON. The owner of the overrides travels with the plan's
 /// state.
@@ -30,22 +28,15 @@ struct ExportedState {
     followed_index: u64,
     import: import::Progress,
     local_values: Vec<(Key, super::differences::LocalValue)>,
-    secrets: Vec<(String, Record)>,
-    broadcasts: broadcasts::Inherited,
 }
 
 impl CommandReplicator {
     /// Creates the owner of the overrides, and gives the first plan what is in force.
     pub(super) fn start(&self, active_plan: &Arc<ActivePlan>) {
-        let Handle { shared, replication, .. } = &self.handle;
+        let shared = &self.handle.shared;
         let plan = active_plan.plan();
         let bytes = std::mem::take(&mut plan.inheritance().authority);
-        // Without a predecessor's state, the secrets come from the peers.
         let exported: ExportedState = serde_json::from_slice(&bytes).unwrap_or_default();
-        if let Some(secrets) = replication.secrets() {
-            secrets.import(exported.secrets);
-            secrets.broadcasts().attach_engine(active_plan, shared.events.clone(), exported.broadcasts);
-        }
 
         // Inherited log indexes are valid only if the node has kept its ID, and therefore its Raft log.
         let is_same_node = exported.node == Some(shared.node);
@@ -78,6 +69,10 @@ impl CommandReplicator {
             active_plan.owner(|owner| earlier.import_writes(owner, plan));
             self.load(active_plan, plan, is_first, || {
                 active_plan.owner(|owner| earlier.import_commands(shared, owner, plan));
+                if !has_owner && exported.node.is_some() {
+                    share_broadcast_settings(plan);
+                }
+                active_plan.owner(|owner| secrets::offer(owner, plan, active_plan.write_version()));
                 if exported.node.is_none() && !bytes.is_empty() {
                     self.adopt(active_plan, plan, &bytes);
                 }
@@ -97,14 +92,10 @@ impl CommandReplicator {
     ) {
         let Handle { shared, replication, .. } = &self.handle;
         let files = replication.files().cloned().unwrap_or_default();
-        let tls_commands = self.tls_commands(active_plan);
+        let tls_commands = tls_commands(active_plan);
         let version = files.take_version_load();
         if !shared.is_witness.load(Relaxed) {
-            lb_push::load_overrides(active_plan, plan, version.as_ref(), is_first, |owner| {
-                if let Some(secrets) = replication.secrets() {
-                    secrets.prepare(owner, plan);
-                }
-            });
+            lb_push::load_overrides(active_plan, plan, version.as_ref(), is_first, |_| ());
             complete();
         }
 
@@ -119,23 +110,6 @@ impl CommandReplicator {
         }
     }
 
-    /// Returns the TLS files that commands have changed. Some may have ended.
-    pub(super) fn tls_commands(&self, active_plan: &ActivePlan) -> Vec<FileCopy> {
-        let mut copies =
-            self.handle.replication.secrets().map(|secrets| secrets.edited_files()).unwrap_or_default();
-        active_plan.owner(|owner| {
-            for (_, entry) in owner.commands_from(&Key::Tls(String::new())) {
-                if let Value::File(bytes) = &entry.value
-                    && let Ok(copy) = postcard::from_bytes::<FileCopy>(bytes)
-                {
-                    copies.retain(|known| known.key() != copy.key());
-                    copies.push(copy);
-                }
-            }
-        });
-        copies
-    }
-
     /// Gives the cluster the runtime changes that `plan` has inherited from a worker without a cluster, whose authority
     /// has `exported` its state.
     fn adopt(&self, active_plan: &ActivePlan, plan: &Plan, exported: &[u8]) {
@@ -146,11 +120,12 @@ impl CommandReplicator {
         let copies = active_plan.owner(|owner| Standalone::restore_tls_edits(exported, owner, plan));
         self.spread(active_plan, plan, copies);
 
+        written::enable();
         let mut changes = Vec::new();
         for item in plan.adopt_overrides() {
             match item {
                 Override::Permanent(change) => changes.push(change),
-                Override::Broadcast(words) => self.start_broadcast(words),
+                Override::Broadcast(words) => broadcast::share_setting(&words),
                 Override::Temporary(..) | Override::Unreplayable(_) => {}
             }
         }
@@ -166,32 +141,43 @@ impl CommandReplicator {
         });
 
         // What rules and scripts have written stays out of the Raft log, because clients choose its keys.
-        written::enable();
         for (key, is_created) in written {
             written::mark(Cause::Client, is_created, || key);
         }
     }
 
-    fn start_broadcast(&self, words: Vec<String>) {
-        let Ok(runtime) = management::runtime() else { return };
-        let handle = self.handle.clone();
-        runtime.spawn(async move {
-            // A node that does not confirm the command receives it when it connects.
-            let _ = handle.broadcast(words, Instant::now() + COMMIT_TIMEOUT).await;
-        });
-    }
-
     pub(super) fn export(&self) -> Vec<u8> {
-        let Handle { shared, replication, .. } = &self.handle;
+        let shared = &self.handle.shared;
         let state = ExportedState {
             node: Some(shared.node),
             followed_index: *shared.applied_index.borrow(),
             import: shared.import.lock().progress,
             local_values: shared
                 .edit_differences(|differences| differences.local.clone().into_iter().collect()),
-            secrets: replication.secrets().map(|secrets| secrets.export()).unwrap_or_default(),
-            broadcasts: self.handle.broadcasts().export(),
         };
         serde_json::to_vec(&state).unwrap_or_default()
+    }
+}
+
+/// Returns the TLS files that commands have changed in the running plan.
+pub(super) fn tls_commands(active_plan: &ActivePlan) -> Vec<FileCopy> {
+    let plan = active_plan.plan();
+    active_plan.owner(|owner| {
+        let keys = owner.keys_from(&Key::Tls(String::new()), |key| matches!(key, Key::Tls(_)));
+        let copy = |key: &Key| match owner.value(&*plan, key)? {
+            Value::File(bytes) => postcard::from_bytes(&bytes).ok(),
+            _ => None,
+        };
+        keys.iter().filter_map(copy).collect()
+    })
+}
+
+/// Shares the settings that broadcast commands have changed in a worker of lb 0.8.
+fn share_broadcast_settings(plan: &Plan) {
+    written::enable();
+    for item in plan.overrides(Vec::new()) {
+        if let Override::Broadcast(words) = item {
+            broadcast::share_setting(&words);
+        }
     }
 }

@@ -31,22 +31,21 @@ pub(crate) use dispatcher::serve;
 use crate::control::DriverFlags;
 use crate::counts::Counts;
 use crate::events::Events;
-use crate::replication::records::SecretReplicator;
-use crate::replication::records::broadcasts::Broadcasts;
+use crate::replication::memory::secrets;
 use crate::replication::tables::TableReplicator;
 use crate::runtime::incarnation_id;
 use crate::state::NodeId;
 use async_trait::async_trait;
 use differences::Differences;
 use lb_consensus::raft::{Replica, Undecided};
-use lb_overrides::{Key, Value};
+use lb_overrides::{Key, MAX_TABLE_SIZE, MAX_WRITE_SIZE, Table, Value};
 use lb_proxy::change::deploy::ConfigStore;
 use lb_proxy::change::peers::Peers;
-use lb_proxy::change::{ActivePlan, Applied, Authority, CommitError, Request};
+use lb_proxy::change::{ActivePlan, Applied, Authority, COMMIT_TIMEOUT, CommitError, Request};
 use lb_proxy::compile::Plan;
 use lb_tls::{Content, FileCopy};
-use lb_wire::change::Change;
 use lb_wire::change::tls::Kind;
+use lb_wire::change::{Change, Requester};
 use parking_lot::Mutex;
 use pending::PendingRequests;
 use std::collections::BTreeSet;
@@ -61,6 +60,9 @@ const REQUEST_QUEUE_CAPACITY: usize = 256;
 
 /// Maximum time that a command waits for this node to apply its committed change.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Bytes that are reserved for the key and the OCSP response of a certificate, which later commands may supply.
+const COMPANIONS_SIZE: usize = 16 << 10;
 
 /// The proxy has not applied a committed log entry in time.
 #[derive(Debug, thiserror::Error)]
@@ -132,7 +134,7 @@ impl SharedState {
 struct Handle {
     shared: Arc<SharedState>,
     requests: mpsc::Sender<SessionRequest>,
-    /// Replicator of stick tables, secrets and configuration files.
+    /// The stream of stick tables and writes, with the handle for pushes.
     replication: TableReplicator,
 }
 
@@ -156,12 +158,8 @@ pub(crate) struct RequestQueue {
 }
 
 impl Handle {
-    fn broadcasts(&self) -> Broadcasts {
-        self.replication.secrets().map(|secrets| secrets.broadcasts().clone()).unwrap_or_default()
-    }
-
     fn is_leader(&self) -> bool {
-        self.replication.secrets().is_none_or(SecretReplicator::is_leader)
+        lb_proxy::model::written::is_leader()
     }
 
     async fn request<T>(
@@ -192,16 +190,6 @@ impl Handle {
         let response = self.request(|answer| SessionRequest::ReadIndex { deadline, answer }).await;
         let read_index = response.map_err(Undecided::reason)??;
         self.wait_applied(read_index, deadline).await.map_err(|error| error.to_string())
-    }
-
-    /// Returns the nodes that have not confirmed the broadcast command `words`, each with the reason.
-    async fn broadcast(
-        &self,
-        words: Vec<String>,
-        deadline: Instant,
-    ) -> Result<Vec<(String, String)>, Undecided> {
-        let broadcasts = self.broadcasts();
-        self.request(|answer| SessionRequest::Broadcast { broadcasts, words, deadline, answer }).await
     }
 }
 
@@ -300,26 +288,25 @@ impl Authority for CommandReplicator {
         if self.serves_alone() { Ok(()) } else { self.handle.catch_up(deadline).await }
     }
 
-    async fn broadcast(&self, words: &[String], deadline: Instant) -> Applied {
-        let failed = self.handle.broadcast(words.to_vec(), deadline).await;
-
-        // A node that is down obtains the command, or empties its caches, before it serves again.
-        let nodes = self.peers.as_ref().map(|peers| peers.nodes()).unwrap_or_default();
-        let is_down = |name: &str| nodes.iter().any(|node| node.name == name && !node.may_serve);
-        let describe = |failures: Vec<(String, String)>| -> Vec<String> {
-            let failures = failures.into_iter().filter(|(name, _)| !is_down(name));
-            failures.map(|(name, reason)| format!("{name} ({})", reason.trim_end_matches('.'))).collect()
-        };
-
-        let reason = match failed.map(describe).map_err(Undecided::reason) {
-            Ok(nodes) if nodes.is_empty() => return Ok(()),
-            Ok(nodes) => format!(
-                "not confirmed by {}. This node passes the command on when an unreachable node returns",
-                nodes.join(", ")
-            ),
-            Err(reason) => format!("not sent to the other nodes, because {reason}"),
-        };
-        Err(format!("Done on this node, but {reason}. It is safe to repeat the command."))
+    async fn record_missed_purge(
+        &self,
+        active_plan: &ActivePlan,
+        nodes: &[String],
+    ) -> Result<(), CommitError> {
+        if self.handle.shared.has_older_member() {
+            return Err(CommitError::NotCommitted("the cluster has a node of an older version".to_owned()));
+        }
+        let keys = nodes.iter().filter_map(|name| self.handle.replication.peer_named(name));
+        active_plan.with_owner(|owner, plan| {
+            let writes =
+                keys.map(|node| owner.draft_value(plan, Key::MissedPurge(node.0), Value::Absent, None));
+            let writes = writes.collect();
+            owner.enqueue_applied(plan, writes);
+            self.handle.shared.note_waiting_commands(owner);
+        });
+        let deadline = Instant::now() + COMMIT_TIMEOUT;
+        self.commit(active_plan, Request { changes: &[], ends_at: None, by: &Requester::default(), deadline })
+            .await
     }
 
     async fn wait_until_received_by(&self, name: &str) {
@@ -338,27 +325,34 @@ impl Authority for CommandReplicator {
         true
     }
 
-    fn reserve(&self, kind: Kind, name: &str, size: usize) -> Applied {
+    fn reserve(&self, kind: Kind, size: usize) -> Applied {
         let stays_in_memory = kind == Kind::Certificate || self.handle.shared.has_older_member();
-        match self.handle.replication.secrets() {
-            Some(secrets) if stays_in_memory => secrets.reserve(name, size),
-            _ => Ok(()),
+        let limit = if stays_in_memory {
+            MAX_WRITE_SIZE - COMPANIONS_SIZE
+        } else {
+            let used = self.handle.shared.replica.look(|state, _| state.overrides().map_or(0, Table::size));
+            MAX_TABLE_SIZE.saturating_sub(used + COMPANIONS_SIZE)
+        };
+        if size > limit {
+            return Err(format!(
+                "Nothing was changed: the nodes cannot share such a file above {} KiB.",
+                limit >> 10
+            ));
         }
+        Ok(())
     }
 
     fn spread(&self, active_plan: &ActivePlan, plan: &Plan, copies: Vec<FileCopy>) {
-        let Handle { shared, replication, .. } = &self.handle;
+        let shared = &self.handle.shared;
         active_plan.owner(|owner| {
             for copy in copies {
-                if let Some(secrets) = replication.secrets()
-                    && (!is_stored(&copy) || shared.has_older_member())
-                {
-                    secrets.publish(copy.clone(), owner.tick(plan));
+                let key = Key::Tls(copy.key());
+                let value = secrets::encode(&copy);
+                if !is_stored(&copy) || shared.has_older_member() {
+                    owner.record_write(plan, key.clone(), value.clone(), false, active_plan.write_version());
                 }
-                if is_stored(&copy)
-                    && let Ok(bytes) = postcard::to_allocvec(&copy)
-                {
-                    let write = owner.draft_value(plan, Key::Tls(copy.key()), Value::File(bytes), None);
+                if is_stored(&copy) {
+                    let write = owner.draft_value(plan, key, value, None);
                     owner.enqueue_applied(plan, vec![write]);
                     shared.note_waiting_commands(owner);
                 }
@@ -371,7 +365,7 @@ impl Authority for CommandReplicator {
             return BTreeSet::new();
         };
         let plan = active_plan.plan();
-        let mut copies = self.tls_commands(&active_plan);
+        let mut copies = load::tls_commands(&active_plan);
         copies.retain(|copy| !copy.equals_base() && !lb_push::lacks_edit(&plan, copy));
         copies.into_iter().map(|copy| copy.name).collect()
     }

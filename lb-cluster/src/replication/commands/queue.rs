@@ -2,10 +2,11 @@
 //!
 //! A command waits only for a quorum. An edit also waits for the end of a trial, whose failure withdraws it, and for the
 //! upgrade of the last node of lb 0.8. The leader also moves the journal of 0.8 into the table, and lets the table forget
-//! what has run out.
+//! what has run out. It rotates the ticket secrets here too.
 
 use super::dispatcher::SessionRequest;
 use super::{Handle, SharedState, import};
+use crate::replication::memory::secrets;
 use crate::runtime::wall_millis;
 use crate::state::{Outcome, Submission};
 use lb_consensus::raft::Replica;
@@ -57,6 +58,10 @@ pub(super) async fn run(handle: &Handle, active_plan: &ActivePlan) {
         handle.store_queue(active_plan).await;
         if handle.commit_queued(active_plan, &mut first_contact).await {
             continue;
+        }
+
+        if handle.is_leader() {
+            active_plan.with_owner(|owner, plan| secrets::rotate(owner, plan, active_plan.write_version()));
         }
 
         let has_journal = shared.replica.look(|state, _| state.changes().last_index() > 0);

@@ -100,7 +100,7 @@ async fn entries_of_a_request(server: &str) -> Vec<Decision> {
                     entries.push(decision);
                     answer.send(Ok((0, Outcome::Done))).unwrap();
                 }
-                SessionRequest::Broadcast { .. } | SessionRequest::StoreQueue { .. } => {}
+                SessionRequest::StoreQueue { .. } => {}
             }
         }
     };

@@ -1,6 +1,6 @@
 //! Stick table replication. Each node sends its changed entries to the others in batches, after a delay of a few
 //! milliseconds. Updates bypass the Raft log and never delay a request. `lb_engine::table` merges them. The
-//! records of what rules write (`records::writes`) travel in the same stream.
+//! records of what rules write (`memory`) travel in the same stream.
 //!
 //! The messages have these fields:
 //!
@@ -20,8 +20,8 @@ mod sender;
 
 use crate::events::Events;
 pub use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
-use crate::replication::records::SecretReplicator;
-use crate::replication::records::writes::Writes;
+use crate::replication::memory::Writes;
+use crate::replication::memory::older::OlderNodes;
 use crate::runtime::{incarnation_id, timeout, wall_millis};
 use crate::state::NodeId;
 use access::TableAccess;
@@ -40,8 +40,7 @@ use tokio::sync::{Notify, watch};
 /// Maximum time for which a stopping node waits for its peers to receive its last changes.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Shared handle to this node's stick table replication. It also owns the state for replicating
-/// certificates and configuration files.
+/// Shared handle to this node's stream of stick tables and writes. It also carries the handle for pushes.
 #[derive(Clone, Default)]
 pub struct TableReplicator {
     /// `None` if replication is disabled.
@@ -51,7 +50,7 @@ pub struct TableReplicator {
 }
 
 struct Inner {
-    secrets: SecretReplicator,
+    older_nodes: OlderNodes,
     writes: Arc<Writes>,
     files: Files,
     /// Identifier of this run of the node, which changes on every start.
@@ -73,7 +72,7 @@ impl TableReplicator {
     /// Creates a replicator with table replication enabled, unlike `Default`.
     pub fn new(events: Events) -> Self {
         let inner = Inner {
-            secrets: SecretReplicator::default(),
+            older_nodes: OlderNodes::default(),
             writes: Arc::new(Writes::new(events.clone())),
             files: Files::new(events),
             incarnation: incarnation_id(),
@@ -103,9 +102,8 @@ impl TableReplicator {
         replicator
     }
 
-    /// Returns the replicator of certificates and ticket secrets.
-    pub(crate) fn secrets(&self) -> Option<&SecretReplicator> {
-        self.inner.as_ref().map(|inner| &inner.secrets)
+    pub(crate) fn older_nodes(&self) -> Option<&OlderNodes> {
+        self.inner.as_ref().map(|inner| &inner.older_nodes)
     }
 
     /// Returns the records of what rules, scripts and DNS write.
@@ -130,13 +128,13 @@ impl TableReplicator {
         let Some(inner) = &self.inner else { return true };
         let is_attached = inner.active_plan.lock().is_some();
         is_attached
-            && peers.all(|peer| inner.secrets.is_synced_with(peer) && inner.peers.lock().has_synced(peer))
+            && peers.all(|peer| inner.older_nodes.is_synced_with(peer) && inner.peers.lock().has_synced(peer))
     }
 
     /// Returns whether a peer that is in contact has yet to send all its stick tables, records and certificates.
     pub(crate) fn is_receiving_sync(&self) -> bool {
         let Some(inner) = &self.inner else { return false };
-        inner.secrets.is_receiving_sync() || inner.peers.lock().is_receiving_sync()
+        inner.peers.lock().is_receiving_sync()
     }
 
     /// Returns whether a peer is known to have stick table entries or records that have yet to arrive.
@@ -151,7 +149,6 @@ impl TableReplicator {
             start_clock(&active_plan.plan().tables);
             *inner.active_plan.lock() = Some(Arc::clone(active_plan));
             lb_proxy::model::written::enable();
-            inner.secrets.attach_engine(active_plan);
             inner.files.attach_engine(active_plan);
             inner.wakeup.notify_one();
         }
@@ -159,7 +156,16 @@ impl TableReplicator {
 
     /// Returns the configuration of this node's proxy, or `None` if no proxy is running.
     pub(crate) fn plan(&self) -> Option<Arc<lb_proxy::compile::Plan>> {
-        self.inner.as_ref()?.active_plan.lock().as_ref().map(|active_plan| active_plan.plan())
+        Some(self.active_plan()?.plan())
+    }
+
+    pub(crate) fn active_plan(&self) -> Option<Arc<ActivePlan>> {
+        self.inner.as_ref()?.active_plan.lock().clone()
+    }
+
+    /// Returns the ID of the member `name`, if it is another node with proxies.
+    pub(crate) fn peer_named(&self, name: &str) -> Option<NodeId> {
+        self.inner.as_ref()?.members.lock().get(name).copied()
     }
 
     /// Waits until this node has every table change that `peer` had at some moment after the call. Never returns while
@@ -179,10 +185,9 @@ impl TableReplicator {
     /// Cancel safe.
     pub(super) async fn wait_until_received_by(&self, name: &str) {
         let Some(inner) = &self.inner else { return };
-        let peer = inner.members.lock().get(name).copied();
         // A member that has only just joined is unknown here, and is catching up anyway.
-        let Some(peer) = peer else { return };
-        join(self.catch_up_with(peer), inner.secrets.wait_until_received_by(peer)).await;
+        let Some(peer) = self.peer_named(name) else { return };
+        join(self.catch_up_with(peer), inner.older_nodes.wait_until_received_by(peer)).await;
     }
 
     /// Waits until the peers have received the last changes of this node, which is about to stop.

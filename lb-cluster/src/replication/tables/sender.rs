@@ -10,7 +10,7 @@ use crate::control::View;
 use crate::messages::blob::Blob;
 use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
 use crate::peer_tasks::PeerTasks;
-use crate::replication::records::writes::Cursor;
+use crate::replication::memory::Cursor;
 use crate::runtime::{now, sleep, sleep_coarse};
 use crate::state::NodeId;
 use lb_consensus::raft::{Error, Line, Node};

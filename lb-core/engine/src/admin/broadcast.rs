@@ -1,54 +1,60 @@
-//! Commands that a cluster broadcasts to its nodes instead of writing them to the Raft log. The log would store
-//! the secret key of dynamic cookies.
+//! Commands that a cluster repeats on its nodes instead of writing them to the Raft log, which would store the secret key
+//! of dynamic cookies, or the URL of a purge.
 //!
-//! A node that missed a broadcast catches up from its peers' memory. The public items here are for that purpose.
+//! A node that has missed one receives a setting from its peers' memory, and makes up for a purge by emptying its caches.
 
+use super::confirm::{Absence, Route, Unconfirmed, confirm, repeat_and_list_absent};
+use super::remote::Query;
+use super::{Context, Invocation};
 use haproxy_cfg_parser::model::Level;
-use haproxy_cfg_parser::{pinned, setting};
+use lb_overrides::{Key, Limit};
 use lb_proxy::model::module::{self, CommandOutput, CommandSpec, Module};
 use lb_proxy::model::plan::Plan;
 use lb_proxy::model::server::cookie::DynamicCookie;
+use lb_proxy::model::written::{self, Cause};
 
-/// A setting that a broadcast command changes. Only the last command for each has a lasting effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Setting<'a> {
-    /// Whether the named backend has dynamic cookies.
-    DynamicCookie(&'a str),
-    /// The key of the named backend's dynamic cookies.
-    DynamicCookieKey(&'a str),
-    /// `maxsslrate`.
-    TlsRate,
-    /// `maxcomprate`.
-    CompressionRate,
+/// Returns the setting that the command `words` changes, or `None` for an action such as `purge cache`.
+fn setting_of(words: &[String]) -> Option<Key> {
+    Some(match words.first_chunk::<4>()?.each_ref().map(String::as_str) {
+        ["enable" | "disable", "dynamic-cookie", "backend", name] => Key::DynamicCookie(name.to_owned()),
+        ["set", "dynamic-cookie-key", "backend", name] => Key::DynamicCookieKey(name.to_owned()),
+        ["set", "rate-limit", "ssl-sessions", "global"] => Key::Limit(Limit::TlsRate),
+        ["set", "rate-limit", "http-compression", "global"] => Key::Limit(Limit::CompressionRate),
+        _ => return None,
+    })
 }
 
-impl<'a> Setting<'a> {
-    /// Returns the setting that the command `words` changes, or `None` for an action such as `purge cache`.
-    pub fn of(words: &'a [String]) -> Option<Self> {
-        Some(match words.first_chunk::<4>()?.each_ref().map(String::as_str) {
-            ["enable" | "disable", "dynamic-cookie", "backend", name] => Self::DynamicCookie(name),
-            ["set", "dynamic-cookie-key", "backend", name] => Self::DynamicCookieKey(name),
-            ["set", "rate-limit", "ssl-sessions", "global"] => Self::TlsRate,
-            ["set", "rate-limit", "http-compression", "global"] => Self::CompressionRate,
-            _ => return None,
-        })
+/// Has a cluster copy the setting that the command `words` has changed on this node, if it changes one.
+pub fn share_setting(words: &[String]) {
+    if let Some(key) = setting_of(words) {
+        written::mark(Cause::Client, false, || key);
+    }
+}
+
+/// Repeats a command that has succeeded on this node on the other nodes of a cluster.
+///
+/// # Errors
+/// The error lists the nodes that have not confirmed the command, and may serve.
+pub(super) async fn repeat(context: &Context, words: &[String], level: Level) -> Result<(), String> {
+    let authority = &*context.authority;
+    let Some(peers) = authority.peers() else { return Ok(()) };
+    share_setting(words);
+
+    let local_words = std::iter::once("@local".to_owned()).chain(words.iter().cloned()).collect();
+    let query = Query::Command(Invocation::new(local_words, level));
+    let (absent, result) = repeat_and_list_absent(&peers, &query, Absence::Harmless).await;
+    if setting_of(words).is_some() {
+        return result.and(confirm(authority, Route::Memory).await).map_err(|error| error.to_string());
     }
 
-    /// Returns the setting's value in the configuration, or its hash.
-    pub fn configured(self, plan: &Plan) -> u64 {
-        let cookie = |name: &str| {
-            plan.backends
-                .find(name)
-                .map(|backend| DynamicCookie::clone(&backend.dynamic_cookie))
-                .unwrap_or_default()
-        };
-        match self {
-            Self::DynamicCookie(name) => cookie(name).is_enabled.into(),
-            Self::DynamicCookieKey(name) => pinned::hash(&cookie(name).key),
-            Self::TlsRate => plan.tls_rate.configured().into(),
-            Self::CompressionRate => plan.config.global.get(setting::MAXCOMPRATE).unwrap_or(0),
-        }
+    if !absent.is_empty()
+        && !context.active_plan.plan().config.caches.is_empty()
+        && let Err(error) = authority.record_missed_purge(&context.active_plan, &absent).await
+    {
+        tracing::debug!("cannot record a missed purge: {error}");
+        return Err(Unconfirmed(absent).to_string());
     }
+    result.map_err(|error| error.to_string())
 }
 
 /// Invalidates the stored and in-flight responses of all caches, in constant time. [`free_discarded`] removes them.
@@ -64,13 +70,6 @@ pub async fn free_discarded(plan: &Plan) {
         if let Some(hooks) = module.discard {
             (hooks.free)(plan).await;
         }
-    }
-}
-
-/// Sets the key from which all nodes derive the tokens of QUIC's stateless resets.
-pub fn set_quic_reset_key(key: [u8; 32]) {
-    for set_key in module::all().iter().filter_map(|module| module.set_cluster_key) {
-        set_key(key);
     }
 }
 

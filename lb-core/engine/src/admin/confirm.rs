@@ -45,7 +45,7 @@ pub(super) enum Absence {
 /// The nodes that may lack a change, each with the reason if there is one.
 #[derive(Debug, thiserror::Error)]
 #[error("Done on this node, but not confirmed by {}. It is safe to repeat the command.", .0.join(", "))]
-pub struct Unconfirmed(Vec<String>);
+pub struct Unconfirmed(pub(super) Vec<String>);
 
 /// Waits until the other nodes that are up have this node's writes to shared stick tables.
 ///
@@ -77,38 +77,47 @@ pub(super) async fn repeat_on_other_nodes(
     query: &Query,
     absence: Absence,
 ) -> Result<(), Unconfirmed> {
-    let others = peers.nodes().into_iter().filter(|node| !node.is_local && !node.is_witness);
-    let names: Vec<String> = others.map(|node| node.name).collect();
-    let results = join_all(names.iter().map(|name| repeat_on(peers, name, query, absence))).await;
-
-    let mut failures = Vec::new();
-    for (name, result) in names.iter().zip(results) {
-        if let Err(reason) = result {
-            failures.push(format!("{name} ({})", reason.trim_end().trim_end_matches('.')));
-        }
-    }
-    if failures.is_empty() { Ok(()) } else { Err(Unconfirmed(failures)) }
+    repeat_and_list_absent(peers, query, absence).await.1
 }
 
-async fn repeat_on(
+/// Like [`repeat_on_other_nodes`]. Also returns the nodes that have not run the command, even if that is no error.
+pub(super) async fn repeat_and_list_absent(
     peers: &Arc<dyn Peers>,
-    name: &str,
     query: &Query,
     absence: Absence,
-) -> Result<(), String> {
+) -> (Vec<String>, Result<(), Unconfirmed>) {
+    let others = peers.nodes().into_iter().filter(|node| !node.is_local && !node.is_witness);
+    let names: Vec<String> = others.map(|node| node.name).collect();
+    let results = join_all(names.iter().map(|name| repeat_on(peers, name, query))).await;
+
+    let mut absent = Vec::new();
+    let mut failures = Vec::new();
+    for (name, result) in names.into_iter().zip(results) {
+        match result {
+            Some(Ok(())) => continue,
+            Some(Err(reason)) => {
+                failures.push(format!("{name} ({})", reason.trim_end().trim_end_matches('.')))
+            }
+            None if absence == Absence::Reported => failures.push(format!("{name} (it is unreachable)")),
+            None => {}
+        }
+        absent.push(name);
+    }
+    (absent, if failures.is_empty() { Ok(()) } else { Err(Unconfirmed(failures)) })
+}
+
+/// Returns `None` if the node is down.
+async fn repeat_on(peers: &Arc<dyn Peers>, name: &str, query: &Query) -> Option<Result<(), String>> {
     // A node that responds may take longer, as for a large table.
     let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
     while peers.nodes().iter().any(|node| node.name == name && (node.may_serve || node.may_be_paused)) {
         match remote::query::<Result<String, String>>(peers, name, query).await {
-            Ok(result) => return result.map(drop),
+            Ok(result) => return Some(result.map(drop)),
             Err(QueryError::Failed(_)) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Some(Err(error.to_string())),
         }
     }
-    match absence {
-        Absence::Harmless => Ok(()),
-        Absence::Reported => Err("it is unreachable".to_owned()),
-    }
+    None
 }
 
 /// Waits until the node `name` has the changes, or `route` does not need it. It then catches up before it serves again.

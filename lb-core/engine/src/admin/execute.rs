@@ -261,9 +261,9 @@ impl Batch<'_> {
             return Ok(self.commit(&[change]).await?);
         }
         if self.is_shared
-            && let Change::Tls(Edit::Set(kind, name, content, _)) = &change
+            && let Change::Tls(Edit::Set(kind, _, content, _)) = &change
         {
-            authority.reserve(*kind, name, content.0.len()).map_err(AdminError::Invalid)?;
+            authority.reserve(*kind, content.0.len()).map_err(AdminError::Invalid)?;
         }
 
         // Dry-run a TLS edit first. A socket's command has already done so, to obtain the text of its reply.

@@ -70,6 +70,9 @@ impl Owner {
             }
         }
 
+        if self.started_at == 0 {
+            self.started_at = site.now();
+        }
         match load.kind {
             LoadKind::First => self.loaded_at = 0,
             LoadKind::Plain => self.loaded_at = self.tick(site),

@@ -127,6 +127,8 @@ pub struct Owner {
     sources: BTreeMap<Key, Digest>,
     /// The date of this node's files, where the table knows no earlier one.
     loaded_at: Stamp,
+    /// The time of this process's first load.
+    started_at: Stamp,
     /// The first event that the failure of a trial withdraws.
     trial_start: Ticket,
     clock: Stamp,
@@ -147,6 +149,11 @@ impl Owner {
 
     pub fn table(&self) -> &Table {
         &self.table
+    }
+
+    /// Returns the time of this process's first load.
+    pub fn started_at(&self) -> Stamp {
+        self.started_at
     }
 
     /// Returns a stamp that is newer than all that this node has seen.
@@ -295,7 +302,7 @@ impl Owner {
     }
 
     /// Iterates over the results of [`Self::command`], from the key `first` on.
-    pub fn commands_from(&self, first: &Key) -> impl Iterator<Item = (&Key, &Override)> {
+    fn commands_from(&self, first: &Key) -> impl Iterator<Item = (&Key, &Override)> {
         self.applied.range(first..).map(|(key, chosen)| (key, chosen.entry()))
     }
 
@@ -383,7 +390,7 @@ impl Owner {
     }
 
     /// Returns the known keys from `first` on, for as long as they satisfy `is_within`.
-    fn keys_from(&self, first: &Key, is_within: impl Fn(&Key) -> bool) -> BTreeSet<Key> {
+    pub fn keys_from(&self, first: &Key, is_within: impl Fn(&Key) -> bool) -> BTreeSet<Key> {
         let is_within = |key: &&Key| is_within(key);
         let written = self.written.iter_from(Bound::Included(first)).map(|(key, _)| key);
         let mut keys = BTreeSet::from_iter(self.table.keys_from(first).take_while(is_within).cloned());

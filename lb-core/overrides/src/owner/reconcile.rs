@@ -134,7 +134,7 @@ impl Owner {
             let is_timed = record.as_ref().is_some_and(|record| record.deadline().is_some());
             self.observe(site, key, is_timed);
         }
-        if occasion == Occasion::Load && is_intact && !has_new_files {
+        if occasion == Occasion::Load && is_intact && !has_new_files && !key.is_in_tls_store() {
             self.end_lost_rule(site, key);
         }
 
@@ -152,7 +152,7 @@ impl Owner {
             || self.stale_keys.contains(key)
             || match winner {
                 Winner::Command(_) => has_new_files || occasion == Occasion::Load,
-                Winner::Rule(_) => has_new_files,
+                Winner::Rule(_) => has_new_files || (occasion == Occasion::Load && key.is_in_tls_store()),
                 Winner::Files => false,
             };
         if (is_unchanged && !must_check) || occasion == Occasion::Applied {
@@ -184,6 +184,8 @@ impl Owner {
                 assignment.value = Some(value);
                 assignment.is_from_rule = true;
                 stamp = self.written.get(key).map_or(0, |slot| slot.written.version.stamp);
+                assignment.is_new =
+                    key.is_in_tls_store() && occasion == Occasion::Merge && stamp > self.started_at;
             }
             Winner::Files if phase(key) == 1 || phase(key) == 2 => {
                 if is_unchanged && !was_delayed {

@@ -55,6 +55,11 @@ impl Owner {
             }
             keys.insert(key);
         }
+        // A certificate list may have arrived before one of its certificates.
+        if keys.iter().any(Key::is_in_tls_store) {
+            let files = self.written.iter_from(Bound::Included(&Key::Tls(String::new())));
+            keys.extend(files.filter(|(_, slot)| slot.status == Status::Waiting).map(|(key, _)| key.clone()));
+        }
         self.reconcile(site, keys, Occasion::Merge);
         self.stale_keys.clear();
     }

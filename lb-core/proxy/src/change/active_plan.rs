@@ -128,7 +128,7 @@ impl ActivePlan {
 
         let marks = written::take();
         self.has_lost_marks.fetch_or(marks.has_overflowed(), Relaxed);
-        let version = Version { stamp: 0, log_index: self.log_index.load(Relaxed), origin: self.origin };
+        let version = self.write_version();
         for (mut key, is_created) in marks.into_keys() {
             if let Key::Entry { list, .. } = &mut key
                 && let Some(name) = plan.list_name(list)
@@ -142,6 +142,11 @@ impl ActivePlan {
             };
             owner.record_write(plan, key, value, is_created, version);
         }
+    }
+
+    /// Returns the version for what this process writes to memory, without a stamp.
+    pub fn write_version(&self) -> Version {
+        Version { stamp: 0, log_index: self.log_index.load(Relaxed), origin: self.origin }
     }
 
     /// Sets the last entry of the Raft log that the owner has.

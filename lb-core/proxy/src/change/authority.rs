@@ -77,7 +77,7 @@ pub trait Authority: Send + Sync {
     ///
     /// # Errors
     /// Returns the limit that the file exceeds.
-    fn reserve(&self, _kind: Kind, _name: &str, _size: usize) -> Applied {
+    fn reserve(&self, _kind: Kind, _size: usize) -> Applied {
         Ok(())
     }
 
@@ -94,12 +94,12 @@ pub trait Authority: Send + Sync {
     /// returns while that node is unreachable. Cancel safe.
     async fn wait_until_received_by(&self, _name: &str) {}
 
-    /// Repeats a runtime API command on all other cluster nodes, after it has succeeded on this node. Used
-    /// for commands that extension modules define.
-    ///
-    /// # Errors
-    /// The error lists the nodes that did not confirm the command by `deadline`.
-    async fn broadcast(&self, _words: &[String], _deadline: Instant) -> Applied {
+    /// Makes the cluster `nodes` empty their caches before they serve again, because they have not confirmed a purge.
+    async fn record_missed_purge(
+        &self,
+        _active_plan: &ActivePlan,
+        _nodes: &[String],
+    ) -> Result<(), CommitError> {
         Ok(())
     }
 

@@ -91,6 +91,11 @@ pub(crate) fn has_caught_up() -> bool {
     HAS_CAUGHT_UP.load(Relaxed)
 }
 
+/// Returns whether this node is the one whose tasks write for the whole cluster.
+pub fn is_leader() -> bool {
+    IS_LEADER.load(Relaxed)
+}
+
 /// Sets whether this node is the one whose tasks write for the whole cluster.
 pub fn set_leader(is_leader: bool) {
     // Traffic threads read this flag, so write only a change.

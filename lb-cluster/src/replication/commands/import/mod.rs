@@ -11,6 +11,8 @@ mod tests;
 pub(super) use propose::{fits_in_journal, proposals, queued_proposals};
 
 use super::SharedState;
+use crate::messages::secrets::Record;
+use crate::replication::memory::older;
 use crate::state::{Entry, FeatureLevel, NodeId};
 use lb_consensus::raft::Replica;
 use lb_overrides::{Command, Key, Owner, Site, Value, Written};
@@ -48,6 +50,7 @@ pub(super) struct Earlier {
     history: Option<ListHistory>,
     /// The changes that the node has applied without a quorum.
     deferred: Vec<Deferred>,
+    secrets: Vec<(String, Record)>,
     /// What rules have written, each with its status.
     writes: Option<Vec<(Key, Written, WriteStatus)>>,
 }
@@ -99,13 +102,19 @@ impl Earlier {
         if is_same_node {
             earlier
         } else {
-            Self { deferred: earlier.deferred, writes: earlier.writes, ..Self::default() }
+            Self {
+                deferred: earlier.deferred,
+                secrets: earlier.secrets,
+                writes: earlier.writes,
+                ..Self::default()
+            }
         }
     }
 
     /// Imports what rules have written. Call this before the load.
     pub(super) fn import_writes(&mut self, owner: &mut Owner, plan: &Plan) {
         for (key, written, status) in self.writes.take().unwrap_or_default() {
+            let (key, written) = older::reveal(key, written);
             owner.inherit_write(
                 plan,
                 key,
@@ -117,6 +126,9 @@ impl Earlier {
 
     /// Imports the commands. Call this after the load.
     pub(super) fn import_commands(self, shared: &SharedState, owner: &mut Owner, plan: &Plan) {
+        // An added server may use a certificate that a command has created, so those come first.
+        older::import_records(owner, plan, self.secrets);
+
         let mut import = shared.import.lock();
         if let Some(history) = self.history {
             import.history = history;

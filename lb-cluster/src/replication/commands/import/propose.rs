@@ -14,7 +14,8 @@ use std::time::Instant;
 
 /// Returns whether the journal can express a write. The others stay on this node until all members are upgraded.
 pub(in super::super) fn fits_in_journal(write: &Event) -> bool {
-    write.written().is_some_and(|entry| !entry.is_local) && !matches!(write.key(), Key::Tls(_))
+    write.written().is_some_and(|entry| !entry.is_local)
+        && !matches!(write.key(), Key::Tls(_) | Key::MissedPurge(_))
 }
 
 /// Returns the `changes` of a command with their bases, followed by the timers of its temporary `writes`.

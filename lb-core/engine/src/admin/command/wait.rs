@@ -7,6 +7,7 @@ use crate::admin::remote::{self, Query};
 use crate::admin::{Context, Invocation};
 use futures_util::future::{BoxFuture, try_join_all};
 use haproxy_cfg_parser::model::Level;
+use lb_overrides::{Key, ServerField};
 use lb_proxy::change::peers::Peers;
 use lb_proxy::change::{NOT_FOUND_PREFIX, backend};
 use lb_proxy::compile::{DeleteBlocker, backend_removable, removable};
@@ -108,7 +109,10 @@ pub fn until_server_is_removable(
 ) -> Wait {
     let plan = context.active_plan.plan();
     let condition = ["srv-removable".to_owned(), format!("{}/{}", server.backend, server.name)];
-    poll_until(context, is_shared, condition, delay, move || removable(&plan, &server))
+    // On the other nodes, a server on loopback is another one, which stays in service.
+    let key = Key::server(&server.backend, &server.name, ServerField::State);
+    let is_own = context.active_plan.owner(|owner| owner.command(&key).is_some_and(|entry| entry.is_local));
+    poll_until(context, is_shared && !is_own, condition, delay, move || removable(&plan, &server))
 }
 
 /// Polls `check` until it succeeds, fails permanently or `delay` expires. If `is_shared`, then also waits on the other

@@ -7,7 +7,7 @@ use super::{DENIED, MessageLevel, NEEDS_CLUSTER_WRITE, Session};
 use crate::admin::audit::Origin;
 use crate::admin::command::{self, Call, Command, Outcome};
 use crate::admin::execute::{Actor, AdminError, Role, execute_until};
-use crate::admin::{suggest, timers};
+use crate::admin::{broadcast, suggest, timers};
 use crate::extension;
 use lb_proxy::change::COMMIT_TIMEOUT;
 use lb_proxy::model::module::{CommandOutput, CommandSpec};
@@ -179,7 +179,7 @@ impl Session<'_> {
 
         if is_broadcast
             && !matches!(outcome, Outcome::Error(_))
-            && let Err(text) = authority.broadcast(words, Instant::now() + COMMIT_TIMEOUT).await
+            && let Err(text) = broadcast::repeat(self.context, words, self.level).await
         {
             return Outcome::Error(text);
         }

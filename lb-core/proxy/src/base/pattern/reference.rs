@@ -336,7 +336,6 @@ impl Reference {
         reread.keys.insert(key, values);
     }
 
-
     /// Locks what [`Self::set_file_values`] has recorded.
     pub(crate) fn reread(&self) -> MutexGuard<'_, Reread> {
         self.reread.lock()

@@ -5,14 +5,16 @@ use crate::base::pattern::{Reference, Versions};
 use crate::change::{ApplyChange, CheckChange, backend, find, find_list, settle_edit};
 use crate::compile::{self, DeleteBlocker};
 use crate::model::check::Probe;
+use crate::model::module;
 use crate::model::plan::Plan;
 use crate::model::proxy::Backend;
 use crate::model::sample::RuntimeName;
+use crate::model::server::cookie::DynamicCookie;
 use crate::model::server::{Server, admin};
 use crate::model::written::{self, Cause};
-use lb_overrides::{Assignment, Failure, Key, ServerField, Value};
-use lb_tls::FileCopy;
-use lb_wire::change::{Change, CheckTarget};
+use lb_overrides::{Assignment, Failure, Key, Limit, Secret, ServerField, Value};
+use lb_tls::{FileCopy, Seeds};
+use lb_wire::change::{self, Change, CheckTarget};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -170,16 +172,49 @@ fn assign_setting(plan: &Plan, assignment: &Assignment) -> Assigned {
             written::receive_dns_slot(backend, server, slot);
             Ok(())
         }
-        (_, Some(Value::File(bytes))) => {
-            let copy: FileCopy =
-                postcard::from_bytes(bytes).map_err(|error| Failure::Refused(error.to_string()))?;
-            plan.store.apply_copy(&copy, true).map(drop).map_err(Failure::Refused)
+        (_, Some(Value::File(bytes))) => install_file(plan, assignment, bytes).map_err(Failure::Refused),
+        (Key::Limit(limit), Some(Value::Variable(change::Value::Int(number)))) => {
+            match limit {
+                Limit::CompressionRate => plan.compression_rate.store(number.cast_unsigned(), Relaxed),
+                _ => plan.tls_rate.set_max(u32::try_from(*number).unwrap_or(u32::MAX)),
+            }
+            Ok(())
+        }
+        (Key::DynamicCookie(name) | Key::DynamicCookieKey(name), Some(value)) => {
+            DynamicCookie::edit(&backend(plan, name).map_err(Failure::Refused)?.pool, |cookie| match value {
+                Value::Entry(key) => cookie.key.clone_from(key),
+                _ => cookie.is_enabled = *value == Value::Variable(change::Value::Bool(true)),
+            });
+            Ok(())
         }
         (_, Some(Value::Setting(change))) if Key::of(change).as_ref() == Some(key) => {
             apply_setting(plan, change, assignment).map_err(Failure::Refused)
         }
         _ => Ok(()),
     }
+}
+
+fn install_file(plan: &Plan, assignment: &Assignment, bytes: &[u8]) -> Result<(), String> {
+    let malformed = |error: postcard::Error| error.to_string();
+    match &assignment.key {
+        Key::Secret(Secret::TicketSeeds) => {
+            let (seeds, _): (Seeds, i64) = postcard::from_bytes(bytes).map_err(malformed)?;
+            plan.store.seed(&seeds);
+        }
+        Key::Secret(Secret::ResetKey) => {
+            let key = postcard::from_bytes(bytes).map_err(malformed)?;
+            for set_key in module::all().iter().filter_map(|module| module.set_cluster_key) {
+                set_key(key);
+            }
+        }
+        _ => {
+            let copy: FileCopy = postcard::from_bytes(bytes).map_err(malformed)?;
+            // No edit dates a certificate without a file, as from ACME, so an earlier one never replaces a newer one.
+            let is_certain = assignment.is_new || plan.store.file_hash(&copy.key()) != 0;
+            plan.store.apply_copy(&copy, is_certain)?;
+        }
+    }
+    Ok(())
 }
 
 fn apply_setting(plan: &Plan, change: &Change, assignment: &Assignment) -> Result<(), String> {

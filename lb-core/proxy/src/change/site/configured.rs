@@ -6,11 +6,12 @@ use crate::change::{find, find_list};
 use crate::compile;
 use crate::model::plan::Plan;
 use crate::model::sample::RuntimeName;
+use crate::model::server::cookie::DynamicCookie;
 use crate::model::server::{Operational, Server, admin};
 use haproxy_cfg_parser::model::{Address, Host, Proxy, ServerLine};
-use haproxy_cfg_parser::pinned;
+use haproxy_cfg_parser::{pinned, setting};
 use lb_overrides::{ABSENT, Digest, Key, Limit, ServerField, Value};
-use lb_wire::change::{Change, CheckTarget, FrontendState, ServerState};
+use lb_wire::change::{self, Change, CheckTarget, FrontendState, ServerState};
 use lb_wire::net::ServerAddress;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::Xxh3;
@@ -47,8 +48,9 @@ pub(in crate::change) fn sources(plan: &Plan) -> BTreeMap<Key, Digest> {
             sources.insert(Key::frontend_source(&proxy.name), digest_of(pinned::hash(&(*hash, maxconn))));
         }
     }
-    let rates = (plan.connection_rate.configured(), plan.session_rate.configured());
-    let global = pinned::hash(&(maxconn, rates, plan.variables.config_hash));
+    let rates =
+        (plan.connection_rate.configured(), plan.session_rate.configured(), plan.tls_rate.configured());
+    let global = pinned::hash(&(maxconn, rates, compression_rate(plan), plan.variables.config_hash));
     sources.insert(Key::global_source(), digest_of(global));
     sources
 }
@@ -109,10 +111,36 @@ pub(super) fn digest(plan: &Plan, key: &Key) -> Digest {
             Some(digest_of(pinned::hash(&plan.connection_rate.configured())))
         }
         Key::Limit(Limit::SessionRate) => Some(digest_of(pinned::hash(&plan.session_rate.configured()))),
+        Key::Limit(Limit::TlsRate) => Some(digest_of(pinned::hash(&plan.tls_rate.configured()))),
+        Key::Limit(Limit::CompressionRate) => Some(digest_of(pinned::hash(&compression_rate(plan)))),
+        Key::DynamicCookie(name) => {
+            plan.backends.find(name).map(|backend| UNSET + u64::from(backend.dynamic_cookie.is_enabled))
+        }
+        Key::DynamicCookieKey(name) => {
+            plan.backends.find(name).map(|backend| digest_of(pinned::hash(&backend.dynamic_cookie.key)))
+        }
+        Key::Secret(_) | Key::MissedPurge(_) => Some(UNSET),
         Key::Tls(name) => Some(plan.store.file_hash(name).max(UNSET)),
         Key::Source(_) => None,
     };
     found.unwrap_or(ABSENT)
+}
+
+fn compression_rate(plan: &Plan) -> u64 {
+    plan.config.global.get(setting::MAXCOMPRATE).unwrap_or(0)
+}
+
+/// Returns the value of a limit that has no [`Change`].
+pub(super) fn number(limit: u64) -> Value {
+    Value::Variable(change::Value::Int(limit.cast_signed()))
+}
+
+/// Returns the part of `cookie` that `key` names.
+pub(super) fn cookie_value(key: &Key, cookie: &DynamicCookie) -> Value {
+    match key {
+        Key::DynamicCookie(_) => Value::Variable(change::Value::Bool(cookie.is_enabled)),
+        _ => Value::Entry(cookie.key.clone()),
+    }
 }
 
 fn backend_section<'a>(plan: &'a Plan, name: &str) -> Option<&'a Proxy> {
@@ -203,7 +231,17 @@ pub(super) fn value(plan: &Plan, key: &Key) -> Option<Value> {
         Key::Limit(Limit::SessionRate) => {
             Change::RateLimit { sessions: true, max: plan.session_rate.configured() }
         }
-        Key::DnsSlot { .. } | Key::Cleared(_) | Key::Tls(_) | Key::Source(_) => return None,
+        Key::Limit(Limit::TlsRate) => return Some(number(plan.tls_rate.configured().into())),
+        Key::Limit(Limit::CompressionRate) => return Some(number(compression_rate(plan))),
+        Key::DynamicCookie(name) | Key::DynamicCookieKey(name) => {
+            return Some(cookie_value(key, &plan.backends.find(name)?.dynamic_cookie));
+        }
+        Key::DnsSlot { .. }
+        | Key::Cleared(_)
+        | Key::Secret(_)
+        | Key::MissedPurge(_)
+        | Key::Tls(_)
+        | Key::Source(_) => return None,
     };
     Some(Value::setting(change))
 }

@@ -1,6 +1,6 @@
 //! The values that keys have in a running plan.
 
-use super::forced_state;
+use super::configured::{cookie_value, forced_state, number};
 use crate::change::{find, find_list};
 use crate::model::check::Probe;
 use crate::model::plan::Plan;
@@ -54,7 +54,18 @@ pub(super) fn read(plan: &Plan, key: &Key) -> Option<Value> {
             Change::RateLimit { sessions: false, max: plan.connection_rate.max() }
         }
         Key::Limit(Limit::SessionRate) => Change::RateLimit { sessions: true, max: plan.session_rate.max() },
-        Key::Backend(_) | Key::Cleared(_) | Key::Part { .. } | Key::Tls(_) | Key::Source(_) => return None,
+        Key::Limit(Limit::TlsRate) => return Some(number(plan.tls_rate.max().into())),
+        Key::Limit(Limit::CompressionRate) => return Some(number(plan.compression_rate.load(Relaxed))),
+        Key::DynamicCookie(name) | Key::DynamicCookieKey(name) => {
+            return Some(cookie_value(key, &plan.backends.find(name)?.pool.dynamic_cookie.load()));
+        }
+        Key::Secret(_)
+        | Key::MissedPurge(_)
+        | Key::Backend(_)
+        | Key::Cleared(_)
+        | Key::Part { .. }
+        | Key::Tls(_)
+        | Key::Source(_) => return None,
     };
     Some(Value::setting(change))
 }

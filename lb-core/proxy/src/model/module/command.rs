@@ -18,8 +18,7 @@ pub struct CommandSpec {
     /// Whether the command also runs on the other cluster nodes after it succeeds on this one. The `@local`
     /// prefix limits it to this node.
     ///
-    /// Unreachable nodes are listed in the response, and run the command when they return or restart, so it
-    /// must be safe to repeat.
+    /// A node that is out of reach does not run the command later, but empties its caches when it returns.
     pub is_broadcast: bool,
     /// Executes the command with the arguments that follow its name.
     pub run: fn(&Plan, &[String]) -> CommandOutput,

@@ -8,8 +8,8 @@
 //! the overrides then corrects the keys for which something else is in force.
 
 use super::Plan;
-use crate::base::pattern::{Reference, Versions};
 use crate::base::pattern::overlay::{KeyChange, Overlay, Reread};
+use crate::base::pattern::{Reference, Versions};
 use crate::model::server::ServerRecord;
 use haproxy_cfg_parser::model::{Condition, Config, Place, Proxy};
 use haproxy_cfg_parser::setting;

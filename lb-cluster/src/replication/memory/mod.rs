@@ -1,10 +1,15 @@
-//! Replication of what rules, scripts and DNS write: list entries, `proc` variables, servers' settings and DNS slots.
+//! Replication of what stays in memory: the writes of rules, scripts, agents and DNS, and all that may have a secret, such
+//! as certificates, ticket keys and the keys of dynamic cookies.
 //!
 //! The owner of the overrides keeps the newest write of each key. The writes travel as attachments in the stream of the
-//! stick tables, and so share its batches, full syncs and confirmations. They stay in memory.
+//! stick tables, and so share its batches, full syncs and confirmations. A starting node receives them from its peers.
+//! Storing secrets encrypted in the Raft log would need keys that survive the renewal of the nodes' own certificates.
 //!
 //! The functions that take the active plan may block.
 
+pub(crate) mod older;
+pub(crate) mod purges;
+pub(crate) mod secrets;
 #[cfg(test)]
 mod tests;
 
@@ -23,8 +28,8 @@ const MESSAGE_SIZE: usize = 32 << 10;
 
 pub(crate) struct Writes {
     absences: Absences,
-    /// Whether no node of lb 0.8 is left, whose hashes of the files mean something else.
-    exchanges_digests: AtomicBool,
+    /// Whether no node of lb 0.8 is left, which knows fewer keys, and whose hashes of the files mean something else.
+    is_upgraded: AtomicBool,
     events: Events,
 }
 
@@ -48,12 +53,12 @@ pub(crate) enum Cursor {
 
 impl Writes {
     pub(crate) fn new(events: Events) -> Self {
-        Self { absences: Absences::default(), exchanges_digests: AtomicBool::new(false), events }
+        Self { absences: Absences::default(), is_upgraded: AtomicBool::new(false), events }
     }
 
     /// Records that the cluster has a table of overrides.
-    pub(crate) fn exchange_digests(&self) {
-        self.exchanges_digests.store(true, Relaxed);
+    pub(crate) fn set_upgraded(&self) {
+        self.is_upgraded.store(true, Relaxed);
     }
 
     /// Records that this node and `peer` had each other's writes at `time`. Takes no lock.
@@ -111,11 +116,12 @@ impl Writes {
 
     /// Applies the newer writes in a message from the node `sender`. Returns `None` at the first malformed one.
     pub(crate) fn merge(&self, active_plan: &ActivePlan, sender: u64, mut message: &[u8]) -> Option<()> {
-        let has_digests = self.exchanges_digests.load(Relaxed);
+        let has_digests = self.is_upgraded.load(Relaxed);
         active_plan.with_owner(|owner, plan| {
             let mut writes = Vec::new();
-            while let Ok((Sent { key, mut written, configured }, rest)) = postcard::take_from_bytes(message) {
+            while let Ok((Sent { key, written, configured }, rest)) = postcard::take_from_bytes(message) {
                 message = rest;
+                let (key, mut written) = older::reveal(key, written);
                 // This node may have forgotten that the key was deleted while the sender was away.
                 if written.is_created
                     && owner.written(&key).is_none()
@@ -151,8 +157,9 @@ impl Writes {
     }
 
     fn append(&self, message: &mut Vec<u8>, mut sent: Sent) {
-        if !self.exchanges_digests.load(Relaxed) {
-            sent.configured = 0;
+        if !self.is_upgraded.load(Relaxed) {
+            let (key, written) = older::disguise(sent.key, sent.written);
+            sent = Sent { key, written, configured: 0 };
         }
         // The owner has only writes that can be encoded.
         message.extend(postcard::to_allocvec(&sent).unwrap_or_default());
