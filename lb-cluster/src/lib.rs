@@ -22,15 +22,13 @@
 //!
 //! Replication:
 //!
-//! - Only `replication::commands::applier` applies changes, in log order. The exceptions are `@local` commands, Lua
-//!   scripts, certificates and the commands of a node that serves without a quorum. Replaying the compacted journal has the same result as applying every change.
-//! - The changes of one request are one log entry (`Decision::Batch`), if its size and the members' versions allow.
-//!   Several entries of the journal can therefore have the same log index.
-//! - After a reload, a node applies only the stored changes whose setting was not inherited (`is_inherited`).
-//! - A pushed version of a pattern file overrides the runtime edits of the keys that it changes.
-//!   `replication::commands::ended_keys` records them, so that a restart has the same result. A node that has missed a
-//!   version copies that record from a peer. Before a version writes a list, the node stores what a start needs to
-//!   finish the load.
+//! - The `Owner` of lb-overrides decides what is in force. This crate transports its events, and passes it the
+//!   committed table (`replication::commands::follower`). `@local` commands and files with private keys bypass the table.
+//! - The writes of one request take effect together, even if they need several log entries.
+//! - A node applies its own edits before it serves, without waiting for their commit. It commits them only after a
+//!   trial, because a rollback withdraws them (`replication::commands::queue`).
+//! - The table is created only once no member runs lb 0.8. Until then, commands go to that version's journal, and edits
+//!   stay in each node's queue (`replication::commands::import`).
 //! - Private keys from runtime API commands never reach the Raft log or a disk.
 //! - A health check is shared only if it reaches the same server from every node (`health::policy::locality`).
 //!

@@ -7,7 +7,7 @@
 //!
 //! | Layer | Contents |
 //! |---|---|
-//! | `transfer`, `change` | The versioned state for a new worker; runtime changes. |
+//! | `transfer`, `change` | The versioned state for a new worker; runtime changes, and lb-overrides' `Site`. |
 //! | `compile` | The compiler. `supported` lists the implemented keywords; `registry` carries state across reloads. |
 //! | `serve` | The loops: `arrival`, `http`, `tcp` and `datagram`. `trace` and `delivery` observe them. |
 //! | `builtin` | Fetches, converters, actions and log aliases, registered at link time like a module's. |
@@ -113,12 +113,13 @@
 //!   whether a connection is stale.
 //! - A reload prepares the new plan, swaps it in and retires the old one (`compile::registry::succession`). State is
 //!   inherited by the rules of `compile::registry::snapshot`, whether or not the worker is replaced.
-//! - During a reload, a cluster applies the stored changes that were not inherited to *staged* servers, which log
-//!   nothing and take no requests. A *retired* server takes only its own plan's requests, which count against its
-//!   replacement (`server::history`).
+//! - The `Owner` of lb-overrides decides how long a runtime change lasts. During a reload, it corrects the inherited
+//!   values (`change::load`) while the servers are *staged*, and so log nothing and take no requests. A *retired*
+//!   server takes only its own plan's requests, which count against its replacement (`server::history`).
 //! - Derived state, such as cached responses, survives a reload only if its `plan::Dependencies` are equal. The
 //!   dependencies are found by scanning every string in the rules, so a new keyword need not declare its own.
 //! - The runtime edits of a pattern list are the difference between its live and loaded entries (`pattern::overlay`).
+//!   A changed file replaces only the keys that it changes.
 //! - A node listens on a virtual IP only under a listen lease. When the lease ends, the listening sockets close first,
 //!   and each connection accepted under it is reset before its next step.
 //! - A session that can fail over writes exactly the bytes that it reads (`tcp::supervised`), because another node
