@@ -313,3 +313,6 @@ impl From<Encoded<Key, Record>> for Table {
         table
     }
 }
+
+#[cfg(test)]
+mod tests;
