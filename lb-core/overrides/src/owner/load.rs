@@ -150,12 +150,16 @@ impl Owner {
     }
 
     fn withdraw_trial(&mut self) {
-        let is_edit = |(ticket, queued): &(u64, &Queued)| {
-            *ticket >= self.trial_start && queued.event.written().is_none()
-        };
-        let tickets: Vec<_> = self.queue.iter().filter(is_edit).map(|(ticket, _)| ticket).collect();
-        for ticket in tickets {
+        let edits = self.queue.iter().filter_map(|(ticket, queued)| match &queued.event {
+            Event::Load { key, loaded } if ticket >= self.trial_start => {
+                Some((ticket, key.clone(), loaded.previous))
+            }
+            _ => None,
+        });
+        for (ticket, key, previous) in Vec::from_iter(edits).into_iter().rev() {
             self.queue.remove(ticket);
+            // The return to the previous value must not count as an edit either.
+            self.written.set_configured(&key, previous);
         }
     }
 
