@@ -129,7 +129,6 @@ impl Owner {
 
         self.stale_keys = load.changes.iter().map(|change| change.key.clone()).collect();
         self.reconcile(site, keys, Occasion::Load);
-        self.stale_keys.clear();
     }
 
     /// Records that a list's file on the disk has the digest `content`, and the running values of `keys`. `site` must

@@ -134,8 +134,8 @@ pub struct Owner {
     clock: Stamp,
     /// The stamp of the last command that was replayed.
     replay_clock: Stamp,
-    /// During a load or a merge, the keys whose running values come from a changed list file or a replaced write,
-    /// whatever is in force for them.
+    /// The keys that the next `reconcile` must assign even if the same write decides them, such as those that the proxy
+    /// has taken from a changed list file.
     stale_keys: BTreeSet<Key>,
 }
 
@@ -170,6 +170,8 @@ impl Owner {
         let is_written = |key: &&Key| last_stamp(&table, key) > last_stamp(&self.table, key);
         let written = keys.iter().filter(is_written).cloned().collect();
 
+        let hidden = Vec::from_iter(keys.iter().filter(|key| self.hides(key)).cloned());
+
         self.clock = self.clock.max(table.latest());
         self.table = table;
         keys.extend(committed.iter().filter_map(|ticket| self.queue.remove(*ticket)));
@@ -181,6 +183,8 @@ impl Owner {
             let loads = self.queue.iter().filter(|(_, queued)| queued.event.written().is_none());
             keys.extend(loads.map(|(_, queued)| queued.event.key().clone()));
         }
+        // Another node's edit can restore an entry that this node's file has too.
+        self.stale_keys = hidden.into_iter().filter(|key| !self.hides(key)).collect();
         self.reconcile(site, keys, if is_new { Occasion::Command } else { Occasion::Restore });
         written
     }
@@ -376,6 +380,13 @@ impl Owner {
         let (Key::Entry { .. }, Some(cleared)) = (key, parent) else { return false };
         let edited = record.map_or(0, |record| record.date_on(self.me));
         cleared.last_command(Some(self.me)) > cleared.date_on(self.me).max(edited)
+    }
+
+    /// Like [`Self::is_hidden`], with the records that this node has now.
+    fn hides(&self, key: &Key) -> bool {
+        let Key::Entry { .. } = key else { return false };
+        self.parent_record(key)
+            .is_some_and(|cleared| self.is_hidden(key, self.record(key).as_deref(), Some(&cleared)))
     }
 
     /// Returns the value that `key` has without a write of its own.

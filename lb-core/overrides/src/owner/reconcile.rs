@@ -77,6 +77,7 @@ impl Owner {
             steps = later;
             self.assign(site, due);
         }
+        self.stale_keys.clear();
     }
 
     fn assign(&mut self, site: &dyn Site, mut steps: Vec<Step>) {

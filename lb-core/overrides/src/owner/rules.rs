@@ -61,7 +61,6 @@ impl Owner {
             keys.extend(files.filter(|(_, slot)| slot.status == Status::Waiting).map(|(key, _)| key.clone()));
         }
         self.reconcile(site, keys, Occasion::Merge);
-        self.stale_keys.clear();
     }
 
     /// Queues the write of `key` for the other nodes again.
