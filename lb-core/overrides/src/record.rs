@@ -188,6 +188,11 @@ impl Record {
         self.others.is_empty()
     }
 
+    /// Returns whether a command has added the server or backend that the key stands for.
+    pub(crate) fn has_addition(&self) -> bool {
+        self.overrides.iter().any(|entry| entry.value != Value::Absent)
+    }
+
     /// Returns whether no member has the key's list, proxy or server.
     pub(crate) fn is_absent(&self) -> bool {
         self.is_uniform() && self.newest == ABSENT
@@ -289,16 +294,15 @@ impl Record {
 
     /// Forgets the overrides that are in force on no member. `parent` is the record of the key's parent.
     pub(crate) fn prune(&mut self, parent: Option<&Self>, members: &[Member], now: u64) {
-        let replaced_up_to = parent.map_or(0, |parent| parent.last_command(None));
+        let replaced_on = |member: Member| parent.map_or(0, |parent| parent.last_command(Some(member)));
         // An added server exists on no node until each has applied its parent.
         let has_object = !self.is_absent() || parent.is_some_and(|parent| !parent.overrides.is_empty());
         let mut overrides = std::mem::take(&mut self.overrides);
         overrides.retain(|entry| {
-            let applies = |member: &Member| entry.is_for(*member) && entry.stamp > self.date_on(*member);
-            has_object
-                && entry.stamp > replaced_up_to
-                && !entry.has_expired(now)
-                && members.iter().any(applies)
+            let applies = |member: &Member| {
+                entry.is_for(*member) && entry.stamp > self.date_on(*member).max(replaced_on(*member))
+            };
+            has_object && !entry.has_expired(now) && members.iter().any(applies)
         });
         self.overrides = overrides;
     }

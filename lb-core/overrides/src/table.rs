@@ -220,7 +220,7 @@ impl Table {
                 record.is_idle(parent.map(|cleared| cleared.last_command(None)).filter(|stamp| *stamp > 0))
             }
             // An added server starts in another state than one that the file declares.
-            _ if key.is_server_setting() && parent.is_some_and(|line| !line.overrides.is_empty()) => {
+            _ if key.is_server_setting() && parent.is_some_and(|line| line.has_addition()) => {
                 record.overrides.is_empty() && record.is_idle(None)
             }
             _ => record.is_idle(None),
@@ -242,6 +242,8 @@ impl Table {
 
     fn replace(&mut self, key: &Key, record: Option<Record>, now: u64) {
         let last_command = record.as_ref().map_or(0, |record| record.last_command(None));
+        let has_local_command =
+            record.as_ref().is_some_and(|it| it.overrides.iter().any(|entry| entry.is_local));
         let old = self.records.remove_with_key(key);
         let old_command = old.as_ref().map_or(0, |(_, old)| old.last_command(None));
         if let Some((key, old)) = &old {
@@ -251,7 +253,7 @@ impl Table {
             self.insert(old.map_or_else(|| Arc::new(key.clone()), |(key, _)| key), record);
         }
 
-        if last_command == old_command {
+        if last_command == old_command && !has_local_command {
             return;
         }
         for child in self.keys_within(key) {
