@@ -110,7 +110,7 @@ impl Event {
         match self {
             Self::Write { entry, configured, date, .. } => {
                 // The edit that has brought the key's server or list may be committed after the command.
-                let record = record.filter(|record| !record.is_absent() || !record.overrides.is_empty());
+                let record = record.filter(|record| !record.is_vacant());
                 let mut record = record.unwrap_or_else(|| Record::new(*configured, *date));
                 record.write(entry);
                 record
@@ -186,6 +186,11 @@ impl Record {
 
     pub(crate) fn is_uniform(&self) -> bool {
         self.others.is_empty()
+    }
+
+    /// Returns whether the record is only left over from an object that has gone.
+    pub(crate) fn is_vacant(&self) -> bool {
+        self.is_absent() && self.overrides.is_empty()
     }
 
     /// Returns whether a command has added the server or backend that the key stands for.

@@ -180,7 +180,9 @@ impl Owner {
     ) -> bool {
         let slot = self.rule(key);
         let with_rule = slot.map(|slot| slot.configured);
-        let recorded = self.record(key).map(|record| record.digest_on(self.me));
+        // A server may return by a command, which is no edit.
+        let record = self.record(key).filter(|record| !(key.is_server_setting() && record.is_vacant()));
+        let recorded = record.map(|record| record.digest_on(self.me));
         let Some(known) = recorded.or(previous).or(with_rule) else { return false };
 
         let digest = self.digest(site, key);
