@@ -1,4 +1,4 @@
-"""The rules of docs/changing-configuration.md, written independently of lb's code.
+"""The rules of docs/changing-configuration.md and docs/reloads.md, written independently of lb's code.
 
 1. A version is a complete tree. Every change is merged into the current version, and then put on trial.
 2. There is one merge. `--force` wins its conflicts, and nothing else.
@@ -7,7 +7,9 @@
 4. A store applies the difference between one file and the node's version, and wins its conflicts.
 5. A rollback gives the earlier version plus the stores since.
 6. An edit stays on its node, on top of each version. If it is in force on every node, the next change records it.
-7. A command overrides one key, in memory, until a version writes that key, or the file is rewritten and reloaded.
+7. A command overrides one key until an edit or a version writes that key. It then ends for good, on each node that has
+   the new value. Loading what the last edit has already brought writes nothing.
+8. If a list on a node's disk has a command's entry too, that node loads this one entry.
 """
 
 import contextlib
@@ -22,8 +24,8 @@ from merge import (
 
 # A file's name and a key.
 Place = tuple[str, str]
-# The value that commands have given to each key. None stands for a deletion.
-Commands = dict[Place, Lines | None]
+# None stands for a deleted key.
+Values = dict[Place, Lines | None]
 
 
 class Outcome(enum.StrEnum):
@@ -82,6 +84,43 @@ class Options:
     needs_version: bool = False
 
 
+@dataclass(frozen=True)
+class Command:
+    value: Lines | None
+    # The values that edits have given to the key since.
+    ended_by: frozenset[Lines | None] = frozenset()
+
+
+@dataclass
+class Overrides:
+    """Rule 7. All nodes share this state, so those with the same files agree."""
+
+    # Each key's value after its last edit.
+    newest: Values
+    commands: dict[Place, Command] = field(default_factory=dict)
+
+    def copy(self) -> "Overrides":
+        return Overrides(dict(self.newest), dict(self.commands))
+
+    def applied_to(self, configured: Values) -> Values:
+        """Returns the commands that change these configured values."""
+        return {
+            place: command.value
+            for place, command in self.commands.items()
+            if configured.get(place) not in (command.value, *command.ended_by)
+        }
+
+    def edit(self, place: Place, value: Lines | None) -> None:
+        self.newest[place] = value
+        if command := self.commands.get(place):
+            self.commands[place] = Command(command.value, command.ended_by | {value})
+
+    def load(self, before: Values, after: Values) -> None:
+        for place in {*before, *after}:
+            if after.get(place) not in (before.get(place), self.newest.get(place)):
+                self.edit(place, after.get(place))
+
+
 @dataclass(eq=False)
 class Node:
     # The tree of the last version that this node has installed.
@@ -90,31 +129,17 @@ class Node:
     loaded: Tree
     # That tree, with all edits.
     disk: Tree
-    commands: Commands = field(default_factory=dict)
-    # The files that were edited since they were loaded.
-    rewritten: frozenset[str] = frozenset()
+    # Rule 8: the entries that count as loaded, although `loaded` has other values.
+    reread: Values = field(default_factory=dict)
     is_up: bool = True
     # Whether it has installed a version since version 0.
     has_version: bool = False
 
-    def in_force(self) -> dict[Place, Lines]:
-        values = {(name, key): lines for name, content in self.loaded.items() for key, lines in entries(name, content).items()}
-        return {place: lines for place, lines in {**values, **self.commands}.items() if lines is not None}
+    def configured(self) -> Values:
+        return values_of(self.loaded) | self.reread
 
     def edit(self, name: str, content: Lines) -> None:
         self.disk = overlay(self.disk, {name: content})
-        self.rewritten |= {name}
-
-    def command(self, name: str, key: str, value: Lines | None) -> None:
-        """Rule 7. A command that restores the loaded value overrides nothing."""
-        self.commands[name, key] = value
-        if value == entries(name, self.loaded[name]).get(key):
-            del self.commands[name, key]
-
-    def reload(self) -> None:
-        self.commands = {(name, key): value for (name, key), value in self.commands.items() if name not in self.rewritten}
-        self.loaded = self.disk
-        self.rewritten = frozenset()
 
     def carry(self, tree: Tree, written: Keys = {}, read: Files = {}) -> tuple["Installation", set[str]]:
         """Rule 6: returns this node's files under the version `tree`, and the conflicts.
@@ -129,11 +154,13 @@ class Node:
         return Installation(self.version, self.loaded, self.disk)
 
     def install(self, files: "Installation") -> None:
+        before = values_of(self.loaded)
+        after = values_of(files.loaded)
+        self.reread = {place: value for place, value in self.reread.items() if before.get(place) == after.get(place)}
         self.has_version = True
         self.version = files.version
         self.loaded = files.loaded
         self.disk = files.disk
-        self.rewritten = frozenset(name for name in self.rewritten if files.disk.get(name) != files.loaded.get(name))
 
 
 @dataclass
@@ -182,8 +209,7 @@ class Cluster:
         # The last push from a checkout without a record.
         self.unrecorded = self.last_push
         self.versions = [Version(True, tree, tree, self.last_push)]
-        # The last command for each key that no later version has written.
-        self.journal: Commands = {}
+        self.overrides = Overrides(values_of(tree))
 
     @property
     def tree(self) -> Tree:
@@ -192,17 +218,44 @@ class Cluster:
     def running(self) -> list[Node]:
         return [node for node in self.nodes if node.is_up]
 
+    def commands_on(self, node: Node) -> Values:
+        return self.overrides.applied_to(node.configured())
+
+    def in_force(self, node: Node) -> dict[Place, Lines]:
+        values = node.configured() | self.commands_on(node)
+        return {place: lines for place, lines in values.items() if lines is not None}
+
+    @contextlib.contextmanager
+    def loading(self, node: Node) -> Iterator[None]:
+        """Rule 7: records what the enclosed code changes in the node's configured values as edits."""
+        before = node.configured()
+        yield
+        self.overrides.load(before, node.configured())
+
     def command(self, name: str, key: str, value: Lines | None) -> None:
-        self.journal[name, key] = value
-        for node in self.nodes:
-            node.command(name, key, value)
+        """Rules 7 and 8."""
+        self.overrides.commands[name, key] = Command(value)
+        if not is_list(name):
+            return
+        for node in self.running():
+            on_disk = values_of(node.disk)
+            commands = self.commands_on(node)
+            with self.loading(node):
+                node.reread = node.reread | {
+                    place: lines for place, lines in commands.items() if is_list(place[0]) and on_disk.get(place) == lines
+                }
+
+    def reload(self, node: Node) -> None:
+        with self.loading(node):
+            node.loaded = node.disk
+            node.reread = {}
 
     def start(self, node: Node) -> None:
         """Only a cluster keeps its commands. A node that returns with a conflict stays outdated."""
         if len(self.nodes) == 1:
-            node.commands = {}
+            self.overrides.commands = {}
         node.is_up = True
-        node.reload()
+        self.reload(node)
         if len(self.versions) == 1:
             return
         peers = [other for other in self.running() if other.has_version and other.version == self.tree]
@@ -212,7 +265,8 @@ class Cluster:
             node.version = overlay(node.version, select(self.tree, kept))
         files, conflicts = node.carry(self.tree)
         if not conflicts:
-            node.install(files)
+            with self.loading(node):
+                node.install(files)
 
     def push(self, checkout: Checkout, options: Options) -> Outcome:
         """Rule 3."""
@@ -309,7 +363,7 @@ class Cluster:
         if any(node.version != self.tree for node in nodes):
             return self.tree
 
-        in_force = [node.in_force() for node in nodes]
+        in_force = [self.in_force(node) for node in nodes]
         tree = dict(self.tree)
         for name in tree:
             if all(node.loaded[name] == nodes[0].loaded[name] for node in nodes):
@@ -331,18 +385,21 @@ class Cluster:
             return
 
         backups = {node: replace(node) for node in self.running()}
+        overrides = self.overrides.copy()
         for node in backups:
             loaded, _ = merge(node.version, node.loaded, tree)
             disk, _ = merge(node.loaded, loaded, node.disk)
-            node.install(Installation(tree, loaded, disk))
+            with self.loading(node):
+                node.install(Installation(tree, loaded, disk))
         self.versions.append(Version(False, self.tree, tree, self.last_push))
         try:
             yield
         except Refused:
             self.versions.pop()
+            self.overrides = overrides
             for node, backup in backups.items():
                 node.install(backup.installed())
-                node.rewritten = backup.rewritten
+                node.reread = backup.reread
                 node.has_version = backup.has_version
             raise
 
@@ -350,24 +407,27 @@ class Cluster:
         """Rule 1: installs a version on the running nodes, and keeps it if its trial passes."""
         plans = self.plan(change, options.is_forced)
         has_effect = change.tree != self.tree or any(
-            node.installed() != files or any(map(change.writes, node.commands)) for node, files in plans.items()
+            node.installed() != files or any(map(change.writes, self.commands_on(node))) for node, files in plans.items()
         )
         if not has_effect and not options.needs_version:
             return Outcome.UNCHANGED
 
         backups = {node: replace(node) for node in plans}
+        overrides = self.overrides.copy()
         for node, files in plans.items():
-            node.install(files)
-            node.commands = without_written(node.commands, change)
+            with self.loading(node):
+                node.install(files)
+                node.reread = {place: value for place, value in node.reread.items() if not change.writes(place)}
+            configured = node.configured()
+            for place in filter(change.writes, overrides.commands):
+                self.overrides.edit(place, configured.get(place))
 
         if not options.trial():
+            self.overrides = overrides
             for node, files in plans.items():
                 revert(node, backups[node], files, change)
             return Outcome.ROLLED_BACK
 
-        for node in self.nodes:
-            node.commands = without_written(node.commands, change)
-        self.journal = without_written(self.journal, change)
         if change.tree != self.tree or options.needs_version:
             self.versions.append(Version(change.is_push, self.tree, change.tree, self.last_push, self.has_push))
         return Outcome.ACCEPTED
@@ -395,7 +455,7 @@ class Cluster:
         """A date can refuse a change, but never selects a file."""
         for name in change.written:
             if name.endswith(".crl"):
-                newest = max(int(node.in_force()[name, WHOLE][0]) for node in self.running())
+                newest = max(int(self.in_force(node)[name, WHOLE][0]) for node in self.running())
                 if int(change.tree[name][0]) < newest:
                     raise Refused("an older CRL in", {name})
 
@@ -407,9 +467,8 @@ def loses_content(name: str, old: Lines, new: Lines) -> bool:
     return name == CERTIFICATE and old != new
 
 
-def without_written(commands: Commands, change: Change) -> Commands:
-    """Rule 7."""
-    return {place: value for place, value in commands.items() if not change.writes(place)}
+def values_of(tree: Tree) -> Values:
+    return {(name, key): lines for name, content in tree.items() for key, lines in entries(name, content).items()}
 
 
 def revert(node: Node, backup: Node, tried: Installation, change: Change) -> None:
@@ -421,4 +480,4 @@ def revert(node: Node, backup: Node, tried: Installation, change: Change) -> Non
     disk, _ = merge(tried.disk, old_disk, node.disk)
     node.install(Installation(backup.version, loaded, disk))
     node.has_version = backup.has_version
-    node.commands = backup.commands | node.commands
+    node.reread = backup.reread

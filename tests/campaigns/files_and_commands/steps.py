@@ -27,6 +27,8 @@ RECORD = ".lb"
 IN_PLACE = "in-place"
 # The length of a trial that is to be cancelled, in seconds.
 ENDLESS_WATCH = 600
+# The time after a command in which lb rereads a list's file, in seconds. No client can observe that moment.
+REREAD_TIME = 4
 
 # Applies a change to a model.
 Rule = Callable[[Cluster, Options], Outcome]
@@ -160,17 +162,18 @@ class Player:
         key = change[1:].partition("=")[0] if is_list(name) else WHOLE
         if self.model.running():
             self.set_key(name, key, changed(name, (), change) or None)
+            if is_list(name):
+                time.sleep(REREAD_TIME)
             self.compare()
 
     def reload(self, number: str) -> None:
         node = self.node(number)
         if not node.is_up:
             return
-        self.align_commands(node)
         response = self.machine(node).command("reload", "master.sock")
         if "Success=1" not in response:
             raise Failure(f"the reload fails: {response}")
-        node.reload()
+        self.model.reload(node)
         self.await_quorum()
         self.compare()
 
@@ -187,7 +190,6 @@ class Player:
         node = self.node(number)
         if node.is_up:
             return
-        self.align_commands(node)
         self.machine(node).start()
         self.model.start(node)
         self.await_quorum()
@@ -285,7 +287,7 @@ class Player:
     def set_key(self, name: str, key: str, value: Lines | None) -> None:
         """Sends the commands that give a key this value on every node."""
         running = self.model.running()
-        holders = [node for node in running if (name, key) in node.in_force()]
+        holders = [node for node in running if (name, key) in self.model.in_force(node)]
         target = f"{KINDS[name]} {name}"
         if value is None:
             if not holders:
@@ -312,18 +314,6 @@ class Player:
                 raise Failure(f"'{line}' fails: {response}")
 
         wait(attempt, self.timeout)
-
-    def align_commands(self, node: Node) -> None:
-        """Makes the commands for a node's rewritten lists agree with the files, before a cluster's node loads those.
-
-        The model leaves out on which nodes such a load ends a command, which depends on the node that received it.
-        """
-        if len(self.machines) == 1:
-            return
-        for (name, key), value in list(self.model.journal.items()):
-            in_file = entries(name, node.disk[name]).get(key)
-            if is_list(name) and name in node.rewritten and value != in_file:
-                self.set_key(name, key, in_file)
 
     # Changes.
 
@@ -398,7 +388,6 @@ class Player:
 
     def change_with_crash(self, machine: Machine, words: list[str], rule: Rule, victim: int, delay: float) -> None:
         """The change may succeed or fail, but the nodes must agree with the history, and that with the client."""
-        self.align_commands(self.model.nodes[victim])
         client = self.spawn_client(machine, words)
         time.sleep(delay)
         self.machines[victim].crash()
@@ -503,7 +492,7 @@ class Player:
             try:
                 self.check_disk(node, machine)
                 if node.is_up:
-                    clients.check(machine.address, node.in_force(), self.keys)
+                    clients.check(machine.address, self.model.in_force(node), self.keys)
             except Failure as failure:
                 raise Failure(f"on {machine.directory.name}, {failure}") from None
 
