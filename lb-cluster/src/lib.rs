@@ -36,8 +36,8 @@
 //!
 //! - Failing checks and old files only lower a node's fitness. The holder keeps its VIPs until a better node is known
 //!   to be electable, and renewing its lease never waits for a disk.
-//! - A node acquires a VIP only after it has run its peers' broadcast commands or has emptied its caches
-//!   (`driver::broadcasts`).
+//! - A node acquires a VIP only after it has emptied its caches, if it has missed a purge
+//!   (`replication::memory::purges`).
 //! - Only the current holder decides whether a paused one may drain (`driver::grace`), because the paused node's
 //!   clocks may have stopped. Its guard reopens only after all protected sessions have left (`driver::pause_recovery`).
 //! - A node that returns catches up before it serves (`driver::catch_up`) or proposes a verdict (`health::core`).

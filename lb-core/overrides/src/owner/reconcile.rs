@@ -135,7 +135,12 @@ impl Owner {
             let is_timed = record.as_ref().is_some_and(|record| record.deadline().is_some());
             self.observe(site, key, is_timed);
         }
-        if occasion == Occasion::Load && is_intact && !has_new_files && !self.stale_keys.contains(key) && !key.is_in_tls_store() {
+        if occasion == Occasion::Load
+            && is_intact
+            && !has_new_files
+            && !self.stale_keys.contains(key)
+            && !key.is_in_tls_store()
+        {
             self.end_lost_rule(site, key);
         }
 
