@@ -97,11 +97,7 @@ impl Cluster {
         // Connect the replication of commands, files and server health to the replicated state.
         let (replicator, requests) =
             CommandReplicator::new(prepared.node(), prepared.replica(), Arc::clone(&counts), events.clone());
-        requests.shared.is_witness.store(settings.me.witness, Ordering::Relaxed);
-        requests
-            .shared
-            .is_on_loopback
-            .store(settings.me.address.ip().to_canonical().is_loopback(), Ordering::Relaxed);
+        requests.shared.locate(&settings.me);
         let replicator = replicator.with_replication(settings.table_replicator.clone());
         let files = settings.table_replicator.files().cloned().unwrap_or_default();
         files.attach_replica(prepared.replica(), settings.me.name.clone());

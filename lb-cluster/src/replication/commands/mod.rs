@@ -34,7 +34,7 @@ use crate::events::Events;
 use crate::replication::memory::secrets;
 use crate::replication::tables::TableReplicator;
 use crate::runtime::incarnation_id;
-use crate::state::NodeId;
+use crate::state::{Member, NodeId};
 use async_trait::async_trait;
 use differences::Differences;
 use lb_consensus::raft::{Replica, Undecided};
@@ -73,9 +73,9 @@ struct ApplyTimeout;
 #[derive(Debug)]
 pub(crate) struct SharedState {
     /// Whether this node is a witness, which has no proxies for the changes to apply to.
-    pub(crate) is_witness: AtomicBool,
+    is_witness: AtomicBool,
     /// Whether this node's own address is on loopback. All nodes then share one machine, and its servers.
-    pub(crate) is_on_loopback: AtomicBool,
+    is_on_loopback: AtomicBool,
     replica: Arc<Replica>,
     counts: Arc<Counts>,
     events: Events,
@@ -100,6 +100,12 @@ pub(crate) struct SharedState {
 }
 
 impl SharedState {
+    /// Records what kind of node this is.
+    pub(crate) fn locate(&self, me: &Member) {
+        self.is_witness.store(me.witness, Ordering::Relaxed);
+        self.is_on_loopback.store(me.address.ip().to_canonical().is_loopback(), Ordering::Relaxed);
+    }
+
     /// Calls `edit`, and publishes the result for comparison with the other nodes.
     fn edit_differences<T>(&self, edit: impl FnOnce(&mut Differences) -> T) -> T {
         let mut differences = self.differences.lock();

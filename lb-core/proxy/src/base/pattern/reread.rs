@@ -135,7 +135,7 @@ mod tests {
         list.inherit(live.clone().with_lines(&live.lines()));
         assert_eq!(list.keys_differing_from_file(), ["b", "x"]);
 
-        list.set_file_values("x".to_owned(), vec![Some("9".to_owned())]);
+        list.set_file_values(1, "x".to_owned(), vec![Some("9".to_owned())]);
         assert_eq!(list.keys_differing_from_file(), ["b"]);
         list.change(|versions| versions.delete("x")).unwrap();
         assert_eq!(list.keys_differing_from_file(), ["b", "x"]);
