@@ -40,6 +40,8 @@ pub struct Loaded {
     pub(crate) member: Member,
     /// The value that the other members are assumed to have if the key has no record.
     pub(crate) previous: Digest,
+    /// A time at which they already had that value, if one is known.
+    pub(crate) previous_at: Option<Stamp>,
     pub(crate) digest: Digest,
     /// The digest of the key's source on this node. If another node has loaded that content earlier, its date counts.
     pub(crate) source: Digest,
@@ -119,7 +121,8 @@ impl Event {
                 let mut record = record.unwrap_or_else(|| {
                     // If this node lacks the source's last edit, the value that others have is the newer one.
                     let newer_source = source.filter(|source| source.newest != loaded.source);
-                    Record::new(loaded.previous, newer_source.map_or(0, |source| source.date))
+                    let date = newer_source.map_or(0, |source| source.date);
+                    Record::new(loaded.previous, date.min(loaded.previous_at.unwrap_or(date)))
                 });
                 let first_loaded = source.and_then(|source| source.edit_date(loaded.source));
                 // The source of a forced edit may be unchanged.

@@ -82,9 +82,8 @@ impl Owner {
 
         // The last edit of a hidden list has not restored this key, or the key would have a record.
         let is_hidden = self.is_hidden(&key, None, self.parent_record(&key).as_deref());
-        // An edit of the key since a rule's write would have a record too.
-        let oldest = self.rule(&key).map_or(entry.stamp, |slot| slot.written.version.stamp.min(entry.stamp));
-        let date = if is_hidden { 0 } else { self.edit_date(&key).min(oldest.saturating_sub(1)) };
+        let latest = self.before_rule(&key).unwrap_or(Stamp::MAX).min(entry.stamp - 1);
+        let date = if is_hidden { 0 } else { self.edit_date(&key).min(latest) };
         Event::Write { key, entry, configured, date }
     }
 

@@ -214,6 +214,7 @@ impl Owner {
         let loaded = Loaded {
             member: self.me,
             previous,
+            previous_at: self.before_rule(key),
             digest,
             source: source.unwrap_or(ABSENT),
             date: self.loaded_at,

@@ -300,6 +300,11 @@ impl Owner {
         self.written.get(key).filter(|slot| slot.status != Status::Ended)
     }
 
+    /// Returns the time just before a rule's write of `key`. Any later edit of the key has a record.
+    fn before_rule(&self, key: &Key) -> Option<Stamp> {
+        self.rule(key).map(|slot| slot.written.version.stamp.saturating_sub(1))
+    }
+
     /// Returns the command that the running proxy has been given for `key`.
     pub fn command(&self, key: &Key) -> Option<&Override> {
         self.applied.get(key).map(Chosen::entry)

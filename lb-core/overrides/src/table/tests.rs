@@ -46,8 +46,15 @@ fn update_randomly(table: &mut Table, random: &mut Rng, now: &mut u64, count: us
         let number = random.u64(..5000);
         let member = random.u64(1..=3);
         let digest = random.u64(1..=2);
-        let loaded =
-            Loaded { member, previous: UNSET, digest, source: 2, date: *now * 1000, effect: Effect::Edit };
+        let loaded = Loaded {
+            member,
+            previous: UNSET,
+            previous_at: None,
+            digest,
+            source: 2,
+            date: *now * 1000,
+            effect: Effect::Edit,
+        };
         events.push(match random.u8(..5) {
             0 => unban(number, *now),
             1 => write(key(number), Value::from_entries(vec![None]), *now, Some(*now + 60_000)),
