@@ -54,6 +54,10 @@ impl Queue {
         self.next = self.next.max(ticket + 1);
     }
 
+    pub(crate) fn key(&self, ticket: Ticket) -> Option<&Key> {
+        self.events.get(&ticket).map(|queued| queued.event.key())
+    }
+
     /// Removes an event, and returns its key.
     pub(crate) fn remove(&mut self, ticket: Ticket) -> Option<Key> {
         let queued = self.events.remove(&ticket)?;

@@ -81,7 +81,10 @@ impl Owner {
         entry.repeats = self.is_in_files(site, &key, &entry.value).then_some(configured);
 
         // The last edit of a hidden list has not restored this key, or the key would have a record.
-        let is_hidden = self.is_hidden(&key, None, self.parent_record(&key).as_deref());
+        // The queued edit that ends a `clear` may yet be withdrawn.
+        let committed = key.parent().and_then(|parent| self.table.get(&parent).cloned());
+        let parents = [committed, self.parent_record(&key)];
+        let is_hidden = parents.iter().any(|parent| self.is_hidden(&key, None, parent.as_deref()));
         let latest = self.before_rule(&key).unwrap_or(Stamp::MAX).min(entry.stamp - 1);
         let date = if is_hidden { 0 } else { self.edit_date(&key).min(latest) };
         Event::Write { key, entry, configured, date }

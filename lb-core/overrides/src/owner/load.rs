@@ -127,7 +127,8 @@ impl Owner {
             self.queue_load(key, previous, site.digest(key), Effect::Forced);
         }
 
-        self.stale_keys = load.changes.iter().map(|change| change.key.clone()).collect();
+        keys.extend(self.stale_keys.iter().cloned());
+        self.stale_keys.extend(load.changes.iter().map(|change| change.key.clone()));
         self.reconcile(site, keys, Occasion::Load);
     }
 
@@ -155,10 +156,16 @@ impl Owner {
             }
             _ => None,
         });
-        for (ticket, key, previous) in Vec::from_iter(edits).into_iter().rev() {
-            self.queue.remove(ticket);
+        let edits = Vec::from_iter(edits);
+        for (ticket, ..) in &edits {
+            self.queue.remove(*ticket);
+        }
+        for (_, key, previous) in edits.into_iter().rev() {
             // The return to the previous value must not count as an edit either.
             self.written.set_configured(&key, previous);
+            if self.hides(&key) {
+                self.stale_keys.insert(key);
+            }
         }
     }
 

@@ -170,21 +170,25 @@ impl Owner {
         let is_written = |key: &&Key| last_stamp(&table, key) > last_stamp(&self.table, key);
         let written = keys.iter().filter(is_written).cloned().collect();
 
-        let hidden = Vec::from_iter(keys.iter().filter(|key| self.hides(key)).cloned());
-
-        self.clock = self.clock.max(table.latest());
-        self.table = table;
-        keys.extend(committed.iter().filter_map(|ticket| self.queue.remove(*ticket)));
-        if !committed.is_empty() {
-            self.queue.revise();
-        }
+        keys.extend(committed.iter().filter_map(|ticket| self.queue.key(*ticket)).cloned());
         // The date of a source decides those of the queued edits.
         if keys.iter().any(|key| matches!(key, Key::Source(_))) {
             let loads = self.queue.iter().filter(|(_, queued)| queued.event.written().is_none());
             keys.extend(loads.map(|(_, queued)| queued.event.key().clone()));
         }
-        // Another node's edit can restore an entry that this node's file has too.
-        self.stale_keys = hidden.into_iter().filter(|key| !self.hides(key)).collect();
+        let were_hidden = Vec::from_iter(keys.iter().map(|key| self.hides(key)));
+
+        self.clock = self.clock.max(table.latest());
+        self.table = table;
+        for ticket in committed {
+            self.queue.remove(*ticket);
+        }
+        if !committed.is_empty() {
+            self.queue.revise();
+        }
+        // The date of an edit decides whether a cleared list has the entry, which no write does.
+        let changed = keys.iter().zip(were_hidden).filter(|(key, was_hidden)| self.hides(key) != *was_hidden);
+        self.stale_keys = changed.map(|(key, _)| key.clone()).collect();
         self.reconcile(site, keys, if is_new { Occasion::Command } else { Occasion::Restore });
         written
     }
