@@ -45,6 +45,13 @@ pub struct EntryChange {
     pub running: Option<Value>,
 }
 
+impl Load {
+    /// Returns whether `key` counts as edited in any case. A failed trial writes nothing.
+    fn forces(&self, key: &Key) -> bool {
+        self.kind != LoadKind::Rollback && self.forced.contains(key)
+    }
+}
+
 impl Owner {
     /// Records what has overwritten the applied values. Call this with the running proxy before it is replaced.
     pub fn observe_all(&mut self, site: &dyn Site) {
@@ -91,7 +98,7 @@ impl Owner {
             let digest = self.digest(site, key);
             let previous = if load.kind == LoadKind::First { digest } else { ABSENT };
             let is_known = self.record(key).is_some();
-            if load.forced.contains(key) {
+            if load.forces(key) {
                 self.queue_load(key, previous, digest, Effect::Forced);
             } else if is_known {
                 self.report(site, key, None, Effect::Edit);
@@ -122,7 +129,9 @@ impl Owner {
                 keys.insert(key.clone());
             }
         }
-        for key in load.forced.iter().filter(|key| keys.contains(*key) && key.source().is_some()) {
+        for key in
+            load.forced.iter().filter(|key| load.forces(key) && keys.contains(*key) && key.source().is_some())
+        {
             let previous = self.written.get(key).map_or_else(|| site.digest(key), |slot| slot.configured);
             self.queue_load(key, previous, site.digest(key), Effect::Forced);
         }
