@@ -213,7 +213,9 @@ impl Owner {
         let is_rule = matches!(winner, Winner::Rule(_));
         if let Some(slot) = self.rule(key) {
             let stamp = slot.written.version.stamp;
-            let status = if is_rule && record.is_none() && !slot.is_shared() {
+            let has_gone =
+                record.is_some_and(Record::is_vacant) && self.table.get(key).is_some_and(|it| it.is_absent());
+            let status = if (has_gone || (is_rule && record.is_none())) && !slot.is_shared() {
                 // Nothing is left that could overwrite the running value.
                 Status::Ended
             } else if is_rule {
