@@ -60,7 +60,17 @@ impl Owner {
                     matches!(key, Key::Cleared(_)) || !step.assignment.is_restored_in(site)
                 });
                 if is_replaced || before != self.command(&key).map(|entry| entry.stamp) {
-                    let children = self.keys_within(&key);
+                    let mut children = self.keys_within(&key);
+                    // A server that the file adopts must not inherit the maintenance in which it was added.
+                    if let Key::Server { backend, server, field: ServerField::Line } = &key
+                        && occasion == Occasion::Load
+                        && before.is_some()
+                        && self.command(&key).is_none()
+                    {
+                        let state = Key::server(backend, server, ServerField::State);
+                        self.stale_keys.insert(state.clone());
+                        children.insert(state);
+                    }
                     // A server that a load adds again inherits its values.
                     if is_replaced && (occasion != Occasion::Load || key.list().is_some()) {
                         reset.extend(children.iter().cloned());
