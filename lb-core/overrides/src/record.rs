@@ -57,6 +57,8 @@ pub(crate) enum Effect {
     Forced,
     /// Ends nothing, because the edit is reported for each changed entry of the list.
     Itemised,
+    /// No edit: the value comes from the arguments of `add server`.
+    Added,
     /// No edit: the override with this stamp only repeats the value, which its author's files did not have.
     Repeated(Stamp),
 }
@@ -234,6 +236,7 @@ impl Record {
 
         let is_catching_up = digest == self.newest || digest == self.digest_on(member);
         let is_catching_up = is_catching_up || (date < self.date && self.newest_at(date) == Some(digest));
+        let is_catching_up = is_catching_up || effect == Effect::Added;
         if digest == self.newest && effect != Effect::Forced {
             self.backdate(date);
         } else if !is_catching_up || effect == Effect::Forced {

@@ -96,8 +96,12 @@ impl Owner {
             Key::Entry { .. } => configured.entries() == value.entries(),
             _ => configured == *value,
         });
-        is_configured
-            && !(key.is_server_setting() && key.parent().is_some_and(|line| self.command(&line).is_some()))
+        is_configured && !self.has_server_by_command(key)
+    }
+
+    /// Returns whether `key` is a setting of a server that a command has added or deleted.
+    pub(super) fn has_server_by_command(&self, key: &Key) -> bool {
+        key.is_server_setting() && key.parent().is_some_and(|line| self.command(&line).is_some())
     }
 
     /// Puts `events` in force on this node, and queues them.

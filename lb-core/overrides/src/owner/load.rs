@@ -206,7 +206,8 @@ impl Owner {
         // A rule's write for a server that this node has yet to add says nothing about the files.
         let is_first_sight = recorded.is_none() && known == ABSENT;
         if known != digest && !is_first_sight {
-            self.queue_load(key, known, digest, effect);
+            let is_added = known == ABSENT && self.has_server_by_command(key);
+            self.queue_load(key, known, digest, if is_added { Effect::Added } else { effect });
         }
         known != digest || with_rule.is_some_and(|configured| configured != digest)
     }
