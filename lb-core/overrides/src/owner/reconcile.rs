@@ -141,16 +141,12 @@ impl Owner {
             self.report_repetitions(site, key, record);
         }
         let is_intact = !is_reset && !was_delayed;
-        if is_intact && matches!(occasion, Occasion::Command | Occasion::Restore) {
+        let is_stale = self.stale_keys.contains(key);
+        if is_intact && !is_stale && matches!(occasion, Occasion::Command | Occasion::Restore) {
             let is_timed = record.as_ref().is_some_and(|record| record.deadline().is_some());
             self.observe(site, key, is_timed);
         }
-        if occasion == Occasion::Load
-            && is_intact
-            && !has_new_files
-            && !self.stale_keys.contains(key)
-            && !key.is_in_tls_store()
-        {
+        if occasion == Occasion::Load && is_intact && !has_new_files && !is_stale && !key.is_in_tls_store() {
             self.end_lost_rule(site, key);
         }
 
@@ -165,7 +161,7 @@ impl Owner {
         self.record_winner(key, &winner, record.as_deref(), parent.as_deref());
 
         let must_check = !is_intact
-            || self.stale_keys.contains(key)
+            || is_stale
             || match winner {
                 Winner::Command(_) => has_new_files || occasion == Occasion::Load,
                 Winner::Rule(_) => has_new_files || (occasion == Occasion::Load && key.is_in_tls_store()),
