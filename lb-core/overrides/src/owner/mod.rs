@@ -176,6 +176,11 @@ impl Owner {
             let loads = self.queue.iter().filter(|(_, queued)| queued.event.written().is_none());
             keys.extend(loads.map(|(_, queued)| queued.event.key().clone()));
         }
+        // A `clear` or a deletion ends older writes even if an edit has ended it on this node.
+        let last_command =
+            |table: &Table, key: &Key| table.get(key).map_or(0, |it| it.last_command(Some(self.me)));
+        let replaced = keys.iter().filter(|key| last_command(&table, key) > last_command(&self.table, key));
+        keys.extend(Vec::from_iter(replaced.flat_map(|key| self.keys_within(key))));
         let were_hidden = Vec::from_iter(keys.iter().map(|key| self.hides(key)));
 
         self.clock = self.clock.max(table.latest());

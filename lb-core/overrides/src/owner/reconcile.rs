@@ -165,7 +165,8 @@ impl Owner {
             || match winner {
                 Winner::Command(_) => has_new_files || occasion == Occasion::Load,
                 Winner::Rule(_) => has_new_files || (occasion == Occasion::Load && key.is_in_tls_store()),
-                Winner::Files => false,
+                // The report may have restored an entry of a cleared list.
+                Winner::Files => has_new_files && key.list().is_some() && parent.is_some(),
             };
         if (is_unchanged && !must_check) || occasion == Occasion::Applied {
             return None;
