@@ -80,11 +80,10 @@ impl Owner {
         let configured = site.digest(&key);
         entry.repeats = self.is_in_files(site, &key, &entry.value).then_some(configured);
 
-        // The last edit of a hidden list has not restored this key, or the key would have a record.
-        // The queued edit that ends a `clear` may yet be withdrawn.
-        let committed = key.parent().and_then(|parent| self.table.get(&parent).cloned());
-        let parents = [committed, self.parent_record(&key)];
-        let is_hidden = parents.iter().any(|parent| self.is_hidden(&key, None, parent.as_deref()));
+        // No edit has restored this key of a cleared list, or the key would have a record. The list may be cleared only on
+        // other nodes, or after the failure of a trial.
+        let cleared = key.parent().filter(|parent| matches!(parent, Key::Cleared(_)));
+        let is_hidden = cleared.and_then(|key| self.record(&key)).is_some_and(|it| !it.overrides.is_empty());
         let latest = self.before_rule(&key).unwrap_or(Stamp::MAX).min(entry.stamp - 1);
         let date = if is_hidden { 0 } else { self.edit_date(&key).min(latest) };
         Event::Write { key, entry, configured, date }

@@ -125,7 +125,7 @@ impl Owner {
         }
         for EntryChange { key, previous, .. } in &load.changes {
             if key.parent().is_some_and(|cleared| self.applied.contains_key(&cleared)) {
-                self.report(site, key, Some(*previous), Effect::Edit);
+                self.report(site, key, (load.kind != LoadKind::Rollback).then_some(*previous), Effect::Edit);
                 keys.insert(key.clone());
             }
         }
