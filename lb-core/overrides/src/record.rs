@@ -116,6 +116,9 @@ impl Event {
                 // The edit that has brought the key's server or list may be committed after the command.
                 let record = record.filter(|record| !record.is_vacant());
                 let mut record = record.unwrap_or_else(|| Record::new(*configured, *date));
+                if *configured == record.newest {
+                    record.backdate(entry.stamp.saturating_sub(1));
+                }
                 record.write(entry);
                 record
             }
@@ -268,7 +271,7 @@ impl Record {
         earlier.max_by_key(|(_, edited)| *edited).map(|(digest, _)| *digest)
     }
 
-    /// Dates the last edit by a load that has been committed after a later one.
+    /// Records that a node had the newest value at `date`, which may be reported after a later load.
     fn backdate(&mut self, date: Stamp) {
         if date <= self.quiet_since || date >= self.date {
             return;
