@@ -132,6 +132,8 @@ impl Event {
                 let first_loaded = source.and_then(|source| source.edit_date(loaded.source));
                 // The source of a forced edit may be unchanged.
                 let date = match first_loaded {
+                    // A new member's files have no date of their own.
+                    Some(date) if loaded.date == 0 => date,
                     Some(date) if loaded.effect != Effect::Forced => date.min(loaded.date),
                     _ => loaded.date,
                 };
