@@ -50,7 +50,9 @@ impl Owner {
             }
             let configured = site.digest(&key);
             self.written.put(key.clone(), Slot { written, status: Status::Waiting, configured });
-            if of_sender.is_some_and(|digest| digest != configured) && self.files_differ(&key) {
+            // Only a file can give a list's key another digest, even if this node's table lacks that edit so far.
+            let is_from_files = key.list().is_some() || self.files_differ(&key);
+            if of_sender.is_some_and(|digest| digest != configured) && is_from_files {
                 self.report(site, &key, of_sender, Effect::Edit);
             }
             keys.insert(key);
