@@ -206,7 +206,10 @@ impl Owner {
         // A rule's write for a server that this node has yet to add says nothing about the files.
         let is_first_sight = recorded.is_none() && known == ABSENT;
         if known != digest && !is_first_sight {
-            let is_added = known == ABSENT && self.has_server_by_command(key);
+            let is_undeclared =
+                || key.parent().and_then(|line| site.configured(&line)) == Some(Value::Absent);
+            let is_added =
+                digest != ABSENT && self.has_server_by_command(key) && (known == ABSENT || is_undeclared());
             self.queue_load(key, known, digest, if is_added { Effect::Added } else { effect });
         }
         known != digest || with_rule.is_some_and(|configured| configured != digest)
