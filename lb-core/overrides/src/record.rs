@@ -122,7 +122,7 @@ impl Event {
                 record.write(entry);
                 record
             }
-            Self::Load { loaded, .. } => {
+            Self::Load { key, loaded } => {
                 let mut record = record.unwrap_or_else(|| {
                     // If this node lacks the source's last edit, the value that others have is the newer one.
                     let newer_source = source.filter(|source| source.newest != loaded.source);
@@ -132,8 +132,8 @@ impl Event {
                 let first_loaded = source.and_then(|source| source.edit_date(loaded.source));
                 // The source of a forced edit may be unchanged.
                 let date = match first_loaded {
-                    // A new member's files have no date of their own.
-                    Some(date) if loaded.date == 0 => date,
+                    // A new member's files have no date of their own. Only a real load ends a `clear`.
+                    Some(date) if loaded.date == 0 && !matches!(key, Key::Cleared(_)) => date,
                     Some(date) if loaded.effect != Effect::Forced => date.min(loaded.date),
                     _ => loaded.date,
                 };
