@@ -59,6 +59,10 @@ sim COUNT="10000" FIRST="0":
     LB_SIM_COUNT={{COUNT}} LB_SIM_SEED={{FIRST}} tests/run --release -p lb-cluster --include-ignored --nocapture sim::tests::nothing
     LB_HEALTH_SEEDS=20 tests/run --release -p lb-cluster --include-ignored health::tests::simulation::
 
+# Compare runtime overrides with their model on COUNT histories of each kind, with seeds from FIRST.
+sim-overrides COUNT="10000" FIRST="0":
+    LB_SIM_COUNT={{COUNT}} LB_SIM_SEED={{FIRST}} cargo test -p lb-overrides simulation
+
 # Run a fuzz target for SECONDS; `frames` is the HTTP/2 target (needs cargo-fuzz).
 fuzz TARGET="configuration" SECONDS="3600" *ARGUMENTS:
     mkdir -p fuzz/corpus/{{TARGET}}

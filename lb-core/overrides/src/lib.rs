@@ -14,6 +14,7 @@
 //!   [`Site`], follow the table. On a single machine, it commits the events to its own table.
 //! - `queue` has the events that are in force on one node, and have yet to be committed.
 //! - `written` has what stays in memory: what rules write, and secrets.
+//! - `simulation` tests all of that against a model, on random histories.
 //!
 //! # Invariants
 //!
@@ -29,6 +30,8 @@ mod key;
 mod owner;
 mod queue;
 mod record;
+#[cfg(test)]
+mod simulation;
 mod table;
 mod value;
 mod written;
