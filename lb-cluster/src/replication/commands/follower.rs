@@ -92,7 +92,9 @@ impl Handle {
         active_plan.with_owner(|owner, plan| {
             let mut keys = shared.import.lock().import(owner, plan, &entries, live_after, shared.node);
             let mut committed = committed.to_vec();
-            if let Some(writes) = self.replication.writes().filter(|_| table.is_some()) {
+            if table.is_some()
+                && let Some(writes) = self.replication.writes()
+            {
                 writes.set_upgraded();
             }
             if table.is_some() && !has_journal {

@@ -40,7 +40,8 @@ impl CommandReplicator {
 
         // Inherited log indexes are valid only if the node has kept its ID, and therefore its Raft log.
         let is_same_node = exported.node == Some(shared.node);
-        let inherited = plan.inheritance().overrides.take().filter(|_| is_same_node);
+        let inherited = plan.inheritance().overrides.take();
+        let inherited = if is_same_node { inherited } else { None };
         let stored = queue::read_stored(&shared.replica);
         let is_first = inherited.is_none() && stored.is_none();
         let has_owner = inherited.is_some();

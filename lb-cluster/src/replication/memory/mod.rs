@@ -139,7 +139,7 @@ impl Writes {
             owner.merge(plan, writes);
             self.check_limits(active_plan, owner);
         });
-        message.is_empty().then_some(())
+        if message.is_empty() { Some(()) } else { None }
     }
 
     fn check_limits(&self, active_plan: &ActivePlan, owner: &mut Owner) {

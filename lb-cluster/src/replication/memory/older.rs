@@ -110,7 +110,11 @@ impl OlderNodes {
                     broadcast::share_setting(&command.words);
                     result
                 });
-                failure = failure.or(run.await.ok().and_then(Result::err).filter(|_| is_awaited));
+                if let Ok(Err(reason)) = run.await
+                    && is_awaited
+                {
+                    failure = Some(reason);
+                }
             }
             let mut origins = self.origins.lock();
             for (origin, progress) in &of_sender {

@@ -26,7 +26,9 @@ pub(crate) fn offer(owner: &mut Owner, plan: &Plan, version: Version) {
     let version = Version { stamp: OLDEST_OFFER.saturating_sub(wall_millis()).max(1), ..version };
     for (secret, value) in offers {
         let key = Key::Secret(secret);
-        if let Some(value) = value.filter(|_| owner.written(&key).is_none()) {
+        if owner.written(&key).is_none()
+            && let Some(value) = value
+        {
             owner.merge(plan, vec![(key.clone(), Written { version, value, is_created: false }, None)]);
             owner.resend(key);
         }

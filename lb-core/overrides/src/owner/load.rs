@@ -68,7 +68,7 @@ impl Owner {
         for EntryChange { key, previous, running } in &load.changes {
             let has_write = self.applied.contains_key(key)
                 || self.written.get(key).is_some_and(|slot| slot.status == Status::Applied);
-            if let Some(value) = running.clone().filter(|_| !has_write) {
+            if !has_write && let Some(value) = running.clone() {
                 let record = self.record(key);
                 if !self.is_hidden(key, record.as_deref(), self.parent_record(key).as_deref()) {
                     let edited = record.map_or(0, |record| record.date_on(self.me));

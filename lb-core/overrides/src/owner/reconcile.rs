@@ -180,7 +180,7 @@ impl Owner {
         match winner {
             Winner::Command(new) => {
                 let entry = new.entry();
-                let old_value = old.as_ref().filter(|_| is_intact).map(|old| &old.entry().value);
+                let old_value = if is_intact { old.as_ref().map(|old| &old.entry().value) } else { None };
                 // Replacing a server or backend by an equal one would only drop its connections.
                 if key.is_exclusive() && occasion != Occasion::Load && old_value == Some(&entry.value) {
                     return None;

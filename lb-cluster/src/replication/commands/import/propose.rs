@@ -26,7 +26,8 @@ pub(in super::super) fn proposals(
     writes: &[Event],
 ) -> Vec<(Change, u64)> {
     let timers = writes.iter().filter_map(|write| {
-        let (key, entry) = (write.key(), write.written()?);
+        let key = write.key();
+        let entry = write.written()?;
         let beneath = owner.value_at(plan, key, u64::MAX)?;
         let temporary =
             Temporary { key: key.clone(), value: entry.value.clone(), deadline: entry.deadline?, beneath };

@@ -158,7 +158,7 @@ fn assign_setting(plan: &Plan, assignment: &Assignment) -> Assigned {
             let name =
                 RuntimeName::parse(name).ok_or_else(|| Failure::Refused("Variable not found.".into()))?;
             let value = if let Value::Variable(value) = value { Some(value.into()) } else { None };
-            if let Some(value) = value.clone().filter(|_| !is_from_rule) {
+            if !is_from_rule && let Some(value) = value.clone() {
                 name.key().set_process(value);
             } else {
                 // A value beyond this node's size limits is dropped, as it would be if a rule had set it here.

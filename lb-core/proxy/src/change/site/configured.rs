@@ -182,7 +182,7 @@ fn setting_hash(line: &ServerLine, running: Option<&Server>, field: ServerField)
             // Without `resolvers`, every load resolves the name again.
             let is_resolved_once = matches!(line.address, Address::Inet { host: Host::Name(_), .. })
                 && line.resolve.resolvers.is_none();
-            let resolved = running.filter(|_| is_resolved_once).and_then(|server| server.start.ip());
+            let resolved = if is_resolved_once { running.and_then(|server| server.start.ip()) } else { None };
             pinned::hash(&(&line.resolve.resolvers, resolved))
         }
         ServerField::Health | ServerField::AgentHealth => pinned::hash(&(check.enabled, check.agent.enabled)),
