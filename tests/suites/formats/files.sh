@@ -3,7 +3,7 @@
 # Recording needs Pebble.
 net=127.49.$format
 
-applies() { [ "$format" -ne 9 ] && [ "$format" -ne 10 ]; }
+applies() { [ "$format" -lt 9 ] || [ "$format" -eq 11 ]; }
 
 # configuration [GLOBAL_LINE...]
 configuration() {

@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154
 # The data directories of three listed nodes: members, runtime commands in a snapshot and in the log after it, a node in
-# maintenance, the Raft groups of spread VIPs, a pushed configuration, timers, a command that waits for a quorum, and added
-# and deleted backends.
+# maintenance, the Raft groups of spread VIPs, a pushed configuration, timers, a command that waits for a quorum, added
+# and deleted backends, a cleared list and a CA.
 net=127.48.$format
 
 applies() { [ "$format" -ne 10 ]; }
@@ -39,6 +39,11 @@ defaults pattern
     mode http
     timeout connect 5s
     timeout server 30s
+END
+    [ "$format" -lt 12 ] || cat <<END
+backend verified
+    http-request deny if { path -f cleared.acl }
+    server first 127.0.0.1:12 ssl ca-file ca.pem
 END
     cat <<END
 cluster edge
@@ -80,7 +85,9 @@ create() {
         echo 0123456789abcdef0123456789abcdef >lb$node/secret
         printf '%s\n' "/changed 1" "/deleted 2" "/kept 3" >lb$node/paths.map
         printf '%s\n' /configured /lifted >lb$node/denied.acl
+        [ "$format" -lt 12 ] || echo /configured >lb$node/cleared.acl
     done
+    [ "$format" -lt 12 ] || self_signed authority 1 | openssl x509 | tee lb{1,2,3}/ca.pem >/dev/null
     start
 
     run_commands <<END
@@ -120,6 +127,7 @@ add acl denied.acl /late-ban
 experimental-mode on; set var proc.colour str(blue)
 END
     [ "$format" -lt 11 ] || change_proxies late
+    [ "$format" -lt 12 ] || replace_files
     [ "$format" -lt 2 ] ||
         admin 1 "cluster config push min-up 0 watch 1 <<EOF"$'\n'"$(configuration pushed)"$'\nEOF'
     [ "$format" -lt 3 ] || admin 1 "cluster maintenance on lb3"
@@ -139,6 +147,13 @@ experimental-mode on; del backend $1-deleted
 set server secure/$1 ssl off
 shutdown frontend $1-closed
 END
+}
+
+# Replaces the contents of a list and of a CA.
+replace_files() {
+    admin 1 "clear acl cleared.acl; add acl cleared.acl /replaced"
+    admin 1 "set ssl ca-file ca.pem <<"$'\n'"$(self_signed authority 2 | openssl x509)"$'\n'
+    admin 1 "commit ssl ca-file ca.pem"
 }
 
 # proxy_facts NODE: prints the results of `change_proxies`.
@@ -190,5 +205,7 @@ facts() {
         [ "$format" -lt 3 ] || admin $node "show cluster" | grep -oE '^maintenance: lb.'
         [ "$format" -lt 9 ] || admin $node "show changes" | sed -n 's/^--for [0-9]*s /temporary: /p'
         [ "$format" -lt 11 ] || proxy_facts $node
+        [ "$format" -lt 12 ] || entries $node acl cleared.acl
+        [ "$format" -lt 12 ] || admin $node "show ssl ca-file ca.pem" | sed -n 's/^Serial:/ca.pem: serial/p'
     done
 }
