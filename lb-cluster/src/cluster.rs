@@ -98,8 +98,8 @@ impl Cluster {
         let (replicator, requests) =
             CommandReplicator::new(prepared.node(), prepared.replica(), Arc::clone(&counts), events.clone());
         requests.shared.locate(&settings.me);
-        let replicator = replicator.with_replication(settings.table_replicator.clone());
-        let files = settings.table_replicator.files().cloned().unwrap_or_default();
+        let files = settings.files.clone().unwrap_or_default();
+        let replicator = replicator.with_replication(settings.table_replicator.clone(), files.clone());
         files.attach_replica(prepared.replica(), settings.me.name.clone());
         let replica = prepared.replica();
         let health = settings.health.clone();
@@ -128,6 +128,7 @@ impl Cluster {
             commands: driver_config.commands(),
             flags: driver_config.flags(),
             replication: settings.table_replicator.clone(),
+            files: settings.files.clone(),
         };
 
         // Configure one driver for each additional VIP group.
@@ -176,9 +177,8 @@ impl Cluster {
         };
 
         let management = Arc::new(Management::new(observer.clone(), Arc::clone(&main_node)));
-        let replicator = replicator
-            .with_management(Arc::clone(&management) as _, Arc::new(observer.files.store()))
-            .with_flags(Arc::clone(&observer.flags));
+        let replicator =
+            replicator.with_peers(Arc::clone(&management) as _).with_flags(Arc::clone(&observer.flags));
 
         let starting = start_main_node(prepared, main_node, Arc::clone(&management));
         let main_task = run_node(starting, driver_config, commands_rx);

@@ -68,6 +68,7 @@ impl Cluster {
                 counts: Default::default(),
                 health: crate::health::Health::new(true, Default::default(), Default::default()),
                 table_replicator: Default::default(),
+                files: None,
             };
             let started = match Prepared::new(settings) {
                 Ok(prepared) => prepared.start().await,
@@ -328,6 +329,7 @@ async fn invalid_settings_are_rejected() {
         counts: Default::default(),
         health: crate::health::Health::new(true, Default::default(), Default::default()),
         table_replicator: Default::default(),
+        files: None,
         me,
     };
     let short = (Duration::from_millis(20), Duration::from_millis(50));

@@ -269,7 +269,7 @@ impl Startup {
         }
         let identity = self.membership.as_ref().map(Membership::identity);
         let prepared = self.membership.take().map(Membership::prepare).transpose()?;
-        let files = prepared.as_ref().and_then(|node| node.settings().table_replicator.files());
+        let files = prepared.as_ref().and_then(|node| node.settings().files.as_ref());
 
         let is_writable = self.config.shared_config() != haproxy_cfg_parser::setting::SharedConfig::Off;
         let mut standalone = lb_push::Standalone::default();

@@ -190,8 +190,9 @@ impl Files {
     /// Attaches the running proxy, whose server states are monitored after a configuration push to decide
     /// whether to roll it back. If there is a writer, also starts comparing edited lists with their files.
     pub fn attach_engine(&self, active_plan: &Arc<ActivePlan>) {
-        let is_first = self.0.active_plan.set(Arc::clone(active_plan)).is_ok();
-        if is_first && self.0.writer.get().is_some() && !self.0.is_witness {
+        // A witness runs no proxies.
+        let is_first = !self.0.is_witness && self.0.active_plan.set(Arc::clone(active_plan)).is_ok();
+        if is_first && self.0.writer.get().is_some() {
             reread::start(self, active_plan);
         }
     }

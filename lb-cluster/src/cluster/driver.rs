@@ -156,7 +156,7 @@ fn spawn_services(node: &Arc<Node>, config: &mut DriverConfig) -> Tasks {
         }
         std::future::pending().await
     });
-    if let Some(files) = config.replication.files() {
+    if let Some(files) = &config.files {
         tasks.spawn(lb_push::run(node(), files.clone(), view()));
     }
     if config.replication.is_enabled() {

@@ -24,6 +24,7 @@ fn start(home: &Path, listed: &[Member], me: &Member) -> Cluster {
         counts: Default::default(),
         health: Health::new(true, Default::default(), Default::default()),
         table_replicator: Default::default(),
+        files: None,
         heartbeat: Duration::from_millis(100),
         election: (Duration::from_millis(500), Duration::from_millis(1000)),
         succession: Duration::ZERO,

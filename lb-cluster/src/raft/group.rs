@@ -81,6 +81,7 @@ impl PreparedGroup {
             counts: Arc::clone(&cluster.counts),
             health: Health::new(false, Events::quiet(), Arc::clone(&cluster.counts)),
             table_replicator: TableReplicator::default(),
+            files: None,
         };
 
         let directory = Directory::open(&settings.data_dir)?;

@@ -11,6 +11,7 @@ use crate::state::{Member, NodeId};
 use crate::store::{Directory, Fact, Store, Writer};
 use crate::transport::{Identity, ServiceRegistry};
 use lb_consensus::raft::{Contacts, Error, Node, NodeSettings, NodeSetup, Replica, Service, listen_on};
+use lb_push::Files;
 use lb_wire::process::Severity;
 use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Domain, Socket, Type};
@@ -55,6 +56,8 @@ pub struct Settings {
     pub health: Health,
     /// Stick table replication state.
     pub table_replicator: TableReplicator,
+    /// State of configuration pushes. `None` in an additional VIP group.
+    pub files: Option<Files>,
 }
 
 impl Settings {
@@ -74,6 +77,7 @@ impl Settings {
             services: Arc::new(Handlers {
                 health: self.health.clone(),
                 tables: self.table_replicator.clone(),
+                files: self.files.clone(),
             }),
         }
     }

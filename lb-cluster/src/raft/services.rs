@@ -11,10 +11,12 @@ use crate::replication::tables::TableReplicator;
 use async_trait::async_trait;
 use lb_consensus::raft::Services;
 use lb_proxy::model::module::CommandSpec;
+use lb_push::Files;
 
 pub(super) struct Handlers {
     pub(super) health: Health,
     pub(super) tables: TableReplicator,
+    pub(super) files: Option<Files>,
 }
 
 #[async_trait]
@@ -38,7 +40,7 @@ impl Services for Handlers {
     }
 
     async fn handle_push(&self, from: &str, request: ConfigRequest) -> ConfigResponse {
-        match self.tables.files() {
+        match &self.files {
             Some(files) => files.handle_request(from, request).await,
             None => ConfigResponse::Closed,
         }

@@ -217,6 +217,7 @@ pub(super) fn start(machine: usize) {
             counts: Default::default(),
             health: Health::new(false, Default::default(), Default::default()),
             table_replicator: Default::default(),
+            files: None,
         };
         let contents = this.disk.contents.clone();
         let id = this.id();

@@ -191,9 +191,7 @@ impl Driver {
     }
 
     fn is_installing_missed_version(&self) -> bool {
-        let replication =
-            self.config.parent.as_ref().map_or(&self.config.replication, |parent| &parent.replication);
-        replication.files().is_some_and(|files| files.is_installing_missed_version())
+        self.config.main_files().is_some_and(|files| files.is_installing_missed_version())
     }
 
     /// Returns this process's node in the main cluster, whose log has the commands, unless it is starting or stopping.

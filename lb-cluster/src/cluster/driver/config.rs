@@ -12,6 +12,7 @@ use crate::replication::commands::{RequestQueue, SharedState};
 use crate::replication::tables::TableReplicator;
 use crate::transport::Identity;
 use lb_consensus::raft::Replica;
+use lb_push::Files;
 use lb_vip::notify::Sender;
 use lb_vip::{Preference, VipBackend};
 use std::collections::BTreeSet;
@@ -29,6 +30,7 @@ pub(in crate::cluster) struct Parent {
     pub(in crate::cluster) commands: Option<Arc<SharedState>>,
     pub(in crate::cluster) flags: Arc<DriverFlags>,
     pub(in crate::cluster) replication: TableReplicator,
+    pub(in crate::cluster) files: Option<Files>,
 }
 
 /// Settings and handles needed to construct a `Driver`.
@@ -62,8 +64,9 @@ pub struct DriverConfig {
     /// Queue of requests from runtime API sessions.
     pub(super) requests: Option<RequestQueue>,
     pub(super) health: Health,
-    /// Replicator of stick tables, which also gives access to the replication of secrets and files.
+    /// Replicator of stick tables, which also gives access to the replication of secrets.
     pub(super) replication: TableReplicator,
+    pub(super) files: Option<Files>,
     pub(super) flags: Arc<DriverFlags>,
     /// Description of the VIPs for log messages.
     pub(super) vip_label: String,
@@ -109,6 +112,7 @@ impl DriverConfig {
             requests: None,
             health: settings.health.clone(),
             replication: settings.table_replicator.clone(),
+            files: settings.files.clone(),
             flags: Arc::new(DriverFlags { catching_up: true.into(), is_pair, ..DriverFlags::default() }),
             vip_label: "the VIPs".to_owned(),
             parent: None,
@@ -150,6 +154,11 @@ impl DriverConfig {
             Some(parent) => parent.commands.clone(),
             None => self.requests.as_ref().map(|requests| Arc::clone(&requests.shared)),
         }
+    }
+
+    /// Returns the state of pushes, which all VIP groups share.
+    pub(super) fn main_files(&self) -> Option<&Files> {
+        self.parent.as_ref().map_or(&self.files, |parent| &parent.files).as_ref()
     }
 
     pub(in crate::cluster) fn flags(&self) -> Arc<DriverFlags> {

@@ -91,8 +91,7 @@ impl CommandReplicator {
         is_first: bool,
         complete: impl FnOnce(),
     ) {
-        let Handle { shared, replication, .. } = &self.handle;
-        let files = replication.files().cloned().unwrap_or_default();
+        let Handle { shared, replication, files, .. } = &self.handle;
         let tls_commands = tls_commands(active_plan);
         let version = files.take_version_load();
         if !shared.is_witness.load(Relaxed) {

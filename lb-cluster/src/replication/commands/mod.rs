@@ -43,6 +43,7 @@ use lb_proxy::change::deploy::ConfigStore;
 use lb_proxy::change::peers::Peers;
 use lb_proxy::change::{ActivePlan, Applied, Authority, COMMIT_TIMEOUT, CommitError, Request};
 use lb_proxy::compile::Plan;
+use lb_push::Files;
 use lb_tls::{Content, FileCopy};
 use lb_wire::change::tls::Kind;
 use lb_wire::change::{Change, Requester};
@@ -140,8 +141,9 @@ impl SharedState {
 struct Handle {
     shared: Arc<SharedState>,
     requests: mpsc::Sender<SessionRequest>,
-    /// The stream of stick tables and writes, with the handle for pushes.
+    /// The stream of stick tables and writes.
     replication: TableReplicator,
+    files: Files,
 }
 
 /// Commits runtime API changes on a cluster node by replicating them through the Raft log. The proxy calls
@@ -152,7 +154,6 @@ pub(crate) struct CommandReplicator {
     /// Stops the follower's thread when dropped.
     follower_tx: Mutex<Option<oneshot::Sender<Infallible>>>,
     peers: Option<Arc<dyn Peers>>,
-    store: Option<Arc<dyn ConfigStore>>,
     /// The flags of the main cluster, whose log has the changes.
     flags: Arc<DriverFlags>,
 }
@@ -228,23 +229,27 @@ impl CommandReplicator {
 
         let queue = RequestQueue { shared: Arc::clone(&shared), requests: receiver };
         let replicator = Self {
-            handle: Handle { shared, requests, replication: TableReplicator::default() },
+            handle: Handle {
+                shared,
+                requests,
+                replication: TableReplicator::default(),
+                files: Files::default(),
+            },
             active_plan: OnceLock::new(),
             follower_tx: Mutex::default(),
             peers: None,
-            store: None,
             flags: Arc::default(),
         };
         (replicator, queue)
     }
 
-    /// Attaches the replicator of stick tables, secrets and configuration files.
-    pub(crate) fn with_replication(self, replication: TableReplicator) -> Self {
-        Self { handle: Handle { replication, ..self.handle }, ..self }
+    /// Attaches the replicator of stick tables and secrets, and the state of pushes.
+    pub(crate) fn with_replication(self, replication: TableReplicator, files: Files) -> Self {
+        Self { handle: Handle { replication, files, ..self.handle }, ..self }
     }
 
-    pub(crate) fn with_management(self, peers: Arc<dyn Peers>, store: Arc<dyn ConfigStore>) -> Self {
-        Self { peers: Some(peers), store: Some(store), ..self }
+    pub(crate) fn with_peers(self, peers: Arc<dyn Peers>) -> Self {
+        Self { peers: Some(peers), ..self }
     }
 
     pub(crate) fn with_flags(self, flags: Arc<DriverFlags>) -> Self {
@@ -324,7 +329,7 @@ impl Authority for CommandReplicator {
     }
 
     fn config_store(&self) -> Option<Arc<dyn ConfigStore>> {
-        self.store.clone()
+        Some(Arc::new(self.handle.files.store()))
     }
 
     fn is_shared(&self) -> bool {
@@ -385,6 +390,7 @@ impl Authority for CommandReplicator {
         self.active_plan.get_or_init(|| Arc::downgrade(active_plan));
         self.start(active_plan);
         self.handle.replication.attach_engine(active_plan);
+        self.handle.files.attach_engine(active_plan);
 
         let (stop_tx, stop_rx) = oneshot::channel();
         *self.follower_tx.lock() = Some(stop_tx);

@@ -182,7 +182,7 @@ impl Handle {
 
         let (has_table, journal_index) =
             shared.replica.look(|state, _| (state.overrides().is_some(), state.changes().last_index()));
-        let is_on_trial = self.replication.files().is_some_and(|files| files.is_on_trial());
+        let is_on_trial = self.files.is_on_trial();
         let is_importing = self.is_leader() && journal_index > 0;
         active_plan.owner(|owner| {
             let take = |limit: usize, is_due: &dyn Fn(&Queued) -> bool| {

@@ -28,7 +28,6 @@ use access::TableAccess;
 use futures_util::future::{join, join_all};
 use lb_proxy::base::table::Tables;
 use lb_proxy::change::ActivePlan;
-use lb_push::Files;
 use parking_lot::Mutex;
 use peers::Peers;
 pub(crate) use sender::run;
@@ -40,19 +39,16 @@ use tokio::sync::{Notify, watch};
 /// Maximum time for which a stopping node waits for its peers to receive its last changes.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Shared handle to this node's stream of stick tables and writes. It also carries the handle for pushes.
+/// Shared handle to this node's stream of stick tables and writes.
 #[derive(Clone, Default)]
 pub struct TableReplicator {
     /// `None` if replication is disabled.
     inner: Option<Arc<Inner>>,
-    /// The files of a witness, which replicates nothing else.
-    witness_files: Option<Files>,
 }
 
 struct Inner {
     older_nodes: OlderNodes,
     writes: Arc<Writes>,
-    files: Files,
     /// Identifier of this run of the node, which changes on every start.
     incarnation: u64,
     /// Wakes the task that queues updates, because there is news from a peer or a request from this node.
@@ -73,8 +69,7 @@ impl TableReplicator {
     pub fn new(events: Events) -> Self {
         let inner = Inner {
             older_nodes: OlderNodes::default(),
-            writes: Arc::new(Writes::new(events.clone())),
-            files: Files::new(events),
+            writes: Arc::new(Writes::new(events)),
             incarnation: incarnation_id(),
             wakeup: Notify::new(),
             answers: watch::Sender::default(),
@@ -84,12 +79,7 @@ impl TableReplicator {
             peers: Mutex::default(),
             members: Mutex::default(),
         };
-        Self { inner: Some(Arc::new(inner)), witness_files: None }
-    }
-
-    /// Creates the state of a witness. It has no tables, but receives pushed changes to the `cluster` section.
-    pub fn for_witness(events: Events) -> Self {
-        Self { inner: None, witness_files: Some(Files::for_witness(events)) }
+        Self { inner: Some(Arc::new(inner)) }
     }
 
     /// Creates the replication state for a test node that has stick tables but runs no proxy.
@@ -109,11 +99,6 @@ impl TableReplicator {
     /// Returns the records of what rules, scripts and DNS write.
     pub(crate) fn writes(&self) -> Option<&Arc<Writes>> {
         self.inner.as_ref().map(|inner| &inner.writes)
-    }
-
-    /// Returns the component that distributes configuration files to the cluster's nodes.
-    pub fn files(&self) -> Option<&Files> {
-        self.inner.as_ref().map(|inner| &inner.files).or(self.witness_files.as_ref())
     }
 
     /// Returns whether table replication is enabled. It is disabled only in an instance created with
@@ -142,14 +127,12 @@ impl TableReplicator {
         self.inner.as_ref().is_some_and(|inner| inner.peers.lock().lacks_data())
     }
 
-    /// Connects the replication of stick tables, secrets and configuration files to the local proxy. Called
-    /// once the proxy has started.
+    /// Connects the replication of stick tables and secrets to the local proxy, once that has started.
     pub(super) fn attach_engine(&self, active_plan: &Arc<ActivePlan>) {
         if let Some(inner) = &self.inner {
             start_clock(&active_plan.plan().tables);
             *inner.active_plan.lock() = Some(Arc::clone(active_plan));
             lb_proxy::model::written::enable();
-            inner.files.attach_engine(active_plan);
             inner.wakeup.notify_one();
         }
     }
