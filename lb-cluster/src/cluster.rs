@@ -100,7 +100,7 @@ impl Cluster {
         requests.shared.locate(&settings.me);
         let files = settings.files.clone().unwrap_or_default();
         let replicator = replicator.with_replication(settings.table_replicator.clone(), files.clone());
-        files.attach_replica(prepared.replica(), settings.me.name.clone());
+        files.attach_replica(prepared.replica());
         let replica = prepared.replica();
         let health = settings.health.clone();
         let table_replicator = settings.table_replicator.clone();
@@ -242,7 +242,6 @@ impl Cluster {
 
     /// Returns the observer's extension, plus the commands that involve other nodes.
     pub fn extension(&self) -> lb_engine::extension::Extension {
-        self.observer.files.attach_authority(&self.authority());
         let mut extension = self.observer.extension();
         extension.commands.extend(self.management.commands());
         extension.commands.sort_by_key(|command| command.words);

@@ -10,7 +10,6 @@ use crate::channel::helpers::HelperHandles;
 use crate::channel::reload_socket::ReloadSocket;
 use crate::cli::Options;
 use crate::cli::message::{Messages, cannot, in_main};
-use crate::load::cluster::Membership;
 use crate::load::fixed::FixedSettings;
 use crate::load::reload::Reloader;
 use crate::monitor::daemon;
@@ -263,22 +262,17 @@ impl Startup {
 
     /// Prepares the cluster node while the process still has its privileges.
     fn prepare_node(&mut self, writer: Option<lb_push::disk::writer::ConfigWriter>) -> Result<Node, String> {
-        if self.membership.is_some() {
-            // Let the cluster's threads raise their scheduling priority after the privileges are dropped.
-            urgency::allow();
-        }
-        let identity = self.membership.as_ref().map(Membership::identity);
-        let prepared = self.membership.take().map(Membership::prepare).transpose()?;
-        let files = prepared.as_ref().and_then(|node| node.settings().files.as_ref());
-
         let is_writable = self.config.shared_config() != haproxy_cfg_parser::setting::SharedConfig::Off;
-        let mut standalone = lb_push::Standalone::default();
-        match (files, writer) {
-            (Some(files), Some(writer)) => files.attach_writer(writer, is_writable),
-            (None, Some(writer)) => standalone = lb_push::Standalone::new(writer, is_writable),
-            (_, None) => {}
-        }
-        Ok(Node { prepared, identity, standalone })
+        let Some(membership) = self.membership.take() else {
+            let standalone = writer.map(|writer| lb_push::Standalone::new(writer, is_writable));
+            return Ok(Node { prepared: None, identity: None, standalone: standalone.unwrap_or_default() });
+        };
+
+        // Let the cluster's threads raise their scheduling priority after the privileges are dropped.
+        urgency::allow();
+        let identity = Some(membership.identity());
+        let prepared = Some(membership.prepare(writer, is_writable)?);
+        Ok(Node { prepared, identity, standalone: lb_push::Standalone::default() })
     }
 
     fn drop_privileges(&self, messages: &Messages) -> Result<(), String> {

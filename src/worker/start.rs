@@ -86,7 +86,7 @@ impl Resources {
             }),
             authority: match node {
                 Some(node) => node.authority(),
-                None => standalone.into_authority(),
+                None => Arc::new(standalone),
             },
             process: Arc::clone(&process),
             probes: match node {

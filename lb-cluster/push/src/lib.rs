@@ -66,7 +66,7 @@ pub use deploy::overrides::{VersionLoad, load_overrides};
 pub(crate) use deploy::push::{INTERRUPTED, PushRequest};
 pub use deploy::push::{STORE_WATCH, TRIAL_EXTRA_TIME, WATCH};
 pub use deploy::step::FileStatus;
-pub use deploy::tls_edits::lacks_edit;
+pub use deploy::tls_edits::replicated_tls_edits;
 pub use disk::tls_paths::tls_paths;
 pub use merge::list::{ListKind, Lists};
 pub use merge::tls_files::{TlsFile, TlsFiles};
@@ -78,18 +78,18 @@ use crate::events::Events;
 use crate::messages::config::{ConfigRequest, ConfigResponse, TrialFailure, TrialStatus};
 use crate::raft::{Node, Replica, View};
 use crate::runtime::now;
+use crate::state::Member;
 use deploy::compose::ChangeError;
 use deploy::log::{Log, StateFile};
 use deploy::staging::{Candidate, InstallResults, StagingArea};
+use deploy::tls_edits::TlsEdits;
 use deploy::{follow, observe, push};
 use disk::writer::{ConfigWriter, Failure, Order, Report};
 use lb_consensus::{events, messages, raft, runtime, state, transport};
+use lb_proxy::change::ActivePlan;
 use lb_proxy::change::deploy::DeployError;
-use lb_proxy::change::{ActivePlan, Authority};
 use lb_proxy::compile::Plan;
 use parking_lot::{Mutex, MutexGuard};
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -113,51 +113,49 @@ pub struct Files(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     events: Events,
-    writer: OnceLock<Arc<tokio::sync::Mutex<ConfigWriter>>>,
+    writer: Option<Arc<tokio::sync::Mutex<ConfigWriter>>>,
     /// Whether `shared-config` allows pushes to change this node's files.
-    is_writable: AtomicBool,
+    is_writable: bool,
     is_witness: bool,
     freshness: freshness::Freshness,
+    /// `None` without a cluster.
+    node_name: Option<String>,
     /// Unset without a cluster.
-    member: OnceLock<LocalMember>,
+    replica: OnceLock<Arc<Replica>>,
     /// The running proxy.
     active_plan: OnceLock<Arc<ActivePlan>>,
-    /// The replicator of runtime commands. The reference is weak because the replicator owns a `Files` handle.
-    authority: OnceLock<Weak<dyn Authority>>,
+    tasks: OnceLock<RunningTasks>,
     staging: Mutex<StagingArea>,
     /// Unused in a cluster.
     state_file: StateFile,
-    node: OnceLock<Weak<Node>>,
+    /// Unused in a cluster.
+    tls_edits: Mutex<TlsEdits>,
     /// Wakes the [`follow`] task, which keeps this node's configuration file in line with the cluster's.
     wake: Notify,
-    push_tx: OnceLock<mpsc::Sender<PushRequest>>,
     /// Held during a rehearsal, because the privileged process runs only one at a time.
     rehearsal_lock: tokio::sync::Mutex<()>,
     turns: deploy::turns::Queue,
 }
 
-/// This node as a member of a cluster.
-struct LocalMember {
-    replica: Arc<Replica>,
-    name: String,
+/// The handles that exist once the tasks for pushes have started.
+struct RunningTasks {
+    push_tx: mpsc::Sender<PushRequest>,
+    /// Empty without a cluster, or if this node accepts no pushes.
+    node: Weak<Node>,
 }
 
 impl Files {
-    /// Creates this node's state for configuration pushes (`lb cluster push`). Messages are logged to
-    /// `events`.
-    pub fn new(events: Events) -> Self {
-        Self(Arc::new(Inner { events, ..Inner::default() }))
-    }
-
-    /// Like [`Self::new`], for a witness.
-    pub fn for_witness(events: Events) -> Self {
-        Self(Arc::new(Inner { events, is_witness: true, ..Inner::default() }))
-    }
-
-    /// Sets the writer of the files. Pushes are enabled only if `is_writable`.
-    pub fn attach_writer(&self, writer: ConfigWriter, is_writable: bool) {
-        self.0.writer.get_or_init(|| Arc::new(writer.into()));
-        self.0.is_writable.store(is_writable, Relaxed);
+    /// Creates the state of the cluster node `me`, or of a process without a cluster. Pushes are enabled only if there
+    /// is a `writer` and `is_writable` is set.
+    pub fn new(events: Events, me: Option<&Member>, writer: Option<ConfigWriter>, is_writable: bool) -> Self {
+        Self(Arc::new(Inner {
+            events,
+            is_writable: is_writable && writer.is_some(),
+            writer: writer.map(|writer| Arc::new(writer.into())),
+            is_witness: me.is_some_and(|me| me.witness),
+            node_name: me.map(|me| me.name.clone()),
+            ..Inner::default()
+        }))
     }
 
     /// Returns whether this node takes part in configuration pushes, and can start one.
@@ -167,20 +165,20 @@ impl Files {
 
     /// Returns whether pushes may change this node's files.
     fn follows_pushes(&self) -> bool {
-        self.0.is_writable.load(Relaxed)
+        self.0.is_writable
     }
 
-    /// Sets the replica and the node name. Must be called before the node starts.
-    pub fn attach_replica(&self, replica: Arc<Replica>, name: String) {
-        self.0.member.get_or_init(|| LocalMember { replica, name });
+    /// Sets the replica. Must be called before the node starts.
+    pub fn attach_replica(&self, replica: Arc<Replica>) {
+        self.0.replica.get_or_init(|| replica);
     }
 
     fn replica(&self) -> Option<&Replica> {
-        self.0.member.get().map(|member| &*member.replica)
+        self.0.replica.get().map(|replica| &**replica)
     }
 
     fn node_name(&self) -> Option<&str> {
-        self.0.member.get().map(|member| member.name.as_str())
+        self.0.node_name.as_deref()
     }
 
     fn running_plan(&self) -> Option<Arc<Plan>> {
@@ -192,14 +190,9 @@ impl Files {
     pub fn attach_engine(&self, active_plan: &Arc<ActivePlan>) {
         // A witness runs no proxies.
         let is_first = !self.0.is_witness && self.0.active_plan.set(Arc::clone(active_plan)).is_ok();
-        if is_first && self.0.writer.get().is_some() {
+        if is_first && self.0.writer.is_some() {
             reread::start(self, active_plan);
         }
-    }
-
-    /// Attaches the replicator of runtime commands.
-    pub fn attach_authority(&self, authority: &Arc<dyn Authority>) {
-        self.0.authority.get_or_init(|| Arc::downgrade(authority));
     }
 
     /// Returns this node's copy of the replicated record of which configuration version is current.
@@ -327,18 +320,18 @@ impl Files {
         if !self.accepts_pushes() {
             return Err(DeployError::Disabled(push::PUSH_DISABLED_MESSAGE.to_owned()).into());
         }
-        let Some(queue) = self.0.push_tx.get() else {
+        let Some(tasks) = self.0.tasks.get() else {
             return Err(ChangeError::Leaderless(push::NOT_JOINED.to_owned()));
         };
-        queue.try_send(request).map_err(|_| {
+        tasks.push_tx.try_send(request).map_err(|_| {
             DeployError::Unavailable("This node is stopping or busy with other pushes.".to_owned()).into()
         })
     }
 
     /// Returns the queue of the requests from [`Self::submit_push`].
-    fn open_push_queue(&self) -> mpsc::Receiver<PushRequest> {
-        let (sender, receiver) = mpsc::channel(PUSH_QUEUE_CAPACITY);
-        self.0.push_tx.get_or_init(|| sender);
+    fn open_push_queue(&self, node: Weak<Node>) -> mpsc::Receiver<PushRequest> {
+        let (push_tx, receiver) = mpsc::channel(PUSH_QUEUE_CAPACITY);
+        self.0.tasks.get_or_init(|| RunningTasks { push_tx, node });
         receiver
     }
 
@@ -350,7 +343,7 @@ impl Files {
     /// response. That may take minutes, so the wait runs on its own thread. A `spawn_blocking` task would
     /// delay shutdown.
     async fn call_writer(&self, order: Order) -> Result<Report, Failure> {
-        let Some(writer) = self.0.writer.get().cloned() else {
+        let Some(writer) = self.0.writer.clone() else {
             return Err(push::PUSH_DISABLED_MESSAGE.to_owned().into());
         };
         let writer = writer.lock_owned().await;
@@ -463,10 +456,8 @@ fn join_names(names: &[String]) -> String {
 /// Runs the tasks for configuration pushes and for the comparison of files until the future is dropped.
 pub async fn run(node: Arc<Node>, files: Files, view: watch::Receiver<Option<View>>) {
     let Some(me) = files.node_name() else { return };
-    let requests = files.open_push_queue();
-    if files.accepts_pushes() {
-        files.0.node.get_or_init(|| Arc::downgrade(&node));
-    }
+    let pushing_node = if files.accepts_pushes() { Arc::downgrade(&node) } else { Weak::new() };
+    let requests = files.open_push_queue(pushing_node);
     freshness::await_first_load(&files).await;
 
     let compare_files = async {
@@ -500,8 +491,7 @@ mod tests {
 
     #[test]
     fn a_node_that_may_still_load_a_version_does_not_confirm_its_rollback() {
-        let files = Files::default();
-        files.0.is_writable.store(true, Relaxed);
+        let files = Files(Arc::new(Inner { is_writable: true, ..Inner::default() }));
         for (version, ended, is_confirmed) in [(1, 1, false), (2, 2, false), (1, 2, true)] {
             files.staging().version = version;
             files.staging().last_finished_trial = ended;

@@ -18,8 +18,8 @@ use lb_tls::FileCopy;
 use lb_wire::process;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// Interval at which the tasks check whether this worker is stopping.
@@ -29,7 +29,6 @@ const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Default)]
 pub struct Standalone {
     files: Files,
-    tls_edits: Arc<parking_lot::Mutex<TlsEdits>>,
 }
 
 /// The state that a worker passes to its successor, as JSON.
@@ -43,16 +42,7 @@ struct ExportedState {
 impl Standalone {
     /// Creates the store. Unless `is_writable`, it refuses all changes.
     pub fn new(writer: ConfigWriter, is_writable: bool) -> Self {
-        let this = Self { files: Files::new(Events::standalone()), ..Self::default() };
-        this.files.attach_writer(writer, is_writable);
-        this
-    }
-
-    pub fn into_authority(self) -> Arc<dyn Authority> {
-        let files = self.files.clone();
-        let authority: Arc<dyn Authority> = Arc::new(self);
-        files.attach_authority(&authority);
-        authority
+        Self { files: Files::new(Events::standalone(), None, Some(writer), is_writable) }
     }
 
     /// Applies the edits of TLS files that a worker without a cluster has `exported`, and returns those that `plan` keeps.
@@ -66,7 +56,7 @@ impl Standalone {
     fn load(&self, active_plan: &ActivePlan, plan: &Plan, is_first: bool) {
         let version = self.files.take_version_load();
         load_overrides(active_plan, plan, version.as_ref(), is_first, |owner| {
-            self.tls_edits.lock().restore(&self.files, owner, plan, version.is_some());
+            self.files.0.tls_edits.lock().restore(&self.files, owner, plan, version.is_some());
         });
         self.files.save_discarded_lists(plan);
     }
@@ -114,7 +104,7 @@ async fn stopping() {
 impl Authority for Standalone {
     fn export_state(&self) -> Vec<u8> {
         let load = self.files.staging().results.load.clone();
-        let tls_edits = self.tls_edits.lock().clone();
+        let tls_edits = self.files.0.tls_edits.lock().clone();
         serde_json::to_vec(&ExportedState { load, tls_edits }).unwrap_or_default()
     }
 
@@ -122,19 +112,14 @@ impl Authority for Standalone {
     /// reload.
     fn spread(&self, active_plan: &ActivePlan, plan: &Plan, copies: Vec<FileCopy>) {
         let date = active_plan.owner(|owner| owner.tick(plan));
-        let mut edits = self.tls_edits.lock();
+        let mut edits = self.files.0.tls_edits.lock();
         for copy in copies {
             edits.record(plan, copy, date);
         }
     }
 
-    fn edited_tls_files(&self) -> BTreeSet<String> {
-        self.tls_edits
-            .lock()
-            .in_force()
-            .filter(|copy| !copy.equals_base())
-            .map(|copy| copy.name.clone())
-            .collect()
+    fn edited_tls_files(&self, active_plan: &ActivePlan) -> BTreeSet<String> {
+        self.files.edited_tls_files(active_plan)
     }
 
     fn prepare(&self, active_plan: &ActivePlan, plan: &Plan) {
@@ -149,7 +134,7 @@ impl Authority for Standalone {
         let exported = std::mem::take(&mut active_plan.plan().inheritance().authority);
         let inherited: ExportedState = serde_json::from_slice(&exported).unwrap_or_default();
         self.files.staging().results.load = inherited.load;
-        *self.tls_edits.lock() = inherited.tls_edits;
+        *self.files.0.tls_edits.lock() = inherited.tls_edits;
         active_plan
             .with(|plan| active_plan.start_alone(plan, |is_first| self.load(active_plan, plan, is_first)));
         self.files.attach_engine(active_plan);
@@ -159,7 +144,7 @@ impl Authority for Standalone {
         }
         let Ok(runtime) = management::runtime() else { return };
         let files = self.files.clone();
-        let requests = files.open_push_queue();
+        let requests = files.open_push_queue(Weak::new());
         runtime.spawn(async move {
             // After a failure, the next change reads the state file again.
             _ = files.versions().await;

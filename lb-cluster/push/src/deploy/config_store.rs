@@ -16,7 +16,7 @@ use lb_proxy::change::deploy::{
 };
 use lb_proxy::transfer::LiveState;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum combined size of a rehearsal's task and the proxy's live state. Above it, the live state is omitted.
@@ -176,8 +176,7 @@ impl Files {
 
     /// Returns the runtime names of the TLS files that commands have replaced.
     pub(super) fn replaced_tls_files(&self) -> BTreeSet<String> {
-        let authority = self.0.authority.get().and_then(Weak::upgrade);
-        authority.map(|authority| authority.edited_tls_files()).unwrap_or_default()
+        self.0.active_plan.get().map(|active_plan| self.edited_tls_files(active_plan)).unwrap_or_default()
     }
 
     /// Makes `change` a version, and waits for the end of its trial.
@@ -199,7 +198,7 @@ impl Files {
                 )));
             }
 
-            let is_stopping = self.0.push_tx.get().is_none_or(|pushes| pushes.is_closed());
+            let is_stopping = self.0.tasks.get().is_none_or(|tasks| tasks.push_tx.is_closed());
             if undone.is_some_and(|undone| undone.number == number)
                 && (self.version() != number || is_stopping)
             {
@@ -271,7 +270,7 @@ impl Files {
     }
 
     pub(super) fn node(&self) -> Option<Arc<Node>> {
-        self.0.node.get().and_then(Weak::upgrade)
+        self.0.tasks.get()?.node.upgrade()
     }
 
     /// Returns a rehearsal's input as the JSON array `[task, runtime changes, live state or null]`.

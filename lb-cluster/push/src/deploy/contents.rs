@@ -120,7 +120,7 @@ impl Files {
     /// Like [`Self::call_writer`], but returns `None` if the privileged process is busy, as during a long validation. The
     /// peer would otherwise take this node for unreachable.
     async fn call_for_peer(&self, order: Order) -> Option<Result<Report, Failure>> {
-        if let Some(writer) = self.0.writer.get() {
+        if let Some(writer) = &self.0.writer {
             drop(timeout(BUSY_DELAY, writer.lock()).await.ok()?);
         }
         Some(self.call_writer(order).await)

@@ -11,8 +11,8 @@ use crate::deploy::overrides::VersionLoad;
 use crate::disk::tls_paths::CertificateIndex;
 use crate::merge::tls_files::TlsFile;
 use crate::merge::{TlsFiles, TlsRole, crl, pem};
-use lb_overrides::{Owner, Stamp};
-use lb_proxy::change::TlsCommand;
+use lb_overrides::{Key, Owner, Stamp, Value};
+use lb_proxy::change::{ActivePlan, TlsCommand};
 use lb_proxy::compile::Plan;
 use lb_tls::{Content, FileCopy};
 use lb_wire::change::tls::{Edit, Kind, Secret};
@@ -97,6 +97,22 @@ impl TlsEdits {
 }
 
 impl Files {
+    /// Returns the names of the TLS files that runtime API commands have changed.
+    pub fn edited_tls_files(&self, active_plan: &ActivePlan) -> BTreeSet<String> {
+        if self.replica().is_none() {
+            let edits = self.0.tls_edits.lock();
+            return edits
+                .in_force()
+                .filter(|copy| !copy.equals_base())
+                .map(|copy| copy.name.clone())
+                .collect();
+        }
+        let plan = active_plan.plan();
+        let mut copies = replicated_tls_edits(active_plan);
+        copies.retain(|copy| !copy.equals_base() && !lacks_edit(&plan, copy));
+        copies.into_iter().map(|copy| copy.name).collect()
+    }
+
     /// Warns if loading `plan` discards `edit`, a replicated edit of a TLS file that the running plan still uses. A new
     /// worker has no running plan, and relies on whether a `version` writes the file.
     pub fn warn_if_discarded(&self, plan: &Plan, edit: &FileCopy, version: Option<&VersionLoad>) {
@@ -130,6 +146,19 @@ impl Files {
     }
 }
 
+/// Returns the TLS files that commands have changed in the running plan of a cluster node.
+pub fn replicated_tls_edits(active_plan: &ActivePlan) -> Vec<FileCopy> {
+    let plan = active_plan.plan();
+    active_plan.owner(|owner| {
+        let keys = owner.keys_from(&Key::Tls(String::new()), |key| matches!(key, Key::Tls(_)));
+        let copy = |key: &Key| match owner.value(&*plan, key)? {
+            Value::File(bytes) => postcard::from_bytes(&bytes).ok(),
+            _ => None,
+        };
+        keys.iter().filter_map(copy).collect()
+    })
+}
+
 /// Returns the content of `file` that `plan` uses, with any runtime edit. A companion yields its certificate.
 pub(super) fn pem_in_force(plan: &Plan, file: &TlsFile) -> Option<Vec<u8>> {
     let name = &file.runtime_name;
@@ -155,7 +184,7 @@ fn pem_of(plan: &Plan, kind: Kind, name: &str) -> Option<Vec<u8>> {
 }
 
 /// Returns whether `edit` is a certificate, CA file or CRL that `plan` does not use.
-pub fn lacks_edit(plan: &Plan, edit: &FileCopy) -> bool {
+fn lacks_edit(plan: &Plan, edit: &FileCopy) -> bool {
     let kind = match edit.content {
         Content::Certificate(..) => Kind::Certificate,
         Content::Authorities(_) => Kind::Authorities,

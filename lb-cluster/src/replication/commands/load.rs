@@ -5,14 +5,13 @@ use super::{CommandReplicator, Handle, queue};
 use crate::replication::memory::secrets;
 use crate::state::NodeId;
 use lb_engine::admin::broadcast;
-use lb_overrides::{Command, Key, Owner, Value};
+use lb_overrides::{Command, Key, Owner};
 use lb_proxy::change::timers::import_timer;
 use lb_proxy::change::{ActivePlan, Authority, Override};
 use lb_proxy::compile::Plan;
 use lb_proxy::model::plan::keeps_changes;
 use lb_proxy::model::written::{self, Cause};
 use lb_push::Standalone;
-use lb_tls::FileCopy;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -92,7 +91,7 @@ impl CommandReplicator {
         complete: impl FnOnce(),
     ) {
         let Handle { shared, replication, files, .. } = &self.handle;
-        let tls_commands = tls_commands(active_plan);
+        let tls_commands = lb_push::replicated_tls_edits(active_plan);
         let version = files.take_version_load();
         if !shared.is_witness.load(Relaxed) {
             lb_push::load_overrides(active_plan, plan, version.as_ref(), is_first, |_| ());
@@ -157,19 +156,6 @@ impl CommandReplicator {
         };
         serde_json::to_vec(&state).unwrap_or_default()
     }
-}
-
-/// Returns the TLS files that commands have changed in the running plan.
-pub(super) fn tls_commands(active_plan: &ActivePlan) -> Vec<FileCopy> {
-    let plan = active_plan.plan();
-    active_plan.owner(|owner| {
-        let keys = owner.keys_from(&Key::Tls(String::new()), |key| matches!(key, Key::Tls(_)));
-        let copy = |key: &Key| match owner.value(&*plan, key)? {
-            Value::File(bytes) => postcard::from_bytes(&bytes).ok(),
-            _ => None,
-        };
-        keys.iter().filter_map(copy).collect()
-    })
 }
 
 /// Shares the settings that broadcast commands have changed in a worker of lb 0.8.

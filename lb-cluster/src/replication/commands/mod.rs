@@ -51,8 +51,8 @@ use parking_lot::Mutex;
 use pending::PendingRequests;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -150,7 +150,6 @@ struct Handle {
 /// it through the `Authority` trait.
 pub(crate) struct CommandReplicator {
     handle: Handle,
-    active_plan: OnceLock<Weak<ActivePlan>>,
     /// Stops the follower's thread when dropped.
     follower_tx: Mutex<Option<oneshot::Sender<Infallible>>>,
     peers: Option<Arc<dyn Peers>>,
@@ -235,7 +234,6 @@ impl CommandReplicator {
                 replication: TableReplicator::default(),
                 files: Files::default(),
             },
-            active_plan: OnceLock::new(),
             follower_tx: Mutex::default(),
             peers: None,
             flags: Arc::default(),
@@ -371,14 +369,8 @@ impl Authority for CommandReplicator {
         });
     }
 
-    fn edited_tls_files(&self) -> BTreeSet<String> {
-        let Some(active_plan) = self.active_plan.get().and_then(Weak::upgrade) else {
-            return BTreeSet::new();
-        };
-        let plan = active_plan.plan();
-        let mut copies = load::tls_commands(&active_plan);
-        copies.retain(|copy| !copy.equals_base() && !lb_push::lacks_edit(&plan, copy));
-        copies.into_iter().map(|copy| copy.name).collect()
+    fn edited_tls_files(&self, active_plan: &ActivePlan) -> BTreeSet<String> {
+        self.handle.files.edited_tls_files(active_plan)
     }
 
     fn speaks(&self) -> bool {
@@ -387,7 +379,6 @@ impl Authority for CommandReplicator {
 
     /// Restores the runtime state when the proxy starts, and starts the follower's thread.
     fn begin(&self, active_plan: &Arc<ActivePlan>) {
-        self.active_plan.get_or_init(|| Arc::downgrade(active_plan));
         self.start(active_plan);
         self.handle.replication.attach_engine(active_plan);
         self.handle.files.attach_engine(active_plan);

@@ -86,7 +86,7 @@ pub trait Authority: Send + Sync {
     fn spread(&self, _active_plan: &ActivePlan, _plan: &Plan, _copies: Vec<FileCopy>) {}
 
     /// Returns the names of the TLS files that runtime API commands have changed.
-    fn edited_tls_files(&self) -> BTreeSet<String> {
+    fn edited_tls_files(&self, _active_plan: &ActivePlan) -> BTreeSet<String> {
         BTreeSet::new()
     }
 

@@ -21,7 +21,6 @@ use lb_consensus::counts::Counts;
 use lb_consensus::state::Member;
 use lb_consensus::transport::Identity;
 use lb_proxy::compile::Vip;
-use lb_push::Files;
 use lb_vip::Lease;
 use lb_vip::kernel::{GuardKind, InterfaceAddress, VipOptions, VirtualRoute};
 use lb_vip::notify::{Command, Verification};
@@ -398,13 +397,13 @@ fn node_settings(cluster: &Cluster, me: &Node, identity: Identity, takeover_dela
     };
     let table_replicator =
         if me.witness { TableReplicator::default() } else { TableReplicator::new(events.clone()) };
-    let files = if me.witness { Files::for_witness(events.clone()) } else { Files::new(events.clone()) };
 
     let listed = if cluster.nodes.is_empty() { std::slice::from_ref(me) } else { &cluster.nodes };
     Settings {
         health,
         table_replicator,
-        files: Some(files),
+        // `Membership::prepare` sets this, once the writer of the files exists.
+        files: None,
         cluster: cluster.name.clone(),
         me: member(me),
         listen: cluster.bind.unwrap_or(me.address),

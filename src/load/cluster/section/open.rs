@@ -7,6 +7,8 @@ use crate::load::cluster::enrollment;
 use crate::sys::reason;
 use lb_cluster::raft::{Error, Prepared};
 use lb_consensus::store::{self, Directory};
+use lb_push::Files;
+use lb_push::disk::writer::ConfigWriter;
 use lb_vip::kernel::sessions::{AllowedVips, SessionAgent};
 use lb_vip::kernel::{GuardKind, Linux};
 use lb_vip::route::{self, RouteAgent, RouteClient};
@@ -146,12 +148,13 @@ impl Membership {
     }
 
     /// Prepares the cluster node to start, for example by opening its `data-dir`. These steps may need
-    /// privileges, and may fail for reasons that an operator can fix.
+    /// privileges, and may fail for reasons that an operator can fix. Pushes may use `writer` if `is_writable`.
     ///
     /// # Errors
     /// Returns a message with the cause, the configuration line and the remedy.
-    pub(crate) fn prepare(self) -> Result<Prepared, String> {
-        let Self { settings, groups, section, .. } = self;
+    pub(crate) fn prepare(self, writer: Option<ConfigWriter>, is_writable: bool) -> Result<Prepared, String> {
+        let Self { mut settings, groups, section, .. } = self;
+        settings.files = Some(Files::new(settings.events.clone(), Some(&settings.me), writer, is_writable));
         let place = &section.place;
         let cluster = settings.cluster.clone();
         let describe = |error: Error| format!("cluster '{cluster}' at [{place}]: {}", with_remedy(&error));
