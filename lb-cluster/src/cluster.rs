@@ -99,7 +99,6 @@ impl Cluster {
             CommandReplicator::new(prepared.node(), prepared.replica(), Arc::clone(&counts), events.clone());
         requests.shared.locate(&settings.me);
         let files = settings.files.clone().unwrap_or_default();
-        let replicator = replicator.with_replication(settings.table_replicator.clone(), files.clone());
         files.attach_replica(prepared.replica());
         let replica = prepared.replica();
         let health = settings.health.clone();
@@ -121,6 +120,8 @@ impl Cluster {
             driver_config = driver_config.with_group_name(first_vips.name());
         }
         let mut flags = vec![driver_config.flags()];
+        let replicator =
+            replicator.with_node(settings.table_replicator.clone(), files.clone(), driver_config.flags());
         let main_node = MainNode::default();
         let parent = Parent {
             node: Arc::clone(&main_node),
@@ -176,9 +177,9 @@ impl Cluster {
             routes: Default::default(),
         };
 
-        let management = Arc::new(Management::new(observer.clone(), Arc::clone(&main_node)));
-        let replicator =
-            replicator.with_peers(Arc::clone(&management) as _).with_flags(Arc::clone(&observer.flags));
+        let commands = replicator.handle.clone();
+        let management = Arc::new(Management::new(observer.clone(), Arc::clone(&main_node), commands));
+        let replicator = replicator.with_peers(Arc::clone(&management) as _);
 
         let starting = start_main_node(prepared, main_node, Arc::clone(&management));
         let main_task = run_node(starting, driver_config, commands_rx);

@@ -17,7 +17,6 @@ use lb_proxy::compile::Plan;
 use lb_tls::FileCopy;
 use lb_wire::process;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -116,10 +115,6 @@ impl Authority for Standalone {
         for copy in copies {
             edits.record(plan, copy, date);
         }
-    }
-
-    fn edited_tls_files(&self, active_plan: &ActivePlan) -> BTreeSet<String> {
-        self.files.edited_tls_files(active_plan)
     }
 
     fn prepare(&self, active_plan: &ActivePlan, plan: &Plan) {

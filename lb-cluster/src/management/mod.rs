@@ -12,6 +12,7 @@ mod renewal;
 
 pub(crate) use port_test::{PortTest, request_port_test};
 
+use crate::replication::commands::Handle;
 use crate::state::Member;
 use crate::status::Observer;
 use crate::status::overview::{Description, Findings, NoAnswer, Overview};
@@ -63,6 +64,7 @@ enum Message {
 pub(crate) struct Management {
     observer: Observer,
     node: Arc<OnceLock<Weak<Node>>>,
+    replicator: Handle,
     responder: OnceLock<Responder>,
     queries: queries::OpenQueries,
     /// Keeps an older state of the invitations from being written after a newer one.
@@ -70,10 +72,11 @@ pub(crate) struct Management {
 }
 
 impl Management {
-    pub(crate) fn new(observer: Observer, node: Arc<OnceLock<Weak<Node>>>) -> Self {
+    pub(crate) fn new(observer: Observer, node: Arc<OnceLock<Weak<Node>>>, replicator: Handle) -> Self {
         Self {
             observer,
             node,
+            replicator,
             responder: OnceLock::new(),
             queries: Default::default(),
             saving: Default::default(),

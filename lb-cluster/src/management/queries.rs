@@ -13,6 +13,7 @@ use super::{ANSWER_TIMEOUT, Management, ManagementError, Message, call};
 use crate::runtime::{now, since, timeout};
 use async_trait::async_trait;
 use lb_proxy::change::peers::{Answer, MAX_ANSWER, Node, Peers, QueryError, Responder};
+use lb_proxy::change::{ActivePlan, CommitError};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -204,6 +205,18 @@ impl Peers for Management {
         let response = self.observer.set_maintenance(node, is_on)?;
         response.await?;
         Ok(())
+    }
+
+    async fn wait_until_received_by(&self, node: &str) {
+        self.replicator.replication.wait_until_received_by(node).await;
+    }
+
+    async fn record_missed_purge(
+        &self,
+        active_plan: &ActivePlan,
+        nodes: &[String],
+    ) -> Result<(), CommitError> {
+        self.replicator.record_missed_purge(active_plan, nodes).await
     }
 
     fn set_responder(&self, responder: Responder) {

@@ -11,6 +11,7 @@ use crate::register::{Register, Trial, author};
 use crate::runtime::{now, since, sleep};
 use crate::{Digest, Files, INTERRUPTED, MAX_TEXT, PushRequest, WATCH};
 use async_trait::async_trait;
+use lb_proxy::change::ActivePlan;
 use lb_proxy::change::deploy::{
     Accepted, Bundle, ConfigStore, DeployError, Deployment, FilesVerdict, Revision, Selection, Stored,
 };
@@ -112,6 +113,10 @@ impl ConfigStore for Store {
 
     async fn read(&self, selection: Selection) -> Result<Stored, DeployError> {
         self.0.fetch(selection).await
+    }
+
+    fn edited_tls_files(&self, active_plan: &ActivePlan) -> BTreeSet<String> {
+        self.0.edited_tls_files(active_plan)
     }
 
     async fn check_installed(&self) -> FilesVerdict {

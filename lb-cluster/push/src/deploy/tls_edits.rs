@@ -98,7 +98,7 @@ impl TlsEdits {
 
 impl Files {
     /// Returns the names of the TLS files that runtime API commands have changed.
-    pub fn edited_tls_files(&self, active_plan: &ActivePlan) -> BTreeSet<String> {
+    pub(super) fn edited_tls_files(&self, active_plan: &ActivePlan) -> BTreeSet<String> {
         if self.replica().is_none() {
             let edits = self.0.tls_edits.lock();
             return edits

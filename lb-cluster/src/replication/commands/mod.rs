@@ -49,7 +49,6 @@ use lb_wire::change::tls::Kind;
 use lb_wire::change::{Change, Requester};
 use parking_lot::Mutex;
 use pending::PendingRequests;
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -136,25 +135,25 @@ impl SharedState {
     }
 }
 
-/// The parts of a [`CommandReplicator`] that its background tasks use too.
+/// The parts of a [`CommandReplicator`] that its background tasks and the implementation of [`Peers`] use too.
 #[derive(Clone)]
-struct Handle {
+pub(crate) struct Handle {
     shared: Arc<SharedState>,
     requests: mpsc::Sender<SessionRequest>,
     /// The stream of stick tables and writes.
-    replication: TableReplicator,
+    pub(crate) replication: TableReplicator,
     files: Files,
+    /// The flags of the main cluster, whose log has the changes.
+    flags: Arc<DriverFlags>,
 }
 
 /// Commits runtime API changes on a cluster node by replicating them through the Raft log. The proxy calls
 /// it through the `Authority` trait.
 pub(crate) struct CommandReplicator {
-    handle: Handle,
+    pub(crate) handle: Handle,
     /// Stops the follower's thread when dropped.
     follower_tx: Mutex<Option<oneshot::Sender<Infallible>>>,
     peers: Option<Arc<dyn Peers>>,
-    /// The flags of the main cluster, whose log has the changes.
-    flags: Arc<DriverFlags>,
 }
 
 /// Receiving end of the channel that carries requests from runtime API sessions to the cluster thread.
@@ -197,6 +196,54 @@ impl Handle {
         let read_index = response.map_err(Undecided::reason)??;
         self.wait_applied(read_index, deadline).await.map_err(|error| error.to_string())
     }
+
+    /// Returns whether this node holds the VIPs without a quorum.
+    fn serves_alone(&self) -> bool {
+        self.flags.holds_alone.load(Ordering::Relaxed)
+    }
+
+    fn count_proposal(&self, begun: Instant, error: Option<&CommitError>) {
+        let counts = &self.shared.counts.proposals;
+        counts.took.observe(begun.elapsed());
+        match error {
+            None => counts.made.inc(),
+            Some(CommitError::Refused(_) | CommitError::Failed(_)) => counts.refused.inc(),
+            Some(CommitError::NotCommitted(_)) => counts.uncommitted.inc(),
+            Some(CommitError::Unknown(_) | CommitError::NotYetApplied) => counts.unknown.inc(),
+        }
+    }
+
+    async fn commit(&self, active_plan: &ActivePlan, request: Request<'_>) -> Result<(), CommitError> {
+        if self.serves_alone() {
+            return self.defer(active_plan, request).await;
+        }
+
+        let begun = Instant::now();
+        let result = self.replicate(active_plan, request).await;
+        self.count_proposal(begun, result.as_ref().err());
+        result
+    }
+
+    pub(crate) async fn record_missed_purge(
+        &self,
+        active_plan: &ActivePlan,
+        nodes: &[String],
+    ) -> Result<(), CommitError> {
+        if self.shared.has_older_member() {
+            return Err(CommitError::NotCommitted("the cluster has a node of an older version".to_owned()));
+        }
+        let keys = nodes.iter().filter_map(|name| self.replication.peer_named(name));
+        active_plan.with_owner(|owner, plan| {
+            let writes =
+                keys.map(|node| owner.draft_value(plan, Key::MissedPurge(node.0), Value::Absent, None));
+            let writes = writes.collect();
+            owner.enqueue_applied(plan, writes);
+            self.shared.note_waiting_commands(owner);
+        });
+        let deadline = Instant::now() + COMMIT_TIMEOUT;
+        self.commit(active_plan, Request { changes: &[], ends_at: None, by: &Requester::default(), deadline })
+            .await
+    }
 }
 
 impl CommandReplicator {
@@ -227,47 +274,28 @@ impl CommandReplicator {
         });
 
         let queue = RequestQueue { shared: Arc::clone(&shared), requests: receiver };
-        let replicator = Self {
-            handle: Handle {
-                shared,
-                requests,
-                replication: TableReplicator::default(),
-                files: Files::default(),
-            },
-            follower_tx: Mutex::default(),
-            peers: None,
+        let handle = Handle {
+            shared,
+            requests,
+            replication: TableReplicator::default(),
+            files: Files::default(),
             flags: Arc::default(),
         };
-        (replicator, queue)
+        (Self { handle, follower_tx: Mutex::default(), peers: None }, queue)
     }
 
-    /// Attaches the replicator of stick tables and secrets, and the state of pushes.
-    pub(crate) fn with_replication(self, replication: TableReplicator, files: Files) -> Self {
-        Self { handle: Handle { replication, files, ..self.handle }, ..self }
+    /// Attaches the replicator of stick tables and secrets, the state of pushes, and the main cluster's flags.
+    pub(crate) fn with_node(
+        self,
+        replication: TableReplicator,
+        files: Files,
+        flags: Arc<DriverFlags>,
+    ) -> Self {
+        Self { handle: Handle { replication, files, flags, ..self.handle }, ..self }
     }
 
     pub(crate) fn with_peers(self, peers: Arc<dyn Peers>) -> Self {
         Self { peers: Some(peers), ..self }
-    }
-
-    pub(crate) fn with_flags(self, flags: Arc<DriverFlags>) -> Self {
-        Self { flags, ..self }
-    }
-
-    /// Returns whether this node holds the VIPs without a quorum.
-    fn serves_alone(&self) -> bool {
-        self.flags.holds_alone.load(Ordering::Relaxed)
-    }
-
-    fn count_proposal(&self, begun: Instant, error: Option<&CommitError>) {
-        let counts = &self.handle.shared.counts.proposals;
-        counts.took.observe(begun.elapsed());
-        match error {
-            None => counts.made.inc(),
-            Some(CommitError::Refused(_) | CommitError::Failed(_)) => counts.refused.inc(),
-            Some(CommitError::NotCommitted(_)) => counts.uncommitted.inc(),
-            Some(CommitError::Unknown(_) | CommitError::NotYetApplied) => counts.unknown.inc(),
-        }
     }
 }
 
@@ -282,44 +310,12 @@ fn is_stored(copy: &FileCopy) -> bool {
 #[async_trait]
 impl Authority for CommandReplicator {
     async fn commit(&self, active_plan: &ActivePlan, request: Request<'_>) -> Result<(), CommitError> {
-        if self.serves_alone() {
-            return self.handle.defer(active_plan, request).await;
-        }
-
-        let begun = Instant::now();
-        let result = self.handle.replicate(active_plan, request).await;
-        self.count_proposal(begun, result.as_ref().err());
-        result
+        self.handle.commit(active_plan, request).await
     }
 
     async fn catch_up(&self, deadline: Instant) -> Applied {
         // What this node has is what clients get.
-        if self.serves_alone() { Ok(()) } else { self.handle.catch_up(deadline).await }
-    }
-
-    async fn record_missed_purge(
-        &self,
-        active_plan: &ActivePlan,
-        nodes: &[String],
-    ) -> Result<(), CommitError> {
-        if self.handle.shared.has_older_member() {
-            return Err(CommitError::NotCommitted("the cluster has a node of an older version".to_owned()));
-        }
-        let keys = nodes.iter().filter_map(|name| self.handle.replication.peer_named(name));
-        active_plan.with_owner(|owner, plan| {
-            let writes =
-                keys.map(|node| owner.draft_value(plan, Key::MissedPurge(node.0), Value::Absent, None));
-            let writes = writes.collect();
-            owner.enqueue_applied(plan, writes);
-            self.handle.shared.note_waiting_commands(owner);
-        });
-        let deadline = Instant::now() + COMMIT_TIMEOUT;
-        self.commit(active_plan, Request { changes: &[], ends_at: None, by: &Requester::default(), deadline })
-            .await
-    }
-
-    async fn wait_until_received_by(&self, name: &str) {
-        self.handle.replication.wait_until_received_by(name).await;
+        if self.handle.serves_alone() { Ok(()) } else { self.handle.catch_up(deadline).await }
     }
 
     fn peers(&self) -> Option<Arc<dyn Peers>> {
@@ -367,14 +363,6 @@ impl Authority for CommandReplicator {
                 }
             }
         });
-    }
-
-    fn edited_tls_files(&self, active_plan: &ActivePlan) -> BTreeSet<String> {
-        self.handle.files.edited_tls_files(active_plan)
-    }
-
-    fn speaks(&self) -> bool {
-        self.handle.is_leader()
     }
 
     /// Restores the runtime state when the proxy starts, and starts the follower's thread.

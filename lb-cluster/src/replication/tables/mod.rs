@@ -166,7 +166,7 @@ impl TableReplicator {
 
     /// Waits until the member `name` has this node's table changes and TLS files. Never returns while it is unreachable.
     /// Cancel safe.
-    pub(super) async fn wait_until_received_by(&self, name: &str) {
+    pub(crate) async fn wait_until_received_by(&self, name: &str) {
         let Some(inner) = &self.inner else { return };
         // A member that has only just joined is unknown here, and is catching up anyway.
         let Some(peer) = self.peer_named(name) else { return };

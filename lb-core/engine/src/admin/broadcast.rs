@@ -49,7 +49,7 @@ pub(super) async fn repeat(context: &Context, words: &[String], level: Level) ->
 
     if !absent.is_empty()
         && !context.active_plan.plan().config.caches.is_empty()
-        && let Err(error) = authority.record_missed_purge(&context.active_plan, &absent).await
+        && let Err(error) = peers.record_missed_purge(&context.active_plan, &absent).await
     {
         tracing::debug!("cannot record a missed purge: {error}");
         return Err(Unconfirmed(absent).to_string());

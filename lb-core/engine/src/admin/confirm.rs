@@ -140,7 +140,7 @@ async fn wait_for(authority: &dyn Authority, peers: &Arc<dyn Peers>, name: &str,
                     sleep(POLL_INTERVAL).await;
                 }
             }
-            Route::Memory => authority.wait_until_received_by(name).await,
+            Route::Memory => peers.wait_until_received_by(name).await,
         }
     };
     tokio::select! {

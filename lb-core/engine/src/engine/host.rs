@@ -29,7 +29,7 @@ impl Host for EngineHost {
     }
 
     fn is_leader(&self) -> bool {
-        self.authority.speaks()
+        !self.authority.is_shared() || lb_proxy::model::written::is_leader()
     }
 
     fn may_order_certificates(&self) -> bool {

@@ -85,30 +85,6 @@ pub trait Authority: Send + Sync {
     /// [`ActivePlan`] is locked during the call.
     fn spread(&self, _active_plan: &ActivePlan, _plan: &Plan, _copies: Vec<FileCopy>) {}
 
-    /// Returns the names of the TLS files that runtime API commands have changed.
-    fn edited_tls_files(&self, _active_plan: &ActivePlan) -> BTreeSet<String> {
-        BTreeSet::new()
-    }
-
-    /// Waits until the cluster node `name` has what this node has written to stick tables and TLS files so far. Never
-    /// returns while that node is unreachable. Cancel safe.
-    async fn wait_until_received_by(&self, _name: &str) {}
-
-    /// Makes the cluster `nodes` empty their caches before they serve again, because they have not confirmed a purge.
-    async fn record_missed_purge(
-        &self,
-        _active_plan: &ActivePlan,
-        _nodes: &[String],
-    ) -> Result<(), CommitError> {
-        Ok(())
-    }
-
-    /// Returns true if this node is the cluster's leader, or is not part of a cluster. The leader runs the tasks that
-    /// the nodes must not all repeat, such as ordering ACME certificates.
-    fn speaks(&self) -> bool {
-        true
-    }
-
     /// Called once, just before the proxy engine starts. From then on, the implementation may apply changes
     /// to the running configuration.
     fn begin(&self, active_plan: &Arc<ActivePlan>) {

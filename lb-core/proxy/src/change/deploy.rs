@@ -5,10 +5,11 @@
 //! version then runs on *trial* for some seconds. It is rolled back if servers go down or requests fail during that
 //! time, and accepted otherwise. The history has one `Revision` for each version.
 
+use super::ActivePlan;
 use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// First line of an encoded [`Bundle`] with files. Stored versions start with it, so it cannot change.
 const MAGIC: &[u8] = b"pushing-files-needs-lb-0.4\n";
@@ -371,6 +372,9 @@ pub trait ConfigStore: Send + Sync {
     async fn rehearse(&self, task: String, change: Option<Deployment>) -> Result<Vec<u8>, DeployError>;
 
     async fn read(&self, selection: Selection) -> Result<Stored, DeployError>;
+
+    /// Returns the names of the TLS files that runtime API commands have changed.
+    fn edited_tls_files(&self, active_plan: &ActivePlan) -> BTreeSet<String>;
 
     /// Returns whether lb would start with the files on the disk.
     async fn check_installed(&self) -> FilesVerdict;

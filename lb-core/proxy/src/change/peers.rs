@@ -1,5 +1,6 @@
 //! Requests from this node's management interfaces to the other nodes of a cluster.
 
+use super::{ActivePlan, CommitError};
 use async_trait::async_trait;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -55,6 +56,17 @@ pub trait Peers: Send + Sync {
 
     /// Puts `node` into maintenance, or back into service.
     async fn set_maintenance(&self, node: &str, is_on: bool) -> super::Applied;
+
+    /// Waits until `node` has what this node has written to stick tables and TLS files so far. Never returns while that
+    /// node is unreachable. Cancel safe.
+    async fn wait_until_received_by(&self, node: &str);
+
+    /// Makes `nodes` empty their caches before they serve again, because they have not confirmed a purge.
+    async fn record_missed_purge(
+        &self,
+        active_plan: &ActivePlan,
+        nodes: &[String],
+    ) -> Result<(), CommitError>;
 
     fn set_responder(&self, responder: Responder);
 }

@@ -20,7 +20,8 @@ fn show(call: &Call<'_>) -> Outcome {
         return Outcome::Error("'show changes' accepts no argument.".into());
     }
     let active_plan = Arc::clone(&call.context.active_plan);
-    let tls_files = call.context.authority.edited_tls_files(&active_plan);
+    let store = call.context.authority.config_store();
+    let tls_files = store.map(|store| store.edited_tls_files(&active_plan)).unwrap_or_default();
     // Comparing a large list with its file would stall a traffic thread.
     let derived = management::run(async move {
         active_plan.with_owner(|owner, plan| (active_plan.plan(), plan.overrides(timers(owner, plan))))
