@@ -194,6 +194,19 @@ impl Key {
         })
     }
 
+    /// Returns the name of the backend that the key belongs to.
+    pub(crate) fn backend(&self) -> Option<&str> {
+        match self {
+            Self::Server { backend, .. }
+            | Self::DnsSlot { backend, .. }
+            | Self::Backend(backend)
+            | Self::DynamicCookie(backend)
+            | Self::DynamicCookieKey(backend)
+            | Self::Published(backend) => Some(backend),
+            _ => None,
+        }
+    }
+
     /// Returns the key whose writes end the older overrides of this one. For example, `del server` ends a weight.
     pub(crate) fn parent(&self) -> Option<Self> {
         match self {

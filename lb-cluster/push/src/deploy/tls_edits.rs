@@ -1,14 +1,13 @@
 //! Carries the runtime edits of TLS files across the reloads of a node without a cluster.
 //!
 //! A command such as `commit ssl cert` changes a certificate only in memory, and a reload reads the file again. The
-//! edit is therefore applied again after each reload, until someone writes the file. An edit that a version has
+//! edit is therefore applied again after each reload, until the file is edited. An edit that a version has
 //! ended is kept, because the failure of its trial withdraws that.
 //!
 //! The edits include private keys, so they must never reach a disk.
 
 use crate::Files;
 use crate::deploy::overrides::VersionLoad;
-use crate::disk::tls_paths::CertificateIndex;
 use crate::merge::tls_files::TlsFile;
 use crate::merge::{TlsFiles, TlsRole, crl, pem};
 use lb_overrides::{Key, Owner, Stamp, Value};
@@ -25,9 +24,6 @@ use std::collections::{BTreeMap, BTreeSet};
 struct TlsEdit {
     /// The edited content.
     copy: FileCopy,
-    /// The [`modification_times`] of the loaded file that the edit has replaced.
-    #[serde(rename = "stamp")]
-    times: u64,
     /// The date of the command, or 0 if lb 0.8 has received it.
     #[serde(default)]
     date: Stamp,
@@ -36,13 +32,16 @@ struct TlsEdit {
 }
 
 impl TlsEdit {
-    /// Returns whether the edit has replaced a certificate, CA file or CRL that the configuration reads.
+    /// Returns whether the edit has replaced a certificate, CA file, CRL or ticket keys that the configuration reads.
     fn replaces_loaded_file(&self) -> bool {
         let copy = &self.copy;
         copy.base != 0
             && matches!(
                 copy.content,
-                Content::Certificate(..) | Content::Authorities(_) | Content::Revoked(_)
+                Content::Certificate(..)
+                    | Content::Authorities(_)
+                    | Content::Revoked(_)
+                    | Content::Tickets(_)
             )
     }
 }
@@ -52,11 +51,10 @@ impl TlsEdit {
 pub(crate) struct TlsEdits(Vec<TlsEdit>);
 
 impl TlsEdits {
-    /// Records an edit that was applied to `plan` at `date`.
-    pub(crate) fn record(&mut self, plan: &Plan, copy: FileCopy, date: Stamp) {
+    /// Records an edit that was made at `date`.
+    pub(crate) fn record(&mut self, copy: FileCopy, date: Stamp) {
         let key = copy.key();
-        let times = modification_times(plan, &CertificateIndex::new(plan), &copy.name);
-        let edit = TlsEdit { copy, times, date, has_ended: false };
+        let edit = TlsEdit { copy, date, has_ended: false };
         match self.0.iter_mut().find(|known| known.copy.key() == key) {
             Some(known) => *known = edit,
             None => self.0.push(edit),
@@ -67,19 +65,12 @@ impl TlsEdits {
         self.0.iter().filter(|edit| !edit.has_ended).map(|edit| &edit.copy)
     }
 
-    /// Applies the edits that are still in force to a newly loaded `plan`. `is_version` is false for a plain reload.
-    pub(crate) fn restore(&mut self, files: &Files, owner: &Owner, plan: &Plan, is_version: bool) {
-        if self.0.is_empty() {
-            return;
-        }
-
-        let index = CertificateIndex::new(plan);
+    /// Applies the edits that are still in force to a newly loaded `plan`.
+    pub(crate) fn restore(&mut self, files: &Files, owner: &Owner, plan: &Plan) {
         self.0.retain_mut(|edit| {
-            let times = modification_times(plan, &index, &edit.copy.name);
-            let is_rewritten = std::mem::replace(&mut edit.times, times) != times && !is_version;
             // Added certificates and their crt-list entries survive only a partial reload (a refresh).
             let is_kept = if edit.replaces_loaded_file() {
-                lb_proxy::model::plan::keeps_changes(&plan.config) && !is_rewritten
+                lb_proxy::model::plan::keeps_changes(&plan.config)
             } else {
                 plan.config.is_refresh
             };
@@ -199,13 +190,6 @@ fn lacks_edit(plan: &Plan, edit: &FileCopy) -> bool {
     }
 }
 
-/// Returns a checksum that changes whenever one of the files of a certificate, CA file or CRL is written.
-fn modification_times(plan: &Plan, index: &CertificateIndex, name: &str) -> u64 {
-    let files = index.files(name);
-    let names = files.companions.iter().chain([&files.certificate]);
-    names.map(|file| plan.inputs.stamp(file)).fold(0, u64::wrapping_add)
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -225,9 +209,9 @@ mod tests {
         // With the base 0, the command has added the file.
         for (base, kept) in [(10, 1), (0, 0)] {
             let copy = FileCopy { name: "ca.pem".into(), base, content: Content::Authorities(String::new()) };
-            let edit = TlsEdit { copy, times: 0, date: 1, has_ended: true };
+            let edit = TlsEdit { copy, date: 1, has_ended: true };
             let mut edits = TlsEdits(vec![edit]);
-            edits.restore(&Files::default(), &Owner::default(), &plan, false);
+            edits.restore(&Files::default(), &Owner::default(), &plan);
             assert_eq!(edits.0.len(), kept);
             assert_eq!(edits.in_force().count(), 0);
         }

@@ -50,8 +50,8 @@ impl Owner {
             }
             let configured = site.digest(&key);
             self.written.put(key.clone(), Slot { written, status: Status::Waiting, configured });
-            // Only a file can give a list's key another digest, even if this node's table lacks that edit so far.
-            let is_from_files = key.list().is_some() || self.files_differ(&key);
+            // This node's table may lack the edit so far, or the command that has added the key's server.
+            let is_from_files = key.backend().is_none() || self.files_differ(&key);
             if of_sender.is_some_and(|digest| digest != configured) && is_from_files {
                 self.report(site, &key, of_sender, Effect::Edit);
             }

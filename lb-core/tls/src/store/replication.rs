@@ -8,7 +8,7 @@ use super::super::list::{CrtList, CrtListEntry, CrtListError, ListChange};
 use super::super::pair::{self, CertificateDraft, CertificateError, CompanionFile};
 use super::super::tickets::Seeds;
 use super::super::updates::UpdateConflict;
-use super::{Store, StoredCertificate};
+use super::{Files, Store, StoredCertificate};
 use lb_wire::change::tls::{Edit, Kind, Secret};
 use openssl::error::ErrorStack;
 use serde::{Deserialize, Serialize};
@@ -79,6 +79,8 @@ const CERTIFICATE: &str = "certificate";
 const JWT: &str = "jwt";
 const LIST: &str = "list";
 const TICKETS: &str = "tickets";
+
+const KINDS: [Kind; 3] = [Kind::Certificate, Kind::Authorities, Kind::Revoked];
 
 fn kind_name(kind: Kind) -> &'static str {
     match kind {
@@ -165,7 +167,7 @@ impl Store {
 
     /// Returns the [`FileCopy::key`] of each way in which the configuration reads the file `name`.
     pub fn keys_of_file(&self, name: &str) -> Vec<String> {
-        let kinds = [Kind::Certificate, Kind::Authorities, Kind::Revoked].map(kind_name);
+        let kinds = KINDS.map(kind_name);
         let keys = kinds.into_iter().chain([LIST, TICKETS]).map(|kind| key(kind, name));
         keys.filter(|key| self.file_hash(key) != 0).collect()
     }
@@ -173,12 +175,15 @@ impl Store {
     /// Returns copies of the files that `edit` changed, to send to other nodes. Call it after applying the
     /// edit. Returns nothing for an uncommitted change, such as `set ssl cert` before `commit ssl cert`.
     pub fn copies(&self, edit: &Edit) -> Vec<FileCopy> {
+        let files = self.files().clone();
         let copy = match edit {
             Edit::New(..) | Edit::Set(..) | Edit::Abort(..) => None,
-            Edit::Commit(kind, name) | Edit::Delete(kind, name) => self.copy(*kind, name),
-            Edit::Replace(name, _) => self.copy(Kind::Certificate, name),
+            Edit::Commit(kind, name) | Edit::Delete(kind, name) => self.copy(&files, *kind, name),
+            Edit::Replace(name, _) => self.copy(&files, Kind::Certificate, name),
             // `add ssl crt-list` and `del ssl crt-list`.
-            Edit::Enlist(list, _) | Edit::Strike(list, _) => self.copy_of_list(list.trim_end_matches('/')),
+            Edit::Enlist(list, _) | Edit::Strike(list, _) => {
+                self.copy_of_list(&files, list.trim_end_matches('/'))
+            }
             // `set ssl ocsp-response`.
             Edit::Vouch(response) => return self.copies_with_ocsp_response(response),
             Edit::AllowJwt(name, is_allowed) => {
@@ -199,7 +204,7 @@ impl Store {
         for (name, stored) in &files.certificates {
             if let Some(pair) = stored.pair()
                 && pair.ocsp().is_some_and(|ocsp| ocsp.as_slice() == response)
-                && let Some(copy) = self.copy(Kind::Certificate, name)
+                && let Some(copy) = self.copy(&files, Kind::Certificate, name)
             {
                 copies.push(copy);
             }
@@ -207,8 +212,29 @@ impl Store {
         copies
     }
 
-    fn copy(&self, kind: Kind, name: &str) -> Option<FileCopy> {
-        let files = self.files();
+    /// Returns what the configuration has loaded from the disk for a [`FileCopy::key`]. Ticket keys have no such copy.
+    pub fn loaded_copy(&self, key: &str) -> Option<FileCopy> {
+        if self.file_hash(key) == 0 {
+            return None;
+        }
+        self.copy_by_key(self.loaded_files.get()?, key)
+    }
+
+    /// Returns whether `copy` is what the store has.
+    pub fn holds(&self, copy: &FileCopy) -> bool {
+        let files = self.files().clone();
+        self.copy_by_key(&files, &copy.key()).is_some_and(|own| own.content == copy.content)
+    }
+
+    fn copy_by_key(&self, files: &Files, key: &str) -> Option<FileCopy> {
+        let (word, name) = key.split_once(' ')?;
+        if word == LIST {
+            return self.copy_of_list(files, name);
+        }
+        self.copy(files, KINDS.into_iter().find(|kind| kind_name(*kind) == word)?, name)
+    }
+
+    fn copy(&self, files: &Files, kind: Kind, name: &str) -> Option<FileCopy> {
         let content = match kind {
             Kind::Certificate => match files.certificates.get(name) {
                 Some(StoredCertificate::Valid(pair)) => {
@@ -244,8 +270,8 @@ impl Store {
         Some(FileCopy { name: name.to_owned(), base, content })
     }
 
-    fn copy_of_list(&self, name: &str) -> Option<FileCopy> {
-        let list = self.files().lists.get(name).cloned()?;
+    fn copy_of_list(&self, files: &Files, name: &str) -> Option<FileCopy> {
+        let list = files.lists.get(name)?;
         let lines = list.items.iter().map(|item| (item.line, item.text())).collect();
         let base = self.file_hash(&key(LIST, name));
         Some(FileCopy { name: name.to_owned(), base, content: Content::List(lines, list.last_line) })

@@ -87,6 +87,55 @@ fn committed_certificate_is_served_by_all_nodes() {
     }
 }
 
+fn commit(trio: &Trio, name: &Path, content: &Path) {
+    let pem = std::fs::read_to_string(content).unwrap();
+    trio.command(0, &format!("set ssl cert {} <<\n{pem}\n", name.display()));
+    let answer = trio.command(0, &format!("commit ssl cert {}", name.display()));
+    assert!(answer.contains("Success!"), "{answer}");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn an_edit_ends_a_committed_certificate_on_the_nodes_that_have_its_file_already() {
+    let folder = tempfile::tempdir().unwrap();
+    let ca = TestCa::new(folder.path(), "ca").unwrap();
+    let file = ca.issue("site", &["old.test"], 9).unwrap();
+    let old = std::fs::read(&file).unwrap();
+    let mut trio = Trio::start();
+    let (at, _) = add_tls_frontends(&mut trio, &file);
+    let all_show = |name: &str| at.iter().all(|at| served_name(*at) == name);
+    commit(&trio, &file, &ca.issue("new", &["new.test"], 9).unwrap());
+    wait::until("the committed certificate", || all_show("new.test"));
+
+    std::fs::copy(ca.issue("edited", &["edited.test"], 9).unwrap(), &file).unwrap();
+    trio.reload(0);
+    std::fs::write(&file, old).unwrap();
+    trio.reload(0);
+    wait::until("the file's certificate", || all_show("old.test"));
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn an_added_certificate_stays_in_its_list_after_a_renewal() {
+    let folder = tempfile::tempdir().unwrap();
+    let ca = TestCa::new(folder.path(), "ca").unwrap();
+    let directory = folder.path().join("certs");
+    std::fs::create_dir(&directory).unwrap();
+    std::fs::copy(ca.issue("site", &["site.test"], 9).unwrap(), directory.join("site.pem")).unwrap();
+    let mut trio = Trio::start();
+    add_tls_frontends(&mut trio, &directory);
+
+    let added = directory.join("added.pem");
+    trio.command(0, &format!("new ssl cert {}", added.display()));
+    commit(&trio, &added, &ca.issue("first", &["added.test"], 9).unwrap());
+    trio.command(0, &format!("add ssl crt-list {} {}", directory.display(), added.display()));
+    commit(&trio, &added, &ca.issue("second", &["added.test"], 9).unwrap());
+
+    trio.reload(1);
+    let list = trio.command(1, &format!("show ssl crt-list {}", directory.display()));
+    assert!(list.contains("added.pem"), "{list}");
+}
+
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn tls_session_resumes_on_another_node() {

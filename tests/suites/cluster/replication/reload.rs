@@ -32,8 +32,10 @@ fn reload_replays_nothing_on_live_servers_and_local_changes_are_reported() {
     let state = trio.state(0);
     let logged = trio.stderr(0).len();
 
-    // The stored weight applies whenever the file has the weight that it overrode.
-    for (configured, weight, node) in [(0, 7, "a"), (2, 2, "a"), (0, 7, "b"), (2, 2, "b"), (0, 7, "b")] {
+    // The stored weight lasts until the weight is edited.
+    for (configured, weight, node) in
+        [(0, 7, "a"), (0, 7, "b"), (2, 2, "a"), (0, 0, "b"), (2, 2, "b"), (0, 0, "b")]
+    {
         trio.set_backend_lines(0, &line(configured, node));
         trio.reload(0);
         assert_eq!(trio.state(0), state.replace(" 7 4\n", &format!(" {weight} 4\n")));

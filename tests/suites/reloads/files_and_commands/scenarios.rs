@@ -275,7 +275,7 @@ fn storing_an_appended_line_keeps_the_commands_of_others() {
 }
 
 #[test]
-fn a_committed_certificate_lasts_until_its_file_is_rewritten() {
+fn a_committed_certificate_lasts_until_its_file_is_edited() {
     let fleet = Fleet::start(1);
     let node = &fleet.nodes[0];
     let renewed = String::from_utf8(self_signed("site.test", 2)).unwrap();
@@ -293,9 +293,11 @@ fn a_committed_certificate_lasts_until_its_file_is_rewritten() {
     commit();
     assert_eq!(serial_after("true"), 2);
     assert_eq!(serial_after("sed -i 's/nbthread 1/nbthread 2/' haproxy.cfg"), 2, "with a new worker");
-    assert_eq!(serial_after("touch certs/site.pem"), 1);
+    assert_eq!(serial_after("touch certs/site.pem"), 2);
+    std::fs::write(node.path("edited.pem"), self_signed("site.test", 3)).unwrap();
+    assert_eq!(serial_after("mv edited.pem certs/site.pem"), 3);
     commit();
-    assert_eq!(serial_after("sed -i '/shared-config/a reload-state file' haproxy.cfg"), 1);
+    assert_eq!(serial_after("sed -i '/shared-config/a reload-state file' haproxy.cfg"), 3);
 }
 
 #[test]

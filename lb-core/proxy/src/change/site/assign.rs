@@ -25,6 +25,7 @@ pub(super) fn assign(plan: &Plan, assignments: &[Assignment]) -> Vec<(Key, Failu
         |one: &Assignment, other: &Assignment| one.key.list().is_some() && one.key.list() == other.key.list();
 
     let mut failures = Vec::new();
+    let mut premature = Vec::new();
     for group in assignments.chunk_by(is_same_list) {
         // Signal that this thread is alive, because a long series of changes could be mistaken for a hang.
         lb_wire::thread::Progress::advance();
@@ -35,8 +36,18 @@ pub(super) fn assign(plan: &Plan, assignments: &[Assignment]) -> Vec<(Key, Failu
             None => group.iter().map(|assignment| assign_setting(plan, assignment)).collect(),
         };
         for (assignment, result) in group.iter().zip(results) {
-            failures.extend(result.err().map(|failure| (assignment.key.clone(), failure)));
+            match (&assignment.key, result) {
+                (_, Ok(())) => {}
+                (Key::Tls(_), Err(_)) => premature.push(assignment),
+                (key, Err(failure)) => failures.push((key.clone(), failure)),
+            }
         }
+    }
+
+    // A crt-list needs its certificates, and a certificate can be deleted only once no list has it.
+    for assignment in premature {
+        failures
+            .extend(assign_setting(plan, assignment).err().map(|failure| (assignment.key.clone(), failure)));
     }
     failures
 }
@@ -211,7 +222,9 @@ fn install_file(plan: &Plan, assignment: &Assignment, bytes: &[u8]) -> Result<()
             let copy: FileCopy = postcard::from_bytes(bytes).map_err(malformed)?;
             // No edit dates a certificate without a file, as from ACME, so an earlier one never replaces a newer one.
             let is_certain = assignment.is_new || plan.store.file_hash(&copy.key()) != 0;
-            plan.store.apply_copy(&copy, is_certain)?;
+            if !plan.store.holds(&copy) {
+                plan.store.apply_copy(&copy, is_certain)?;
+            }
         }
     }
     Ok(())

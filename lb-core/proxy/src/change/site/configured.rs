@@ -236,12 +236,10 @@ pub(super) fn value(plan: &Plan, key: &Key) -> Option<Value> {
         Key::DynamicCookie(name) | Key::DynamicCookieKey(name) => {
             return Some(cookie_value(key, &plan.backends.find(name)?.dynamic_cookie));
         }
-        Key::DnsSlot { .. }
-        | Key::Cleared(_)
-        | Key::Secret(_)
-        | Key::MissedPurge(_)
-        | Key::Tls(_)
-        | Key::Source(_) => return None,
+        Key::Tls(name) => return postcard::to_allocvec(&plan.store.loaded_copy(name)?).ok().map(Value::File),
+        Key::DnsSlot { .. } | Key::Cleared(_) | Key::Secret(_) | Key::MissedPurge(_) | Key::Source(_) => {
+            return None;
+        }
     };
     Some(Value::setting(change))
 }
