@@ -28,7 +28,9 @@ use haproxy_cfg_parser::raw;
 use haproxy_cfg_parser::setting::SharedConfig;
 use lb_proxy::change::deploy::{Bundle, outside_path};
 use lb_push::disk::archive::ArchiveError;
-use lb_push::disk::config_file::{ConfigFile, InstallOptions, Inventory, Load, Participation, Plan, Usage};
+use lb_push::disk::config_file::{
+    ConfigFile, InstallOptions, Inventory, Load, Participation, Plan, Request, Usage,
+};
 use lb_push::disk::tree::{Tree, write_private};
 use lb_push::disk::writer::{self, Failure, Order, Report};
 use lb_push::{Digest, FileStatus};
@@ -179,13 +181,7 @@ impl ConfigWriter {
                 Some((status, _)) => Report::Status(*status),
                 None => Report::Status(self.file()?.status()?),
             },
-            Order::Inventory => {
-                let sources = self.sources.iter().filter_map(|path| std::path::absolute(path).ok());
-                let sources = sources.filter(|path| path.to_str().is_some()).collect();
-                let mut inventory: Inventory = self.file()?.inventory()?;
-                inventory.sources = sources;
-                Report::Inventory(inventory)
-            }
+            Order::Inventory => Report::Inventory(self.inventory()?),
             Order::Fetch(selection) => Report::Stored(self.fetch(&selection)?),
             Order::Content(digest) => Report::Text(
                 self.file()?.content(&digest).ok_or_else(|| "no such content".to_owned())?.to_vec(),
@@ -230,6 +226,8 @@ impl ConfigWriter {
             Order::Install(number, digest, options) => {
                 Report::Installed(self.install(number, &digest, &options, host)?)
             }
+            Order::CheckEdit(request) => self.check_edit(&request, host)?,
+            Order::Edit(request) => Report::Done(self.edit(&request, host)?),
             Order::Notes => Report::Installed(self.file()?.notes()),
             Order::Restore => Report::Installed(self.restore(host)?),
             Order::Rehearse(task, proposed) => {
@@ -275,6 +273,13 @@ impl ConfigWriter {
         })
     }
 
+    fn inventory(&self) -> Result<Inventory, Error> {
+        let sources = self.sources.iter().filter_map(|path| std::path::absolute(path).ok());
+        let mut inventory = self.file()?.inventory()?;
+        inventory.sources = sources.filter(|path| path.to_str().is_some()).collect();
+        Ok(inventory)
+    }
+
     /// Returns those of the lists `names` whose files have been written since they were loaded.
     fn written_lists(&self, mut names: Vec<String>) -> Vec<String> {
         // The files of a rollback that has yet to be loaded are not edits.
@@ -303,6 +308,17 @@ impl ConfigWriter {
         let plan = self.file()?.plan(digest, participation)?;
         self.require_shareable(plan.names())?;
         Ok(plan)
+    }
+
+    fn plan_edit(&self, request: &Request) -> Result<Plan, Error> {
+        // The load of an edit would count as that of the restored files.
+        if self.pending_rollback.is_some() {
+            return Err("This node has failed to load the files of a rollback; reload it first."
+                .to_owned()
+                .into());
+        }
+        self.require_shareable(request.names())?;
+        Ok(self.file()?.plan_edit(request)?)
     }
 
     /// Validates `plan`, unless the same changes have passed since the last load. Returns the warnings.
@@ -424,6 +440,29 @@ impl ConfigWriter {
         // The new configuration is running, so a failure to record that on the disk is only a warning.
         load.notes.extend(self.file()?.complete_installation().err());
         Ok(load.notes)
+    }
+
+    fn check_edit(&mut self, request: &Request, host: &mut dyn ConfigHost) -> Result<Report, Error> {
+        let plan = self.plan_edit(request)?;
+        self.validated = None;
+        let warnings = self.validate(&plan, host)?;
+        Ok(Report::CheckedEdit { warnings, tls_writes: self.file()?.tls_writes_of_edit(&plan)? })
+    }
+
+    /// Writes and loads the files of a store as an edit in place, and restores the previous ones if loading fails.
+    /// Returns the messages about discarded edits, one per line.
+    fn edit(&mut self, request: &Request, host: &mut dyn ConfigHost) -> Result<String, Error> {
+        let plan = self.plan_edit(request)?;
+        self.validate(&plan, host)?;
+
+        let load = self.file()?.write_edit(&plan)?;
+        if let Err(mut logs) = self.load(&load, host) {
+            if let Err(error) = self.file()?.undo_edit(&plan) {
+                logs.problems += &format!("{error}\n");
+            }
+            return Err(logs.into());
+        }
+        Ok(load.notes.iter().map(|note| format!("Note: {note}\n")).collect())
     }
 
     /// Undoes the last installation. Returns the messages about discarded edits.

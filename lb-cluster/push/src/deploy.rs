@@ -1,6 +1,7 @@
 //! The steps of a deployment, which all extend [`Files`](crate::Files).
 //!
 //! - `config_store` receives a change, and `compose` makes a version of it, whose certificates `tls_checks` validates.
+//! - `alone` handles a store on a node that serves without a quorum.
 //! - `turns` orders the changes that wait.
 //! - `push` coordinates the validation and the commit, on the node that received the command.
 //! - `log` keeps the register, in a cluster or on a single node, and `observe` assesses the traffic during a trial.
@@ -8,6 +9,7 @@
 //! - `contents` fetches a version's files, `install` loads them, and `lists` keeps the runtime commands on top.
 //! - `witness` passes the `cluster` section on to the witnesses.
 
+pub(crate) mod alone;
 pub(crate) mod compose;
 pub(crate) mod config_store;
 pub(crate) mod contents;

@@ -466,7 +466,12 @@ pub async fn run(node: Arc<Node>, files: Files, view: watch::Receiver<Option<Vie
         }
     };
     let log = Log::Raft { node: Arc::clone(&node), view };
-    tokio::join!(compare_files, drive(&log, &files, me, requests));
+    let complete_stores = async {
+        if files.accepts_pushes() {
+            deploy::alone::complete_stores(&log, &files).await;
+        }
+    };
+    tokio::join!(compare_files, complete_stores, drive(&log, &files, me, requests));
 }
 
 /// Runs the tasks for pushes on the node `me`, with or without a cluster, until the future is dropped.

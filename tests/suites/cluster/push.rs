@@ -1,6 +1,7 @@
 //! `lb cluster push` on three nodes: a configuration that is accepted, rejected by one node, rolled
 //! back, or applied late by a node that was down.
 
+mod alone;
 mod new_node;
 mod section;
 
@@ -31,6 +32,13 @@ struct SharedFile {
 
 impl Fleet {
     fn start(args: &'static [&'static str]) -> Self {
+        let mut fleet = Self::new(args);
+        fleet.start_all();
+        fleet
+    }
+
+    /// Writes the nodes' files, without starting them.
+    fn new(args: &'static [&'static str]) -> Self {
         let mut fleet = Self::on_loopback(SharedFile {
             own: layout::free_ports(),
             spare: layout::free_ports(),
@@ -45,13 +53,18 @@ impl Fleet {
             fs::create_dir(file.parent().unwrap()).unwrap();
             fs::write(&file, fleet.config("one", "")).unwrap();
             fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
-            fleet.start_node(index);
+        }
+        fleet
+    }
+
+    fn start_all(&mut self) {
+        for index in members() {
+            self.start_node(index);
         }
         // A push omits the nodes that it cannot reach yet.
         for index in members() {
-            fleet.wait_for_status(index, "quorum: yes");
+            self.wait_for_status(index, "quorum: yes");
         }
-        fleet
     }
 
     /// Returns a configuration whose frontend responds with `word`.

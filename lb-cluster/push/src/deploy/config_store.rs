@@ -40,6 +40,14 @@ impl Store {
         let ticket = files.0.turns.join();
         let mut leaderless_since = None;
         loop {
+            // An edit in place gets no number, so it cannot protect a change that names its base from a concurrent one.
+            if let Intent::Store(upload) = &change.intent
+                && change.options.base.is_none()
+                && files.serves_alone()
+            {
+                return files.store_alone(upload, &change).await;
+            }
+
             let is_last_attempt = ticket.age() >= TURN_TIMEOUT;
             if is_last_attempt || ticket.is_first(files).await {
                 match self.0.attempt(change.clone()).await {

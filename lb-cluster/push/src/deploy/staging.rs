@@ -91,6 +91,8 @@ pub struct InstallResults {
     pub(crate) notes: (u64, Vec<String>),
     /// Version whose trial has failed because of this node's traffic or by an operator's command, with the reason.
     pub(crate) rejected: Option<(u64, TrialFailure)>,
+    /// The files that were stored without a quorum, and that the other nodes have yet to get.
+    pub(super) stored_alone: BTreeSet<String>,
 }
 
 impl StagingArea {

@@ -11,8 +11,8 @@ mod loaded;
 mod original;
 mod replacement;
 
-pub(crate) use compose::{Action, TlsWrite, Upload, VersionRef};
-pub use compose::{Composed, Refusal, Request, Situation};
+pub(crate) use compose::{Action, Upload, VersionRef};
+pub use compose::{Composed, Refusal, Request, Situation, TlsWrite};
 pub use edits::Edits;
 pub(crate) use edits::NodeCommands;
 pub use installation::{InstallOptions, Load, Participation, Plan};

@@ -11,7 +11,7 @@
 //! - A *witness* is a node that only votes. Pushes change only the *shared lines* of its `cluster` section.
 
 use super::config_file::{
-    Composed, Edits, InstallOptions, Inventory, Participation, Refusal, Request, Situation,
+    Composed, Edits, InstallOptions, Inventory, Participation, Refusal, Request, Situation, TlsWrite,
 };
 use crate::deploy::step::FileStatus;
 use crate::merge::commands::CommandsByList;
@@ -99,6 +99,10 @@ pub enum Order {
     CheckInstalled,
     /// Keeps a copy of a list whose runtime edits have ended. Answered with `Done` and the copy's path.
     SaveList { name: String, content: Vec<u8> },
+    /// Validates a store as a local edit, without changing anything. Answered with `CheckedEdit`.
+    CheckEdit(Request),
+    /// Writes and loads the files of a store as a local edit, which makes no version. Answered with `Done`.
+    Edit(Request),
 }
 
 /// Response from the config writer.
@@ -134,6 +138,10 @@ pub enum Report {
     Failed(Failure),
     Names(Vec<String>),
     ListValues(ListValues),
+    CheckedEdit {
+        warnings: String,
+        tls_writes: Vec<TlsWrite>,
+    },
 }
 
 /// The keys to look up in a list's file.

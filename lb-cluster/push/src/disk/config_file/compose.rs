@@ -1,7 +1,7 @@
 //! Builds the next version, on the node that receives a change. [`crate::change`] has the rules. This module supplies
 //! them with the contents from the disk and the archive, and stores the result as a [`Document`].
 
-use super::{ConfigFile, Edits, NodeCommands};
+use super::{ConfigFile, Edits, NodeCommands, Plan};
 use crate::MAX_TEXT;
 use crate::change::node::NodeFiles;
 use crate::change::{Change, Checkout, Installed, Push, State, Step};
@@ -112,7 +112,7 @@ pub enum Refusal {
 
 /// A PEM file that a change writes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct TlsWrite {
+pub struct TlsWrite {
     pub(crate) name: String,
     pub(crate) content: Digest,
     /// What this node has loaded, and the other nodes' CRLs.
@@ -435,6 +435,18 @@ impl ConfigFile {
         Ok(Draft { sent: installed.files, read, withdraws_edits, stored, ..Draft::from(change) })
     }
 
+    /// Plans the store `request` as an edit in place, which leaves the installed version as it is.
+    pub fn plan_edit(&self, request: &Request) -> Result<Plan, ArchiveError> {
+        let Action::Store(upload) = &request.action else {
+            return Err("only a store can be an edit in place".to_owned().into());
+        };
+        let uploaded = self.checked(replacements(&upload.files))?;
+        let current = self.node_files(uploaded.keys())?;
+        let (mut files, installed) = self.split(upload, &current)?;
+        files.extend(installed.files);
+        Ok(Plan::of_edit(self.installed_document()?, current, &files))
+    }
+
     /// Separates the files of `upload` that come from elsewhere from those in this node's directory.
     fn split(&self, upload: &Upload, sender: &NodeFiles) -> Result<(Replacements, Installed), ArchiveError> {
         let mut files = self.checked(replacements(&upload.files))?;
@@ -617,7 +629,7 @@ impl ConfigFile {
         changed_names(old, new).iter().map(|name| (self.label(name), count(name))).collect()
     }
 
-    fn tls_writes(
+    pub(super) fn tls_writes(
         &self,
         tree: &FileTree,
         written: &Writes,
@@ -628,6 +640,7 @@ impl ConfigFile {
             let Some(own) = self.loaded.files.get(name).filter(|file| is_pem(&file.content)) else {
                 continue;
             };
+            self.archive.add(content)?;
             self.archive.add(&own.content)?;
             let mut loaded = vec![own.content.digest().clone()];
             if crl::has_any(&own.content) {

@@ -5,14 +5,14 @@
 //!    version's number.
 //! 3. The files are replaced together, and the caller performs the [`Load`].
 
-use super::{ConfigFile, LoadedFile, bundle};
+use super::{ConfigFile, LoadedFile, TlsWrite, bundle};
 use crate::change::node::NodeFiles;
 use crate::deploy::step::InstallRecord;
 use crate::disk::archive::ArchiveError;
 use crate::document::{Document, Manifest};
 use crate::merge::commands::CommandsByList;
 use crate::merge::{
-    Blob, CONFIG, FileTree, List, Replacements, TlsRole, Writes, changed_names, overlay, select,
+    Blob, CONFIG, FileTree, List, Replacements, TlsRole, Write, Writes, changed_names, overlay, select,
 };
 use crate::messages::config::Digest;
 use lb_proxy::change::deploy::Bundle;
@@ -47,7 +47,7 @@ pub struct InstallOptions {
     pub(crate) history: Vec<Digest>,
 }
 
-/// What a version does to this node.
+/// What a version, or an edit in place, does to this node.
 pub struct Plan {
     digest: Digest,
     document: Document,
@@ -104,6 +104,25 @@ struct UndoRecord {
 }
 
 impl Plan {
+    /// Returns the plan that replaces `files` on top of the `installed` version.
+    pub(super) fn of_edit(installed: Document, current: NodeFiles, files: &Replacements) -> Self {
+        let after = NodeFiles {
+            version: current.version.clone(),
+            loaded: overlay(&current.loaded, files),
+            disk: overlay(&current.disk, files),
+        };
+        Self {
+            digest: Digest::default(),
+            document: installed,
+            written: files.keys().map(|name| (name.clone(), Write::Whole)).collect(),
+            before: current.clone(),
+            current,
+            after,
+            includes_recorded: false,
+            overwritten: BTreeSet::new(),
+        }
+    }
+
     /// Returns whether the version is from lb 0.7 or older, and does not just repeat the installed one.
     pub fn is_change_of_earlier_release(&self) -> bool {
         self.document.site.is_none() && self.after.version != self.current.version
@@ -306,6 +325,25 @@ impl ConfigFile {
             manifests.into_iter().flat_map(Manifest::values).flatten().cloned().collect(),
         );
         Ok(load)
+    }
+
+    /// Returns the PEM files that the edit in place `plan` replaces.
+    pub fn tls_writes_of_edit(&self, plan: &Plan) -> Result<Vec<TlsWrite>, ArchiveError> {
+        self.tls_writes(&plan.after.loaded, &plan.written, &[])
+    }
+
+    /// Writes the files of the edit in place `plan`.
+    pub fn write_edit(&self, plan: &Plan) -> Result<Load, String> {
+        let mut load = self.load_of(plan);
+        let replaced = self.replace_files(&plan.current.disk, &plan.after.disk, &plan.document)?;
+        self.pin(&mut load, &plan.after.loaded, &replaced.disk);
+        load.notes.extend(replaced.note);
+        Ok(load)
+    }
+
+    /// Undoes [`Self::write_edit`], whose load has failed.
+    pub fn undo_edit(&self, plan: &Plan) -> Result<(), String> {
+        self.replace_files(&plan.after.disk, &plan.current.disk, &plan.document).map(drop)
     }
 
     fn undo_record_of(&self, plan: &Plan) -> Result<UndoRecord, String> {
