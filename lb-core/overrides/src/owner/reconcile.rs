@@ -189,7 +189,9 @@ impl Owner {
                     return None;
                 }
                 assignment.is_new = occasion == Occasion::Command && !is_unchanged;
-                assignment.is_moved = is_moved(&entry.value, old_value, base);
+                // A load gives a key that it has changed its place in the new file.
+                let is_reloaded = occasion == Occasion::Load && has_new_files;
+                assignment.is_moved = is_moved(&entry.value, old_value.filter(|_| !is_reloaded), base);
                 assignment.value = Some(entry.value.clone());
                 stamp = entry.stamp;
             }
