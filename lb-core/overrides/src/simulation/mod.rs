@@ -39,7 +39,7 @@ fn nodes_follow_the_extended_model() {
 }
 
 #[test]
-#[ignore = "fails: `Site::assign` appends an entry that returns, and a start gives it its place"]
+#[ignore = "fails: appended entries are in the order of their arrival, and a rule's write has no position"]
 fn nodes_agree_on_the_order_of_all_entries() {
     play_seeds(Scope::Ordered);
 }

@@ -2,7 +2,7 @@
 
 use crate::cluster::replication::trio::Trio;
 use crate::support::client::get;
-use lb_harness::OkServer;
+use lb_harness::{OkServer, wait};
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
@@ -170,4 +170,26 @@ fn an_edited_file_overrides_a_stored_rate_limit_and_variable() {
     trio.reload(0);
     assert_limit(&trio, 0, 100);
     assert_limit(&trio, 1, 900);
+}
+
+#[test]
+fn an_entry_that_another_nodes_edit_brings_back_has_its_place_in_the_file() {
+    let trio = Trio::start();
+    let map = trio.map();
+    let load = |text: &str| {
+        std::fs::write(&map, text).unwrap();
+        trio.reload(0);
+    };
+    let has_entries = |node: usize, entries: &str| trio.state(node).starts_with(entries);
+
+    load("a 1\nb 0\n");
+    wait::until("the edit", || has_entries(0, "a 1\nb 0\n"));
+    assert_eq!(trio.command(1, &format!("del map {map} a")), "\n");
+    wait::until("the deletion", || has_entries(0, "b 0\n"));
+
+    // The other nodes have loaded this file at their start.
+    load("a 0\nb 0\n");
+    for node in trio.running() {
+        wait::until("the file's order", || has_entries(node, "a 0\nb 0\n"));
+    }
 }

@@ -15,6 +15,7 @@ use crate::model::written::{self, Cause};
 use lb_overrides::{Assignment, Failure, Key, Limit, Secret, ServerField, Value};
 use lb_tls::{FileCopy, Seeds};
 use lb_wire::change::{self, Change, CheckTarget};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -73,6 +74,7 @@ fn assign_entries(list: &Reference, assignments: &[Assignment]) -> Vec<Assigned>
     let kind = if list.is_map() { "map" } else { "acl" };
     let results = list.change(|versions| {
         let mut results = Vec::with_capacity(assignments.len());
+        let mut returned = HashSet::new();
         for (assignment, checked) in assignments.iter().zip(checked) {
             if assignment.value.is_none() {
                 versions.clear(None);
@@ -80,10 +82,20 @@ fn assign_entries(list: &Reference, assignments: &[Assignment]) -> Vec<Assigned>
                     versions.add(None, key, value.as_deref(), kind)?;
                 }
             }
+            // The order of an ACL's patterns has no effect.
+            if let (Key::Entry { key, .. }, Some(Value::Entries { position: None, .. })) =
+                (&assignment.key, &assignment.value)
+                && list.is_map()
+                && !versions.has(key)
+                && list.configured().has(key)
+            {
+                returned.insert(key.as_str());
+            }
             results.push(
                 checked.and_then(|()| assign_in_list(versions, assignment, kind)).map_err(Failure::Refused),
             );
         }
+        versions.restore_places(list.configured(), &returned);
         Ok(results)
     });
     results.unwrap_or_default()
