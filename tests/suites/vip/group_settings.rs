@@ -90,5 +90,7 @@ fn vip_that_only_one_node_declares_is_reported() {
     site.wait_until("the VIPs", || {
         site.command(0, "show cluster config").ends_with("section\nlb2 added virtual-ip 10.77.0.101\n\n")
     });
-    site.wait_for_log(0, "virtual-ip 10.77.0.101 (lb2)");
+    site.wait_until("the warning", || {
+        site.command(0, "show cluster status").contains("virtual-ip 10.77.0.101")
+    });
 }

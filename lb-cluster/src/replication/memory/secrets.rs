@@ -1,6 +1,7 @@
 //! The secrets that the nodes of a cluster share: those of TLS session tickets, and the key of QUIC's stateless resets.
 //!
 //! Each node offers its own at its start, and the oldest offer wins, so that tickets which have been issued stay valid.
+//! It also offers its certificates from ACME, of which the newest wins, in case another node has missed a renewal.
 
 use crate::runtime::{wall_millis, wall_seconds};
 use lb_overrides::{Key, Owner, Secret, Stamp, Value, Version, Written};
@@ -25,13 +26,21 @@ pub(crate) fn offer(owner: &mut Owner, plan: &Plan, version: Version) {
 
     let version = Version { stamp: OLDEST_OFFER.saturating_sub(wall_millis()).max(1), ..version };
     for (secret, value) in offers {
-        let key = Key::Secret(secret);
-        if owner.written(&key).is_none()
-            && let Some(value) = value
-        {
-            owner.merge(plan, vec![(key.clone(), Written { version, value, is_created: false }, None)]);
-            owner.resend(key);
+        if let Some(value) = value {
+            offer_value(owner, plan, Key::Secret(secret), value, version);
         }
+    }
+
+    for (copy, start) in plan.store.acme_copies() {
+        let stamp = start.min(wall_seconds()).max(1).unsigned_abs().saturating_mul(1_000_000);
+        offer_value(owner, plan, Key::Tls(copy.key()), encode(&copy), Version { stamp, ..version });
+    }
+}
+
+fn offer_value(owner: &mut Owner, plan: &Plan, key: Key, value: Value, version: Version) {
+    if owner.written(&key).is_none() {
+        owner.merge(plan, vec![(key.clone(), Written { version, value, is_created: false }, None)]);
+        owner.resend(key);
     }
 }
 

@@ -220,6 +220,19 @@ impl Store {
         self.copy_by_key(self.loaded_files.get()?, key)
     }
 
+    /// Returns the certificates from ACME, each with the start of its validity in seconds since the Unix epoch.
+    pub fn acme_copies(&self) -> Vec<(FileCopy, i64)> {
+        let files = self.files().clone();
+        let dated = files.certificates.iter().filter_map(|(name, stored)| {
+            let pair = stored.pair().filter(|pair| pair.parts.provenance.is_some())?;
+            Some((
+                self.copy(&files, Kind::Certificate, name)?,
+                pair::unix_time(pair.certificate.not_before())?,
+            ))
+        });
+        dated.filter(|(copy, _)| copy.base == 0).collect()
+    }
+
     /// Returns whether `copy` is what the store has.
     pub fn holds(&self, copy: &FileCopy) -> bool {
         let files = self.files().clone();

@@ -224,3 +224,23 @@ fn one_node_orders_the_acme_certificate_for_all() {
     // so require only that there are fewer accounts than nodes.
     assert!(server.state.lock().unwrap().accounts.len() < ALL.len());
 }
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_missed_acme_certificate_arrives_after_a_restart_of_all_nodes() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut trio, _server) = start_with_acme(folder.path());
+    let file = |index: usize| folder.path().join(format!("site{index}.pem"));
+    wait::until("the certificate file of every node", || members().all(|index| file(index).exists()));
+    let certificate = std::fs::read(file(0)).unwrap();
+
+    for index in members() {
+        trio.kill(index);
+    }
+    std::fs::remove_file(file(layout::last())).unwrap();
+    for index in members() {
+        trio.start_node(index);
+    }
+    let has_arrived = || std::fs::read(file(layout::last())).is_ok_and(|stored| stored == certificate);
+    trio.wait_until("the certificate", has_arrived);
+}
