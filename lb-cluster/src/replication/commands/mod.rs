@@ -44,7 +44,7 @@ use lb_proxy::change::peers::Peers;
 use lb_proxy::change::{ActivePlan, Applied, Authority, COMMIT_TIMEOUT, CommitError, Request};
 use lb_proxy::compile::Plan;
 use lb_push::Files;
-use lb_tls::{Content, FileCopy};
+use lb_tls::FileCopy;
 use lb_wire::change::tls::Kind;
 use lb_wire::change::{Change, Requester};
 use parking_lot::Mutex;
@@ -299,14 +299,6 @@ impl CommandReplicator {
     }
 }
 
-/// Returns whether a TLS file has no private key, and so is stored in the table.
-fn is_stored(copy: &FileCopy) -> bool {
-    matches!(
-        copy.content,
-        Content::Authorities(_) | Content::Revoked(_) | Content::Gone(Kind::Authorities | Kind::Revoked)
-    )
-}
-
 #[async_trait]
 impl Authority for CommandReplicator {
     async fn commit(&self, active_plan: &ActivePlan, request: Request<'_>) -> Result<(), CommitError> {
@@ -353,10 +345,10 @@ impl Authority for CommandReplicator {
             for copy in copies {
                 let key = Key::Tls(copy.key());
                 let value = secrets::encode(&copy);
-                if !is_stored(&copy) || shared.has_older_member() {
+                if !copy.is_public() || shared.has_older_member() {
                     owner.record_write(plan, key.clone(), value.clone(), false, active_plan.write_version());
                 }
-                if is_stored(&copy) {
+                if copy.is_public() {
                     let write = owner.draft_value(plan, key, value, None);
                     owner.enqueue_applied(plan, vec![write]);
                     shared.note_waiting_commands(owner);

@@ -2,17 +2,18 @@
 //! secrets and broadcast commands. This module stores none of it.
 
 use super::secrets::{OLDEST_OFFER, encode};
-use crate::messages::broadcasts::{Delta, Origins, Update};
+use crate::messages::broadcasts::{Command, Delta, Origins, Update};
 use crate::messages::secrets::{Body, Record, SyncMessage, Version as RecordVersion};
 use crate::runtime::{run_blocking, sleep, timeout};
 use crate::state::{FeatureLevel, NodeId};
 use futures_util::future::join_all;
 use lb_consensus::raft::{Line, Node};
 use lb_engine::admin::{broadcast, management};
-use lb_overrides::{Key, Owner, Secret, Value, Version, Written};
+use lb_overrides::{Digest, Key, Owner, Secret, Value, Version, Written};
 use lb_proxy::change::ActivePlan;
 use lb_proxy::compile::{Plan, pinned};
 use lb_proxy::model::module::CommandSpec;
+use lb_wire::change;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -98,18 +99,20 @@ impl OlderNodes {
         let known = self.origins.lock().clone();
         let of_sender = update.delta.origins;
         let mut failure = None;
+        let mut writes = Vec::new();
         // Otherwise the response shows which commands are missing.
         if update.delta.base.iter().all(|(origin, progress)| progress.latest <= latest(&known, origin)) {
             for command in
                 update.delta.commands.into_iter().filter(|it| it.id.stamp > latest(&known, &it.id.origin))
             {
+                if let Some(write) = setting_write(&command) {
+                    writes.push(write);
+                    continue;
+                }
                 let plan = active_plan.plan();
                 let is_awaited = update.awaited == Some(command.id);
-                let run = management::run(async move {
-                    let result = CommandSpec::run_broadcast(&plan, &command.words).await;
-                    broadcast::share_setting(&command.words);
-                    result
-                });
+                let run =
+                    management::run(async move { CommandSpec::run_broadcast(&plan, &command.words).await });
                 if let Ok(Err(reason)) = run.await
                     && is_awaited
                 {
@@ -126,9 +129,10 @@ impl OlderNodes {
             let version =
                 Version { stamp: OLDEST_OFFER.saturating_sub(key.created), log_index: 0, origin: 1 };
             let written = Written { version, value: encode(&key.bytes), is_created: false };
-            let write = (Key::Secret(Secret::ResetKey), written, None);
-            run_blocking(move || active_plan.with_owner(|owner, plan| owner.merge(plan, vec![write]))).await;
+            writes.push((Key::Secret(Secret::ResetKey), written, None));
         }
+        run_blocking(move || active_plan.with_owner(|owner, plan| owner.merge(plan, writes))).await;
+
         // The sender must not take the commands of other nodes for received, so report only the origins that it has.
         let mut origins = self.origins.lock().clone();
         origins.retain(|origin, _| of_sender.contains_key(origin));
@@ -187,9 +191,10 @@ pub(crate) async fn respond(active_plan: Arc<ActivePlan>, received: Option<SyncM
     run_blocking(move || active_plan.with_owner(work)).await
 }
 
-/// Puts the records of 0.8 in force.
+/// Puts the records of 0.8 in force, and queues its CAs and CRLs for the table.
 pub(crate) fn import_records(owner: &mut Owner, plan: &Plan, records: Vec<(String, Record)>) {
     let mut writes = Vec::new();
+    let mut commands = Vec::new();
     for (name, Record { version, body }) in records {
         let version = Version {
             stamp: version.count.saturating_mul(1000),
@@ -204,7 +209,12 @@ pub(crate) fn import_records(owner: &mut Owner, plan: &Plan, records: Vec<(Strin
                 // An earlier command is in force only on the content that it has replaced.
                 let has_ended = version.stamp < owner.started_at()
                     && ![0, copy.base].contains(&plan.store.file_hash(&name));
-                (Key::Tls(name), encode(copy), has_ended)
+                let key = Key::Tls(name);
+                let is_new = owner.written(&key).is_none_or(|known| known.version < version);
+                if copy.is_public() && is_new && !has_ended {
+                    commands.push(owner.draft_dated(plan, key.clone(), encode(copy), version.stamp));
+                }
+                (key, encode(copy), has_ended)
             }
         };
         let written = Written { version, value, is_created: false };
@@ -215,6 +225,20 @@ pub(crate) fn import_records(owner: &mut Owner, plan: &Plan, records: Vec<(Strin
         }
     }
     owner.merge(plan, writes);
+    owner.enqueue(plan, commands);
+}
+
+/// Returns the write for a broadcast command that changes a setting. It keeps its date, because 0.8 repeats old ones.
+fn setting_write(command: &Command) -> Option<(Key, Written, Option<Digest>)> {
+    let key = broadcast::setting_of(&command.words)?;
+    let argument = command.words.get(4);
+    let value = match key {
+        Key::DynamicCookie(_) => Value::Variable(change::Value::Bool(command.words.first()? == "enable")),
+        Key::DynamicCookieKey(_) => Value::Entry(argument.cloned()),
+        _ => Value::Variable(change::Value::Int(argument?.parse().ok()?)),
+    };
+    let version = Version { stamp: command.id.stamp.saturating_mul(1000), log_index: 0, origin: 1 };
+    Some((key, Written { version, value, is_created: false }, None))
 }
 
 fn export_records(owner: &Owner) -> Vec<(String, Record)> {
@@ -251,13 +275,13 @@ pub(super) fn disguise(key: Key, written: Written) -> (Key, Written) {
     let bytes = postcard::to_allocvec(&(&key, &written.value)).unwrap_or_default();
     (
         Key::Variable(format!("\0{key}")),
-        Written { value: Value::Variable(lb_wire::change::Value::Bin(bytes)), ..written },
+        Written { value: Value::Variable(change::Value::Bin(bytes)), ..written },
     )
 }
 
 /// Reverses [`disguise`].
 pub(crate) fn reveal(key: Key, written: Written) -> (Key, Written) {
-    if let (Key::Variable(name), Value::Variable(lb_wire::change::Value::Bin(bytes))) = (&key, &written.value)
+    if let (Key::Variable(name), Value::Variable(change::Value::Bin(bytes))) = (&key, &written.value)
         && name.starts_with('\0')
         && let Ok((key, value)) = postcard::from_bytes(bytes)
     {

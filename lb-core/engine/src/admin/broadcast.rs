@@ -14,7 +14,7 @@ use lb_proxy::model::server::cookie::DynamicCookie;
 use lb_proxy::model::written::{self, Cause};
 
 /// Returns the setting that the command `words` changes, or `None` for an action such as `purge cache`.
-fn setting_of(words: &[String]) -> Option<Key> {
+pub fn setting_of(words: &[String]) -> Option<Key> {
     Some(match words.first_chunk::<4>()?.each_ref().map(String::as_str) {
         ["enable" | "disable", "dynamic-cookie", "backend", name] => Key::DynamicCookie(name.to_owned()),
         ["set", "dynamic-cookie-key", "backend", name] => Key::DynamicCookieKey(name.to_owned()),

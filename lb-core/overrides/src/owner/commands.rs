@@ -75,6 +75,16 @@ impl Owner {
         )
     }
 
+    /// Returns the write for an earlier command, which has given `key` its `value` at `stamp`.
+    pub fn draft_dated(&self, site: &dyn Site, key: Key, value: Value, stamp: Stamp) -> Event {
+        let stamp = stamp.max(1);
+        self.complete(
+            site,
+            key,
+            Override { stamp, author: self.me, is_local: false, deadline: None, repeats: None, value },
+        )
+    }
+
     /// Adds what the files set for `key` to a write.
     fn complete(&self, site: &dyn Site, key: Key, mut entry: Override) -> Event {
         let configured = site.digest(&key);

@@ -106,6 +106,14 @@ impl FileCopy {
         key(kind, &self.name)
     }
 
+    /// Returns whether the file can have no secret, so that a cluster may store it.
+    pub fn is_public(&self) -> bool {
+        matches!(
+            self.content,
+            Content::Authorities(_) | Content::Revoked(_) | Content::Gone(Kind::Authorities | Kind::Revoked)
+        )
+    }
+
     /// Returns whether the content has the same hash as the file that it replaces.
     pub fn equals_base(&self) -> bool {
         let certificates = |pem: &str| {
