@@ -26,6 +26,10 @@ use std::sync::atomic::Ordering::Relaxed;
 /// Size in bytes at which a message is full.
 const MESSAGE_SIZE: usize = 32 << 10;
 
+/// Starts the messages of a node that knows that no node of lb 0.8 is left. A receiver that has just started may have
+/// yet to learn that from the log. No key has this tag.
+const UPGRADED: &[u8] = &[127];
+
 pub(crate) struct Writes {
     absences: Absences,
     /// Whether no node of lb 0.8 is left, which knows fewer keys, and whose hashes of the files mean something else.
@@ -38,7 +42,7 @@ pub(crate) struct Writes {
 struct Sent {
     key: Key,
     written: Written,
-    /// The digest of what the sender's files set for the key, or 0.
+    /// The digest of what the sender's files set for the key. It is valid only after [`UPGRADED`].
     configured: Digest,
 }
 
@@ -116,7 +120,8 @@ impl Writes {
 
     /// Applies the newer writes in a message from the node `sender`. Returns `None` at the first malformed one.
     pub(crate) fn merge(&self, active_plan: &ActivePlan, sender: u64, mut message: &[u8]) -> Option<()> {
-        let has_digests = self.is_upgraded.load(Relaxed);
+        let has_digests = message.starts_with(UPGRADED);
+        message = message.strip_prefix(UPGRADED).unwrap_or(message);
         active_plan.with_owner(|owner, plan| {
             let mut writes = Vec::new();
             while let Ok((Sent { key, written, configured }, rest)) = postcard::take_from_bytes(message) {
@@ -160,6 +165,8 @@ impl Writes {
         if !self.is_upgraded.load(Relaxed) {
             let (key, written) = older::disguise(sent.key, sent.written);
             sent = Sent { key, written, configured: 0 };
+        } else if message.is_empty() {
+            message.extend(UPGRADED);
         }
         // The owner has only writes that can be encoded.
         message.extend(postcard::to_allocvec(&sent).unwrap_or_default());

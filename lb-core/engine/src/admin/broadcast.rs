@@ -52,7 +52,8 @@ pub(super) async fn repeat(context: &Context, words: &[String], level: Level) ->
         && let Err(error) = peers.record_missed_purge(&context.active_plan, &absent).await
     {
         tracing::debug!("cannot record a missed purge: {error}");
-        return Err(Unconfirmed(absent).to_string());
+        let nodes = absent.iter().map(|name| format!("{name} (it may have missed the command)"));
+        return Err(Unconfirmed(nodes.collect()).to_string());
     }
     result.map_err(|error| error.to_string())
 }

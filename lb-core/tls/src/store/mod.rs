@@ -50,8 +50,8 @@ type ClientKey = (Settings, Vec<String>);
 pub struct Store {
     pub defaults: Defaults,
     files: Mutex<Files>,
-    /// The files as the configuration has loaded them, before any command.
-    loaded_files: OnceLock<Files>,
+    /// The files and the ticket keys as the configuration has loaded them, before any command.
+    loaded: OnceLock<(Files, Vec<FileCopy>)>,
     transactions: Mutex<Transactions>,
     endpoints: Mutex<Vec<Weak<Endpoint>>>,
     connectors: Mutex<Vec<Weak<Connector>>>,
@@ -201,7 +201,7 @@ impl Store {
         }
         crate::parsed::finish_load();
         *self.built_clients.lock() = None;
-        self.loaded_files.get_or_init(|| self.files().clone());
+        self.remember_loaded();
     }
 
     pub(crate) fn has_built_client(&self, settings: &Settings, certificates: &[String]) -> bool {

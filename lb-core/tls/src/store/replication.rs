@@ -220,12 +220,19 @@ impl Store {
         copies
     }
 
-    /// Returns what the configuration has loaded from the disk for a [`FileCopy::key`]. Ticket keys have no such copy.
+    pub(super) fn remember_loaded(&self) {
+        let tickets = self.tickets.lock().clone();
+        let copies = tickets.iter().filter_map(|keys| self.copy_of_ticket_keys(&keys.file)).collect();
+        self.loaded.get_or_init(|| (self.files().clone(), copies));
+    }
+
+    /// Returns what the configuration has loaded from the disk for a [`FileCopy::key`].
     pub fn loaded_copy(&self, key: &str) -> Option<FileCopy> {
         if self.file_hash(key) == 0 {
             return None;
         }
-        self.copy_by_key(self.loaded_files.get()?, key)
+        let (files, tickets) = self.loaded.get()?;
+        tickets.iter().find(|copy| copy.key() == key).cloned().or_else(|| self.copy_by_key(files, key))
     }
 
     /// Returns the certificates from ACME, each with the start of its validity in seconds since the Unix epoch.
