@@ -33,7 +33,7 @@ impl Visitor {
 }
 
 #[test]
-fn rewriting_a_list_ends_its_edits_in_both_kinds_of_reload() {
+fn deleting_an_appended_line_ends_its_command_in_both_kinds_of_reload() {
     let config = "\
         frontend f
             bind <0>
@@ -46,6 +46,8 @@ fn rewriting_a_list_ends_its_edits_in_both_kinds_of_reload() {
     for threads in [1, 2] {
         site.write("allowed", "/a\n/b\n");
         site.cli("add acl allowed /b");
+        // lb reads the file within three seconds of a command, and no command shows that it has.
+        std::thread::sleep(std::time::Duration::from_secs(4));
         site.write("allowed", "/a\n");
         site.threads = threads;
         site.reload(config);

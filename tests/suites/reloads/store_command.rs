@@ -288,23 +288,26 @@ fn a_store_reaches_the_named_node_from_the_directory_of_another() {
 fn a_reload_names_and_saves_the_list_whose_commands_it_ends() {
     let reload = "lb ctl --raw --socket ./master.sock reload";
     let node = Machine::new("lb1", Network::reserve().unwrap().host(1), None);
-    node.configure(&CONFIG.replace("lua-load script.lua", ""));
-    node.run("touch -t 202001010000 banned.lst read.lst; lb -W -D -S unix@master.sock -f haproxy.cfg");
-    node.wait_for("lb ctl add acl banned.lst 192.0.2.9", 0, "");
+    let with_map = "http-request deny if { path,map(roles.map) banned }\nbackend app";
+    node.configure(&CONFIG.replace("lua-load script.lua", "").replace("backend app", with_map));
+    node.run(
+        "touch banned.lst read.lst; echo ann guest > roles.map; lb -W -D -S unix@master.sock -f haproxy.cfg",
+    );
+    node.wait_for("lb ctl set map roles.map ann owner", 0, "");
     node.run("lb ctl add acl read.lst 192.0.2.8");
 
-    node.run("echo 192.0.2.8 | tee banned.lst > read.lst");
-    let reply = node.expect(reload, 0, "Discarded runtime changes to banned.lst.");
-    assert!(!reply.contains("read.lst"), "{reply}");
-    let copies = "cat .haproxy.cfg.state/config.history/replaced/banned.lst.*";
-    node.wait_for(copies, 0, "192.0.2.9\n");
+    node.run("echo ann user > roles.map; echo 192.0.2.9 > read.lst");
+    let reply = node.expect(reload, 0, "Discarded runtime changes to roles.map.");
+    assert!(reply.contains("still override the file for the entries of 'read.lst'"), "{reply}");
+    let copies = "cat .haproxy.cfg.state/config.history/replaced/roles.map.*";
+    node.wait_for(copies, 0, "ann owner\n");
 
     // Another number of threads needs a new worker.
-    node.run("lb ctl add acl banned.lst 192.0.2.7; echo 192.0.2.6 > banned.lst");
+    node.run("lb ctl set map roles.map ann admin; echo ann guest > roles.map");
     node.run("sed -i 's/nbthread 1/nbthread 2/' haproxy.cfg");
-    let reply = node.expect(reload, 0, "Discarded runtime changes to banned.lst.");
+    let reply = node.expect(reload, 0, "Discarded runtime changes to roles.map.");
     assert!(!reply.contains("in place"), "{reply}");
-    node.wait_for(copies, 0, "192.0.2.8\n192.0.2.7\n");
+    node.wait_for(copies, 0, "ann admin\n");
 }
 
 #[test]

@@ -131,7 +131,15 @@ impl OlderNodes {
             let written = Written { version, value: encode(&key.bytes), is_created: false };
             writes.push((Key::Secret(Secret::ResetKey), written, None));
         }
-        run_blocking(move || active_plan.with_owner(|owner, plan| owner.merge(plan, writes))).await;
+        let merge = move |owner: &mut Owner, plan: &Plan| {
+            // The nodes of 0.8 keep an earlier write of a setting for their upgrade.
+            let settings = writes.iter().filter(|(key, ..)| !matches!(key, Key::Secret(_)));
+            for (key, ..) in settings {
+                owner.resend(key.clone());
+            }
+            owner.merge(plan, writes);
+        };
+        run_blocking(move || active_plan.with_owner(merge)).await;
 
         // The sender must not take the commands of other nodes for received, so report only the origins that it has.
         let mut origins = self.origins.lock().clone();

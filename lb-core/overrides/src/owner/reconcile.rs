@@ -191,7 +191,8 @@ impl Owner {
                 assignment.is_new = occasion == Occasion::Command && !is_unchanged;
                 // A load gives a key that it has changed its place in the new file.
                 let is_reloaded = occasion == Occasion::Load && has_new_files;
-                assignment.is_moved = is_moved(&entry.value, old_value.filter(|_| !is_reloaded), base);
+                assignment.is_moved =
+                    is_moved(&entry.value, if is_reloaded { None } else { old_value }, base);
                 assignment.value = Some(entry.value.clone());
                 stamp = entry.stamp;
             }

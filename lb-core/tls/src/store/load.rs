@@ -123,8 +123,10 @@ impl Store {
             issuer: option_value(line, "issuer"),
             sctl: option_value(line, "sctl"),
         };
+        // A certificate that someone has put in the place of an ordered one is an edit.
+        let is_ordered = acme && draft.provenance.is_some();
         self.insert_certificate(&name, draft);
-        if acme {
+        if is_ordered {
             self.forget_file_hash(&name);
         }
         Ok(())

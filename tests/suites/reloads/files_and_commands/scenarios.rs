@@ -267,11 +267,10 @@ fn storing_an_appended_line_keeps_the_commands_of_others() {
     fleet.await_entries("3 admin 4 5 6");
 
     // A deletion reaches the other nodes, although its own has already loaded the file without the line.
-    // That reload also ends the node's own command, which the file does not reflect.
     fleet.nodes[1].run("sed -i /192.0.2.5/d lists/guests");
     fleet.reload();
     ctl(&fleet.nodes[1], "del acl lists/guests 192.0.2.5");
-    fleet.await_entries("3 admin 6");
+    fleet.await_entries("3 admin 4 6");
 }
 
 #[test]
