@@ -11,10 +11,10 @@
 //! | 3 | b1ff2f0f (0.3) | 9 | 560fb2597 (before 0.8) |
 //! | 4 | efb92b9e (0.4) | 10 | 06c2e7394 (before 0.8) |
 //! | 5 | 10cc358e (0.5) | 11 | b4cbfe4cf (0.8) |
-//! | 6 | 279bfe6d (before 0.6) | | |
+//! | 6 | 279bfe6d (before 0.6) | 12 | e8c58e1b8 (before 0.9) |
 //!
-//! Formats 9 and 10 have only the recordings of what they have changed: `listed` for format 9, and `history` and
-//! `invited` for format 10.
+//! Formats 9, 10 and 12 have only the recordings of what they have changed: `listed` for format 9, `history` and
+//! `invited` for format 10, and all three for format 12.
 
 use lb_harness::wait;
 use std::fs;
