@@ -27,7 +27,7 @@ class Writer(enum.StrEnum):
 
 
 # The earlier overrides of its key that a write replaces. The others return when the write expires or is lost.
-REPLACED = {Writer.COMMAND: set(Writer), Writer.TIMED: {Writer.TIMED}, Writer.RULE: {Writer.TIMED, Writer.RULE}}
+REPLACED = {Writer.COMMAND: set(Writer), Writer.TIMED: {Writer.TIMED}, Writer.RULE: {Writer.RULE}}
 
 
 def is_list(name: str) -> bool:
