@@ -36,6 +36,7 @@ impl Handle {
     ) -> Result<(), CommitError> {
         self.wait_for_queued_commands(request.deadline).await?;
         loop {
+            self.shared.wait_for_import(request.deadline).await;
             let has_older_member = self.shared.has_older_member();
             let (drafted, revision, for_journal) = active_plan.with_owner(|owner, plan| {
                 let drafted = self.validate(owner, plan, request)?;

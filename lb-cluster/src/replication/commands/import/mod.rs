@@ -23,6 +23,9 @@ use lb_proxy::compile::Plan;
 use lb_wire::change::{Change, PatternEdit};
 use list_history::ListHistory;
 use serde::{Deserialize, Serialize};
+use std::time::{Duration, Instant};
+
+const IMPORT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How far a node has read the journal. It is stored with the queue.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -85,6 +88,16 @@ impl SharedState {
     pub(super) fn has_older_member(&self) -> bool {
         self.replica.look(|state, _| state.overrides().is_none())
             && self.replica.member_below(FeatureLevel::V0_9).is_some()
+    }
+
+    /// Gives the leader half of the time until `deadline` to move the journal into the table. The journal has no dates,
+    /// so a command that overtakes the import may count as older than the journal's last entries.
+    pub(super) async fn wait_for_import(&self, deadline: Instant) {
+        let end = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
+        let has_journal = || self.replica.look(|state, _| state.changes().last_index() > 0);
+        while has_journal() && !self.has_older_member() && Instant::now() < end {
+            tokio::time::sleep(IMPORT_POLL_INTERVAL).await;
+        }
     }
 }
 
