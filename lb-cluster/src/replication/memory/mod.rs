@@ -126,7 +126,8 @@ impl Writes {
             let mut writes = Vec::new();
             while let Ok((Sent { key, written, configured }, rest)) = postcard::take_from_bytes(message) {
                 message = rest;
-                let (key, mut written) = older::reveal(key, written);
+                let (key, mut written, revealed) = older::reveal(key, written);
+                let configured = if has_digests { Some(configured) } else { revealed };
                 // This node may have forgotten that the key was deleted while the sender was away.
                 if written.is_created
                     && owner.written(&key).is_none()
@@ -139,7 +140,7 @@ impl Writes {
                     };
                     owner.resend(key.clone());
                 }
-                writes.push((key, written, Some(configured).filter(|digest| has_digests && *digest != 0)));
+                writes.push((key, written, configured.filter(|digest| *digest != 0)));
             }
             owner.merge(plan, writes);
             self.check_limits(active_plan, owner);
@@ -163,7 +164,7 @@ impl Writes {
 
     fn append(&self, message: &mut Vec<u8>, mut sent: Sent) {
         if !self.is_upgraded.load(Relaxed) {
-            let (key, written) = older::disguise(sent.key, sent.written);
+            let (key, written) = older::disguise(sent.key, sent.written, sent.configured);
             sent = Sent { key, written, configured: 0 };
         } else if message.is_empty() {
             message.extend(UPGRADED);

@@ -272,15 +272,15 @@ fn version_hash(name: &str, RecordVersion { count, node }: RecordVersion) -> u64
 }
 
 /// Returns a write that lb 0.8 could not decode as one of a variable that cannot exist. A node of 0.8 keeps that, and
-/// passes it on.
-pub(super) fn disguise(key: Key, written: Written) -> (Key, Written) {
+/// passes it on. `configured` is the digest of what this node's files set for the key.
+pub(super) fn disguise(key: Key, written: Written, configured: Digest) -> (Key, Written) {
     if matches!(
         key,
         Key::Entry { .. } | Key::Variable(_) | Key::Server { .. } | Key::Frontend(_) | Key::DnsSlot { .. }
     ) {
         return (key, written);
     }
-    let bytes = postcard::to_allocvec(&(&key, &written.value)).unwrap_or_default();
+    let bytes = postcard::to_allocvec(&(&key, &written.value, configured)).unwrap_or_default();
     (
         Key::Variable(format!("\0{key}")),
         Written { value: Value::Variable(change::Value::Bin(bytes)), ..written },
@@ -288,12 +288,12 @@ pub(super) fn disguise(key: Key, written: Written) -> (Key, Written) {
 }
 
 /// Reverses [`disguise`].
-pub(crate) fn reveal(key: Key, written: Written) -> (Key, Written) {
+pub(crate) fn reveal(key: Key, written: Written) -> (Key, Written, Option<Digest>) {
     if let (Key::Variable(name), Value::Variable(change::Value::Bin(bytes))) = (&key, &written.value)
         && name.starts_with('\0')
-        && let Ok((key, value)) = postcard::from_bytes(bytes)
+        && let Ok((key, value, configured)) = postcard::from_bytes(bytes)
     {
-        return (key, Written { value, ..written });
+        return (key, Written { value, ..written }, Some(configured));
     }
-    (key, written)
+    (key, written, None)
 }

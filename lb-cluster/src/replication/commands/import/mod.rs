@@ -127,7 +127,7 @@ impl Earlier {
     /// Imports what rules have written. Call this before the load.
     pub(super) fn import_writes(&mut self, owner: &mut Owner, plan: &Plan) {
         for (key, written, status) in self.writes.take().unwrap_or_default() {
-            let (key, written) = older::reveal(key, written);
+            let (key, written, _) = older::reveal(key, written);
             owner.inherit_write(
                 plan,
                 key,
