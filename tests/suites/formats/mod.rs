@@ -14,7 +14,7 @@
 //! | 6 | 279bfe6d (before 0.6) | 12 | e8c58e1b8 (before 0.9) |
 //!
 //! Formats 9, 10 and 12 have only the recordings of what they have changed: `listed` for format 9, `history` and
-//! `invited` for format 10, and all three for format 12.
+//! `invited` for format 10, and all but `files` for format 12.
 
 use lb_harness::wait;
 use std::fs;
