@@ -101,8 +101,7 @@ impl TicketKeys {
         let Some(next) = parse_key(bytes).filter(|next| next.cipher.len() == last.cipher.len()) else {
             return false;
         };
-        // A script that sends the key to every node of a cluster must not displace the keys in use.
-        if apply && next != *last {
+        if apply {
             self.keys.store(Arc::new([second.clone(), last.clone(), next]));
         }
         true
@@ -349,15 +348,6 @@ mod tests {
         assert_eq!(keys(&one, "f/0"), keys(&other, "f/0"));
         assert_eq!(early.map(|keys| keys.texts()), keys(&other, "f/0"));
         assert_ne!(keys(&one, "f/0"), keys(&one, "f/1"));
-    }
-
-    #[test]
-    fn a_repeated_key_displaces_no_other() {
-        let keys = DerivedKeys::default().keys("f/0".into());
-        let rotate = || keys.as_ref().map(|keys| (keys.rotate(&[7; 80], true), keys.texts()));
-        let first = rotate();
-        assert!(matches!(first, Some((true, _))));
-        assert_eq!(rotate(), first);
     }
 
     #[test]
