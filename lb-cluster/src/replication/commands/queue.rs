@@ -31,7 +31,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// Time that a member which has never run gets to show its version, before the first edit excludes lb 0.8.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time in milliseconds for which the leader leaves it to other updates to remove what has run out.
+/// Every update removes expired records. If none comes within this many milliseconds, the leader commits an empty one.
 const GARBAGE_DELAY: u64 = 5000;
 
 /// The events for one update.

@@ -323,7 +323,7 @@ impl Cluster {
         self.files[node].configured(it.name).1 != it.setting || self.base(node, it.name) != it.setting
     }
 
-    /// Rule 6: forgets what has ended on all members, and what only repeats their files.
+    /// Removes the overrides that have ended on all members, or that have the same value as their files.
     fn prune(&mut self) {
         let nodes = 0..self.files.len();
         let mut kept: Vec<Override> = Vec::new();

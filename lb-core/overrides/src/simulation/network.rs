@@ -13,7 +13,7 @@ use std::ops::Bound;
 /// Maximum difference between two clocks, in microseconds.
 const MAX_SKEW: Stamp = 200_000;
 
-/// Time in milliseconds for which the leader leaves it to other updates to remove what has run out.
+/// Every update removes expired records. If none comes within this many milliseconds, the leader commits an empty one.
 const GARBAGE_DELAY: u64 = 5000;
 
 /// Maximum time in microseconds after which a node starts with an older table than it had.

@@ -144,7 +144,7 @@ impl ActivePlan {
         }
     }
 
-    /// Returns the version for what this process writes to memory, without a stamp.
+    /// Returns the version for this process's in-memory writes. Its stamp is 0 until the write is recorded.
     pub fn write_version(&self) -> Version {
         Version { stamp: 0, log_index: self.log_index.load(Relaxed), origin: self.origin }
     }
@@ -237,8 +237,8 @@ fn apply_temporarily(owner: &mut Owner, plan: &Plan, command: Command<'_>) -> Ap
     owner.take_refusals().pop().map_or(Ok(()), |(_, reason)| Err(reason))
 }
 
-/// Applies `change` exactly as HAProxy would, and records its result. What is not recorded lasts as long as reloads
-/// inherit it.
+/// Applies `change` exactly as HAProxy would, and records its result. A result that the table does not record is kept
+/// only if a reload copies it from the previous plan.
 fn apply_and_record(owner: &mut Owner, plan: &Plan, change: &Change) -> Applied {
     let recorded = match change {
         Change::Patterns {

@@ -65,7 +65,7 @@ fn a_first_push_of_the_installed_files_needs_no_force() {
     site.start(&CONFIG.replace("#RULE", "bind <2> ssl crt site.pem"));
     site.write("site.pem", self_signed("site.test", 2));
     site.write("maps/words", "/word one\n");
-    // The directory's record must not be what permits the push.
+    // Delete the record of the last push, so that this push cannot rely on it.
     fs::remove_dir_all(site.path(".lb")).unwrap();
 
     run(&site, &format!("push {QUICK} ../haproxy.cfg"), 0, "maps/words: 0 entries added, 1 removed");

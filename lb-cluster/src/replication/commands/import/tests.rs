@@ -27,7 +27,7 @@ struct Node {
 }
 
 impl Node {
-    /// Starts a node whose map has `a 1` and `b 1`. `period` is what 0.8 has stored about that map, as JSON.
+    /// Starts a node whose map has `a 1` and `b 1`. `period` is the map's history, in the JSON of lb 0.8.
     fn start(period: Option<&str>) -> Self {
         let file = NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "a 1\nb 1\n").unwrap();

@@ -28,7 +28,7 @@ pub(crate) struct KeyChange {
     pub(crate) running: Option<Values>,
 }
 
-/// What the file on the disk was found to have after it was loaded.
+/// The entries that were read again from a list's file after a command, without a reload.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Reread {
     /// The hash of the file's content at that time.

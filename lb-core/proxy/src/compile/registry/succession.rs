@@ -52,7 +52,7 @@ pub fn succeed(previous: &Plan, plan: &Plan) {
 }
 
 /// Gives `plan` the state of the running plan `previous`, and activates it. Just before the activation,
-/// `apply_overrides` corrects what the owner of the overrides decides differently. Traffic sees only their final result.
+/// `apply_overrides` then sets the values that the `Owner` has in force. Traffic sees only the final result.
 ///
 /// The steps go from the oldest state to the newest, so that the later ones override the earlier: the running servers and
 /// listeners, the state files, the lists and process variables, and the overrides. A refresh first adds the backends
