@@ -12,6 +12,7 @@
 //! - `record` has the rules for one key, and [`Table`] has all records. A cluster replicates the table with Raft.
 //! - [`Owner`] is one node's part. It turns commands and loads into [`Event`]s, and makes the running proxy, its
 //!   [`Site`], follow the table. On a single machine, it commits the events to its own table.
+//! - `order` says where each entry of a map belongs.
 //! - `queue` has the events that are in force on one node, and have yet to be committed.
 //! - `written` has what stays in memory: what rules write, and secrets.
 //! - `simulation` tests all of that against a model, on random histories.
@@ -27,6 +28,7 @@
 //! - **All serialised types are stored or sent with postcard.** Only append variants, and change no field.
 
 mod key;
+mod order;
 mod owner;
 mod queue;
 mod record;
@@ -37,6 +39,7 @@ mod value;
 mod written;
 
 pub use key::{Key, Limit, Secret, ServerField};
+pub use order::{Order, arrange};
 pub use owner::{Assignment, Command, EntryChange, Failure, Load, LoadKind, Owner, Site, Temporary};
 pub use owner::{Inherited, Stored};
 pub use queue::{Queued, Ticket};
@@ -56,3 +59,6 @@ pub type Member = u64;
 
 /// The digest of a key whose list, proxy or server does not exist.
 pub const ABSENT: Digest = 0;
+
+/// The digest of a key whose list or proxy exists, and for which the files set nothing.
+pub const UNSET: Digest = 1;

@@ -1,6 +1,7 @@
 //! The rules for one key: its overrides, and what the members' files set for it.
 
-use crate::{ABSENT, Digest, Key, Member, Stamp, Value};
+use crate::{ABSENT, Digest, Key, Member, Stamp, UNSET, Value};
+use lb_wire::change::Change;
 use serde::{Deserialize, Serialize};
 
 /// A value that a command has put over the files.
@@ -185,6 +186,18 @@ impl Record {
         self.edit_date(self.digest_on(member)).unwrap_or(0)
     }
 
+    /// Returns the date up to which edits have ended writes on `member`. No edit reaches the settings of a server that the
+    /// member has only from a command. `parent` is the record of the key's parent.
+    pub(crate) fn edited_up_to(&self, member: Member, parent: Option<&Self>) -> Stamp {
+        if parent.is_some_and(|line| line.adds_server_on(member)) { 0 } else { self.date_on(member) }
+    }
+
+    fn adds_server_on(&self, member: Member) -> bool {
+        let last = self.overrides.iter().rfind(|entry| entry.is_for(member));
+        let addition = last.filter(|entry| matches!(entry.value.change(), Some(Change::AddServer { .. })));
+        self.digest_on(member) == UNSET && addition.is_some_and(|entry| entry.stamp > self.date_on(member))
+    }
+
     /// Returns the date up to which writes have ended on all `members`.
     pub(crate) fn date_on_all(&self, members: &[Member]) -> Stamp {
         members.iter().map(|member| self.date_on(*member)).min().unwrap_or(0)
@@ -239,6 +252,13 @@ impl Record {
             return;
         }
 
+        // The arguments of an added server take the place of its removal as the last edit.
+        if effect == Effect::Added && self.newest == ABSENT {
+            self.edits.retain(|(known, _)| *known != digest);
+            self.edits.push((digest, self.date));
+            self.make_newest(digest, members);
+        }
+
         let is_catching_up = digest == self.newest || digest == self.digest_on(member);
         let is_catching_up = is_catching_up || (date < self.date && self.newest_at(date) == Some(digest));
         let is_catching_up = is_catching_up || effect == Effect::Added;
@@ -291,7 +311,7 @@ impl Record {
     }
 
     /// Forgets the configured values that no member has.
-    fn drop_unused_values(&mut self, members: &[Member]) {
+    pub(crate) fn drop_unused_values(&mut self, members: &[Member]) {
         if members.iter().all(|member| self.digest_on(*member) != self.newest)
             && let Some(member) = members.iter().max_by_key(|member| self.date_on(**member))
         {
@@ -302,10 +322,9 @@ impl Record {
         edits.retain(|(digest, _)| digest == newest || others.iter().any(|(_, other)| other == digest));
     }
 
-    /// Forgets the nodes that have left the cluster.
+    /// Forgets the nodes that have left the cluster. The last edit stays, because their replacements may have it.
     pub(crate) fn retain_members(&mut self, members: &[Member]) {
         self.others.retain(|(member, _)| members.contains(member));
-        self.drop_unused_values(members);
     }
 
     /// Forgets the overrides that are in force on no member. `parent` is the record of the key's parent.
@@ -316,7 +335,8 @@ impl Record {
         let mut overrides = std::mem::take(&mut self.overrides);
         overrides.retain(|entry| {
             let applies = |member: &Member| {
-                entry.is_for(*member) && entry.stamp > self.date_on(*member).max(replaced_on(*member))
+                entry.is_for(*member)
+                    && entry.stamp > self.edited_up_to(*member, parent).max(replaced_on(*member))
             };
             has_object && !entry.has_expired(now) && members.iter().any(applies)
         });
@@ -329,7 +349,7 @@ impl Record {
         let is_redundant = |entry: &Override| {
             entry.deadline.is_none()
                 && entry.repeats == Some(self.newest)
-                && entry.value.position().is_none()
+                && entry.value.positions().is_empty()
                 && (hidden_since.is_none() || entry.value == Value::Absent)
         };
         self.is_uniform()
@@ -341,9 +361,9 @@ impl Record {
     pub(crate) fn restore_positions(&mut self) {
         for entry in &mut self.overrides {
             if entry.repeats == Some(self.newest)
-                && let Value::Entries { position, .. } = &mut entry.value
+                && let Value::Entries { positions, .. } = &mut entry.value
             {
-                *position = None;
+                positions.clear();
             }
         }
     }

@@ -175,6 +175,10 @@ impl Table {
         while let Some(key) = self.next_due(now) {
             match self.copy(&key) {
                 Some(record) if record.idle_since.is_none() => self.store(&key, record, now),
+                Some(mut record) if self.may_differ_from_a_file(&key, &record) => {
+                    record.idle_since = None;
+                    self.store(&key, record, now);
+                }
                 _ => self.remove(&key, now),
             }
         }
@@ -206,6 +210,14 @@ impl Table {
         expired.or(idle).map(|(_, key)| Arc::clone(key))
     }
 
+    /// Returns whether an idle `record` may yet be needed on a member that is away and has other files, and there is room.
+    fn may_differ_from_a_file(&self, key: &Key, record: &Record) -> bool {
+        let source = key.source().and_then(|source| self.get(&source));
+        source.is_some_and(|source| !source.is_uniform())
+            && !record.overrides.is_empty()
+            && self.idle.len() <= MAX_IDLE_RECORDS
+    }
+
     fn copy(&self, key: &Key) -> Option<Record> {
         self.get(key).map(|record| Record::clone(record))
     }
@@ -214,6 +226,9 @@ impl Table {
     fn store(&mut self, key: &Key, mut record: Record, now: u64) {
         let parent = key.parent().and_then(|parent| self.get(&parent));
         record.prune(parent.map(Arc::as_ref), &self.members, now);
+        if record.overrides.is_empty() && key.source().is_some() {
+            record.drop_unused_values(&self.members);
+        }
         let is_idle = match key {
             Key::Source(_) => record.is_absent(),
             Key::Entry { .. } => {

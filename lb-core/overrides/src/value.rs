@@ -11,7 +11,7 @@ use std::net::IpAddr;
 pub enum Value {
     /// The entry, variable, server, backend or DNS record does not exist.
     Absent,
-    /// An entry as a rule writes it: the key exists, and in a map all its entries have this value.
+    /// An entry as a rule writes it where the order has no effect: the key exists, and all its entries have this value.
     Entry(Option<String>),
     Variable(change::Value),
     /// The change that gives the setting its value.
@@ -22,8 +22,8 @@ pub enum Value {
     /// The entries of one key, of which there is at least one. An ACL's have no value.
     Entries {
         values: Vec<Option<String>>,
-        /// Orders the keys that follow those of the file. `None` for a key that has its place in the file.
-        position: Option<Stamp>,
+        /// When each of the last entries was appended to the list. The entries before those have lines in the file.
+        positions: Vec<Stamp>,
     },
     Versions {
         current: u32,
@@ -49,7 +49,7 @@ impl Value {
 
     /// Returns the value of a key whose entries have `values`.
     pub fn from_entries(values: Vec<Option<String>>) -> Self {
-        if values.is_empty() { Self::Absent } else { Self::Entries { values, position: None } }
+        if values.is_empty() { Self::Absent } else { Self::Entries { values, positions: Vec::new() } }
     }
 
     /// Returns the values of a list key's entries, in order.
@@ -68,10 +68,10 @@ impl Value {
         }
     }
 
-    pub(crate) fn position(&self) -> Option<Stamp> {
+    pub(crate) fn positions(&self) -> &[Stamp] {
         match self {
-            Self::Entries { position, .. } => *position,
-            _ => None,
+            Self::Entries { positions, .. } => positions,
+            _ => &[],
         }
     }
 }

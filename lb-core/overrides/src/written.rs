@@ -42,6 +42,8 @@ pub(crate) enum Status {
     Applied,
     /// A newer write is in force, an edit has ended it on this node, or this node lacks its list or server.
     Waiting,
+    /// A command with `@local` has replaced the value, which other nodes still need.
+    Overwritten,
     /// The write can never be in force again. It is kept so that no peer brings it back.
     Ended,
 }

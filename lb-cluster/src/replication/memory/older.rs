@@ -273,7 +273,10 @@ fn version_hash(name: &str, RecordVersion { count, node }: RecordVersion) -> u64
 
 /// Returns a write that lb 0.8 could not decode as one of a variable that cannot exist. A node of 0.8 keeps that, and
 /// passes it on. `configured` is the digest of what this node's files set for the key.
-pub(super) fn disguise(key: Key, written: Written, configured: Digest) -> (Key, Written) {
+pub(super) fn disguise(key: Key, mut written: Written, configured: Digest) -> (Key, Written) {
+    if let Value::Entries { values, .. } = &written.value {
+        written.value = Value::Entry(values.first().cloned().flatten());
+    }
     if matches!(
         key,
         Key::Entry { .. } | Key::Variable(_) | Key::Server { .. } | Key::Frontend(_) | Key::DnsSlot { .. }

@@ -81,11 +81,10 @@ impl Node {
         let is_created = value != Value::Absent && !self.has(pattern);
         let key = Key::entry(&self.list(), pattern);
         let assignment = Assignment {
-            key: key.clone(),
             value: Some(value.clone()),
             is_new: true,
             is_from_rule: true,
-            is_moved: false,
+            ..Assignment::new(key.clone())
         };
         self.active_plan.with_owner(|owner, plan| {
             assert!(plan.assign(&[assignment]).is_empty());

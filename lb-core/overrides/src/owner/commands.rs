@@ -1,6 +1,7 @@
 //! Turns the changes of a command into writes. A change such as `add map` is relative to the running state, and its
 //! write has the resulting value.
 
+use super::places::{Placed, placed, value_of};
 use super::reconcile::Occasion;
 use super::{Owner, Site};
 use crate::queue::Queued;
@@ -8,8 +9,6 @@ use crate::record::{Event, Override};
 use crate::{Key, ServerField, Stamp, Value};
 use lb_wire::change::{Change, PatternEdit, ServerState};
 use std::collections::{BTreeMap, BTreeSet};
-
-type Values = Vec<Option<String>>;
 
 /// The changes of one request.
 #[derive(Clone, Copy)]
@@ -123,10 +122,11 @@ impl Owner {
     pub fn enqueue_applied(&mut self, site: &dyn Site, mut events: Vec<Event>) {
         for event in &mut events {
             if let Event::Write { key, entry, .. } = event
-                && let Value::Entries { values, .. } = &mut entry.value
+                && let Value::Entries { values, positions } = &mut entry.value
                 && let Some(running) = site.read(key).filter(|running| running.entries() != *values)
                 && running != Value::Absent
             {
+                positions.extend(running.entries().iter().skip(values.len()).map(|_| entry.stamp));
                 *values = running.entries().to_vec();
                 entry.repeats = None;
             }
@@ -221,18 +221,20 @@ impl Draft<'_> {
                 }
                 _ => self.add_entries(list, entries),
             },
-            PatternEdit::Set { key, value } => {
-                self.change(list, key, |values| values.fill(Some(value.clone())))
-            }
-            PatternEdit::Delete { key } => self.write(Key::entry(list, key), Value::Absent),
-            PatternEdit::SetNth { key, nth, value } => self.change(list, key, |values| {
-                if let Some(old) = values.get_mut(*nth as usize) {
+            PatternEdit::Set { key, value } => self.change(list, key, |entries, _| {
+                for (old, _) in entries {
                     *old = Some(value.clone());
                 }
             }),
-            PatternEdit::DeleteNth { key, nth } => self.change(list, key, |values| {
-                if (*nth as usize) < values.len() {
-                    values.remove(*nth as usize);
+            PatternEdit::Delete { key } => self.write(Key::entry(list, key), Value::Absent),
+            PatternEdit::SetNth { key, nth, value } => self.change(list, key, |entries, _| {
+                if let Some((old, _)) = entries.get_mut(*nth as usize) {
+                    *old = Some(value.clone());
+                }
+            }),
+            PatternEdit::DeleteNth { key, nth } => self.change(list, key, |entries, _| {
+                if (*nth as usize) < entries.len() {
+                    entries.remove(*nth as usize);
                 }
             }),
             PatternEdit::Clear { version: Some(version) } if *version != current => {
@@ -286,44 +288,41 @@ impl Draft<'_> {
     /// Adds the entries that the list lacks, so that repeating a command adds no duplicates.
     fn add_entries(&mut self, list: &str, entries: &[(String, Option<String>)]) {
         for (key, value) in entries {
-            self.change(list, key, |values| {
-                if !values.contains(value) {
-                    values.push(value.clone());
+            self.change(list, key, |placed, position| {
+                if placed.iter().all(|(known, _)| known != value) {
+                    placed.push((value.clone(), Some(position)));
                 }
             });
         }
     }
 
-    fn change(&mut self, list: &str, key: &str, change: impl FnOnce(&mut Values)) {
+    /// Writes what `change` makes of the entries of `key`. It also gets the position for a further entry.
+    fn change(&mut self, list: &str, key: &str, change: impl FnOnce(&mut Vec<Placed>, Stamp)) {
         let key = Key::entry(list, key);
+        let stamp = self.stamp();
         let is_cleared = self.cleared.contains(list);
-        let old = if is_cleared {
-            self.writes.get(&key).map(|entry| entry.value.clone())
-        } else {
-            self.current(&key)
-        };
-        let mut values = old.as_ref().map(|old| old.entries().to_vec()).unwrap_or_default();
-        let did_exist = !values.is_empty();
-        change(&mut values);
-        if values.is_empty() {
-            if did_exist {
-                self.write(key, Value::Absent);
+        let mut entries = match self.writes.get(&key) {
+            Some(entry) => placed(&entry.value),
+            None if is_cleared => Vec::new(),
+            None => {
+                let current = self.current(&key).unwrap_or(Value::Absent);
+                self.owner.place(self.site, &key, current.entries(), stamp)
             }
-            return;
-        }
-
-        let record = self.owner.record(&key);
-        let base =
-            self.owner.base(self.site, &key, record.as_deref(), self.owner.parent_record(&key).as_deref());
-        let is_in_file = !is_cleared && base.is_some_and(|base| base != Value::Absent);
-        // The order of an ACL's patterns has no effect.
-        let is_acl = values.iter().all(Option::is_none);
-        let position = match self.commanded(&key).and_then(Value::position) {
-            Some(position) if did_exist => Some(position),
-            _ if is_in_file && (did_exist || is_acl) => None,
-            _ => Some(self.stamp()),
         };
-        self.write(key, Value::Entries { values, position });
+        let did_exist = !entries.is_empty();
+        change(&mut entries, stamp);
+
+        // The order of an ACL's patterns has no effect, so one that returns takes its line.
+        if let [(None, position)] = &mut entries[..]
+            && !did_exist
+            && !is_cleared
+            && self.owner.line_count(self.site, &key) > 0
+        {
+            *position = None;
+        }
+        if did_exist || !entries.is_empty() {
+            self.write(key, value_of(entries));
+        }
     }
 
     /// Returns the value that this or an earlier command has given to `key`.

@@ -60,6 +60,10 @@ impl Owner {
         for key in &keys {
             self.observe(site, key, false);
         }
+        let shared = self.written.iter_from(Bound::Unbounded).filter(|(_, slot)| slot.is_shared());
+        for key in Vec::from_iter(shared.map(|(key, _)| key.clone())) {
+            self.check_rule(site, &key, Status::Overwritten);
+        }
     }
 
     /// Dates the sections and files that `site` has loaded, for [`Self::edit_date`]. [`Self::finish_load`] must follow.

@@ -4,10 +4,12 @@
 //! - `load` turns a start or a reload into edits.
 //! - `rules` takes the writes that stay in memory.
 //! - `reconcile` gives the running proxy the values that are in force.
+//! - `places` keeps the entries of maps in order.
 //! - `saved` passes the state to the disk or to a new worker.
 
 mod commands;
 mod load;
+mod places;
 mod reconcile;
 mod rules;
 mod saved;
@@ -19,7 +21,7 @@ pub use saved::{Inherited, Stored};
 use crate::queue::{Queue, Queued, Ticket};
 use crate::record::{Event, Override, Record};
 use crate::written::{Slot, Slots, Status};
-use crate::{Digest, Key, Member, Stamp, Table, Value};
+use crate::{Digest, Key, Member, Order, Stamp, Table, Value};
 use reconcile::Occasion;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -65,6 +67,15 @@ pub struct Assignment {
     pub is_from_rule: bool,
     /// Whether the entries of the key move to the end of their list.
     pub is_moved: bool,
+    /// With the last assignment of a map, the order that [`arrange`](crate::arrange) must then give it.
+    pub order: Option<Order>,
+}
+
+impl Assignment {
+    /// Returns the assignment that restores `key` as the files have it.
+    pub fn new(key: Key) -> Self {
+        Self { key, value: None, is_new: false, is_from_rule: false, is_moved: false, order: None }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -134,6 +145,8 @@ pub struct Owner {
     clock: Stamp,
     /// The stamp of the last command that was replayed.
     replay_clock: Stamp,
+    /// The last position of any entry that the proxy has appended.
+    last_position: Stamp,
     /// The keys that the next `reconcile` must assign even if the same write decides them, such as those that the proxy
     /// has taken from a changed list file.
     stale_keys: BTreeSet<Key>,
@@ -304,9 +317,9 @@ impl Owner {
         }
     }
 
-    /// Returns what a rule has written to `key`, unless that has ended for good.
+    /// Returns what a rule has written to `key`, unless that has ended for good on this node.
     fn rule(&self, key: &Key) -> Option<&Slot> {
-        self.written.get(key).filter(|slot| slot.status != Status::Ended)
+        self.written.get(key).filter(|slot| matches!(slot.status, Status::Applied | Status::Waiting))
     }
 
     /// Returns the time just before a rule's write of `key`. Any later edit of the key has a record.
@@ -374,7 +387,7 @@ impl Owner {
         now: u64,
     ) -> Winner {
         let replaced_up_to = parent.map_or(0, |parent| parent.last_command(Some(self.me)));
-        let ended_up_to = record.map_or(0, |record| record.date_on(self.me)).max(replaced_up_to);
+        let ended_up_to = record.map_or(0, |record| record.edited_up_to(self.me, parent)).max(replaced_up_to);
         let applies =
             |entry: &Override| entry.is_for(self.me) && entry.stamp > ended_up_to && !entry.has_expired(now);
         let command = record.and_then(|record| {

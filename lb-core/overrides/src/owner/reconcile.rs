@@ -24,9 +24,11 @@ pub(super) enum Occasion {
 }
 
 /// An assignment with its place among the others.
-struct Step {
-    order: (u8, Stamp),
-    assignment: Assignment,
+pub(super) struct Step {
+    pub(super) order: (u8, Stamp),
+    pub(super) assignment: Assignment,
+    /// Whether the assignment may leave a map in the wrong order.
+    pub(super) is_displaced: bool,
 }
 
 /// The number of values that [`phase`] returns.
@@ -97,6 +99,9 @@ impl Owner {
 
         // Lists come first, so that clients are banned before servers are enabled.
         steps.sort_by(|one, other| one.place().cmp(&other.place()));
+        for steps in steps.chunk_by_mut(|one, other| one.place().1 == other.place().1) {
+            self.add_order(site, steps);
+        }
         let assignments: Vec<Assignment> = steps.into_iter().map(|step| step.assignment).collect();
         for (key, failure) in site.assign(&assignments) {
             match &failure {
@@ -146,15 +151,18 @@ impl Owner {
             let is_timed = record.as_ref().is_some_and(|record| record.deadline().is_some());
             self.observe(site, key, is_timed);
         }
-        if occasion == Occasion::Load && is_intact && !has_new_files && !is_stale && !key.is_in_tls_store() {
-            self.end_lost_rule(site, key);
+        if occasion == Occasion::Load && is_intact && !has_new_files && !is_stale {
+            // A reload with `reload-state file` keeps no value.
+            self.check_rule(site, key, Status::Ended);
         }
 
         let winner = self.winner(self.rule(key), record.as_ref(), parent.as_deref(), now);
         let old = self.applied.get(key).cloned();
         let had_rule = self.written.get(key).is_some_and(|slot| slot.status == Status::Applied);
         let is_unchanged = match &winner {
-            Winner::Command(new) => old.as_ref().is_some_and(|old| old.entry().stamp == new.entry().stamp),
+            Winner::Command(new) => old.as_ref().map(Chosen::entry).is_some_and(|old| {
+                old.stamp == new.entry().stamp && old.value.positions() == new.entry().value.positions()
+            }),
             Winner::Rule(_) => had_rule,
             Winner::Files => old.is_none() && !had_rule,
         };
@@ -162,20 +170,27 @@ impl Owner {
 
         let must_check = !is_intact
             || is_stale
-            || match winner {
+            || match &winner {
                 Winner::Command(_) => has_new_files || occasion == Occasion::Load,
-                Winner::Rule(_) => has_new_files || (occasion == Occasion::Load && key.is_in_tls_store()),
+                Winner::Rule(value) => {
+                    let is_rebuilt = key.is_in_tls_store() || !value.positions().is_empty();
+                    has_new_files || (occasion == Occasion::Load && is_rebuilt)
+                }
                 // The report may have restored an entry of a cleared list.
                 Winner::Files => has_new_files && key.list().is_some() && parent.is_some(),
             };
+        if occasion == Occasion::Applied
+            && let Winner::Command(new) = &winner
+        {
+            self.note_positions(&new.entry().value);
+        }
         if (is_unchanged && !must_check) || occasion == Occasion::Applied {
             return None;
         }
         self.failures.remove(key);
 
         let base = || self.base(site, key, record.as_deref(), parent.as_deref());
-        let mut assignment =
-            Assignment { key: key.clone(), value: None, is_new: false, is_from_rule: false, is_moved: false };
+        let mut assignment = Assignment::new(key.clone());
         let mut stamp = 0;
         match winner {
             Winner::Command(new) => {
@@ -189,10 +204,6 @@ impl Owner {
                     return None;
                 }
                 assignment.is_new = occasion == Occasion::Command && !is_unchanged;
-                // A load gives a key that it has changed its place in the new file.
-                let is_reloaded = occasion == Occasion::Load && has_new_files;
-                assignment.is_moved =
-                    is_moved(&entry.value, if is_reloaded { None } else { old_value }, base);
                 assignment.value = Some(entry.value.clone());
                 stamp = entry.stamp;
             }
@@ -210,6 +221,12 @@ impl Owner {
             }
             Winner::Files => assignment.value = Some(base()?),
         }
+
+        if let Key::Entry { .. } = key {
+            let is_known = is_intact && !is_stale && !had_rule && occasion != Occasion::Load;
+            let old = is_known.then(|| self.old_places(site, key, old.as_ref())).flatten();
+            return Some(self.entry_step(site, assignment, old, occasion));
+        }
         Some(Step::new(assignment, stamp))
     }
 
@@ -221,7 +238,7 @@ impl Owner {
         parent: Option<&Record>,
     ) {
         let is_rule = matches!(winner, Winner::Rule(_));
-        if let Some(slot) = self.rule(key) {
+        if let Some(slot) = self.written.get(key).filter(|slot| slot.status != Status::Ended) {
             let stamp = slot.written.version.stamp;
             let has_gone =
                 record.is_some_and(Record::is_vacant) && self.table.get(key).is_some_and(|it| it.is_absent());
@@ -232,6 +249,8 @@ impl Owner {
                 Status::Applied
             } else if stamp <= self.ended_for_good(key, record, parent) {
                 Status::Ended
+            } else if slot.status == Status::Overwritten {
+                Status::Overwritten
             } else {
                 Status::Waiting
             };
@@ -253,11 +272,11 @@ impl Owner {
         commands.fold(edited, Stamp::max)
     }
 
-    /// Ends the rule's write of `key` if a reload has not kept it, as with `reload-state file`.
-    fn end_lost_rule(&mut self, site: &dyn Site, key: &Key) {
+    /// Gives the rule's write of `key` the `status`, if `site` has lost its value.
+    pub(super) fn check_rule(&mut self, site: &dyn Site, key: &Key, status: Status) {
         let applied = self.written.get(key).filter(|slot| slot.status == Status::Applied);
-        if applied.is_some_and(|slot| !site.holds(key, &slot.written.value)) {
-            self.written.set_status(key, Status::Ended);
+        if !key.is_in_tls_store() && applied.is_some_and(|slot| !site.holds(key, &slot.written.value)) {
+            self.written.set_status(key, status);
         }
     }
 
@@ -296,15 +315,6 @@ impl Owner {
     }
 }
 
-/// Returns whether a key with the value `new` must move to the end of its list, if the list has it.
-fn is_moved(new: &Value, old: Option<&Value>, base: impl FnOnce() -> Option<Value>) -> bool {
-    let Some(position) = new.position() else { return false };
-    match old.and_then(Value::position) {
-        Some(old) => old != position,
-        None => base().is_some_and(|base| base != Value::Absent),
-    }
-}
-
 impl Assignment {
     /// Returns whether the assignment has no effect on `site`.
     fn is_restored_in(&self, site: &dyn Site) -> bool {
@@ -313,14 +323,13 @@ impl Assignment {
 }
 
 impl Step {
-    fn new(assignment: Assignment, stamp: Stamp) -> Self {
-        let order = match (&assignment.key, &assignment.value) {
-            (Key::Versions(_), _) => (0, 0),
-            (Key::Cleared(_), _) => (1, 0),
-            (Key::Entry { .. }, Some(value @ Value::Entries { .. })) => (2, value.position().unwrap_or(0)),
+    pub(super) fn new(assignment: Assignment, stamp: Stamp) -> Self {
+        let order = match assignment.key {
+            Key::Versions(_) => (0, 0),
+            Key::Cleared(_) => (1, 0),
             _ => (2, stamp),
         };
-        Self { order, assignment }
+        Self { order, assignment, is_displaced: false }
     }
 
     fn place(&self) -> (bool, Option<&str>, (u8, Stamp)) {

@@ -1,5 +1,6 @@
 //! Takes what rules, scripts, agents and DNS write, on this node and on others.
 
+use super::places::value_of;
 use super::reconcile::Occasion;
 use super::{Owner, Site};
 use crate::record::Effect;
@@ -19,11 +20,21 @@ impl Owner {
         is_created: bool,
         version: Version,
     ) {
+        let stamp = self.tick(site);
+        let value = match value {
+            Value::Entries { values, .. } if is_created => {
+                Value::Entries { positions: vec![stamp; values.len()], values }
+            }
+            Value::Entries { values, .. } => value_of(self.place(site, &key, &values, stamp)),
+            value => value,
+        };
+        self.note_positions(&value);
+
         let in_force = self.written.get(&key).filter(|slot| slot.status == Status::Applied);
         let is_created = in_force.map_or(is_created, |slot| slot.written.is_created);
         // A deletion must outlast the command whose entry it removes.
         let is_created = is_created && self.table.get(&key).is_none();
-        let written = Written { version: Version { stamp: self.tick(site), ..version }, value, is_created };
+        let written = Written { version: Version { stamp, ..version }, value, is_created };
         self.set_applied(&key, None);
         self.unsent.insert(key.clone());
         let configured = site.digest(&key);

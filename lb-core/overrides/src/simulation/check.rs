@@ -4,18 +4,9 @@ use super::files::{LISTS, Name, PATTERNS, ROUTES, Setting};
 use super::model::{Cluster, Kind};
 use super::network::Network;
 use crate::{Key, Table};
-use std::collections::BTreeSet;
-
-/// The entries whose order is compared.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Order {
-    /// The first of each key, unless it may have returned to its list.
-    Undisturbed,
-    All,
-}
 
 /// Checks the nodes that have received all messages.
-pub fn check_nodes(network: &Network, model: &Cluster, order: Order) {
+pub fn check_nodes(network: &Network, model: &Cluster) {
     let informed: Vec<usize> = (0..network.nodes.len()).filter(|node| network.is_informed(*node)).collect();
     for &node in &informed {
         for name in Name::all() {
@@ -32,7 +23,7 @@ pub fn check_nodes(network: &Network, model: &Cluster, order: Order) {
             && other != node
         {
             check_agreement(network, model, [other, node]);
-            check_order(network, model, [other, node], order);
+            check_order(network, model, [other, node]);
         }
     }
 }
@@ -54,11 +45,8 @@ fn check_agreement(network: &Network, model: &Cluster, nodes: [usize; 2]) {
 }
 
 /// Checks that two nodes with the same files have the entries of the map in one order. The order of an ACL has no effect.
-fn check_order(network: &Network, model: &Cluster, nodes: [usize; 2], order: Order) {
-    let is_compared = |name: Name| {
-        nodes.iter().all(|node| !model.is_own(*node, name))
-            && (order == Order::All || !model.may_have_returned(name))
-    };
+fn check_order(network: &Network, model: &Cluster, nodes: [usize; 2]) {
+    let is_compared = |name: Name| nodes.iter().all(|node| !model.is_own(*node, name));
     let compared = Vec::from_iter(PATTERNS.into_iter().filter(|key| is_compared(Name::Entry(ROUTES, key))));
     let [one, other] = nodes.map(|node| network.nodes[node].plan.lists.borrow()[ROUTES].clone());
     // A node that has only reread a file lacks the order of that file.
@@ -68,10 +56,6 @@ fn check_order(network: &Network, model: &Cluster, nodes: [usize; 2], order: Ord
 
     let [one, other] = [one.lines, other.lines].map(|mut lines| {
         lines.retain(|(key, _)| compared.contains(&key.as_str()));
-        if order == Order::Undisturbed {
-            let mut seen = BTreeSet::new();
-            lines.retain(|(key, _)| seen.insert(key.clone()));
-        }
         lines
     });
     assert!(one == other, "other order: nodes {nodes:?} have {one:?} and {other:?}");
@@ -103,6 +87,6 @@ fn orders_entries(table: &Table, key: &Key) -> bool {
     let Key::Entry { list, .. } = key else { return false };
     table.get(&Key::Cleared(list.clone())).is_some()
         || table.get(key).is_some_and(|record| {
-            record.overrides.iter().any(|it| it.value.position().is_some() || it.value.entries().len() > 1)
+            record.overrides.iter().any(|it| !it.value.positions().is_empty() || it.value.entries().len() > 1)
         })
 }

@@ -5,7 +5,7 @@ mod faults;
 mod loads;
 mod writes;
 
-use super::check::{Order, check_nodes, check_table};
+use super::check::{check_nodes, check_table};
 use super::files::{BANS, Files, LOOPBACK, Lines, Name, PATTERNS, ROUTES, Setting, TARGETS, Word};
 use super::model::Cluster;
 use super::network::Network;
@@ -56,8 +56,6 @@ pub enum Scope {
     /// Also `@local`, `reload-state file`, `clear`, `prepare` and `commit`, addresses, duplicate keys, servers on loopback,
     /// and commands without a quorum.
     Extended,
-    /// Like `Plain`, and compares the order of all entries.
-    Ordered,
 }
 
 pub struct History {
@@ -162,8 +160,7 @@ impl History {
     fn settle(&mut self) {
         self.network.deliver();
         self.blind_spots.update(&self.network, &mut self.model);
-        let order = if self.scope == Scope::Ordered { Order::All } else { Order::Undisturbed };
-        check_nodes(&self.network, &self.model, order);
+        check_nodes(&self.network, &self.model);
 
         // Nodes that exchange stamps can order steps that are closer than their clocks.
         let is_in_step = self.network.is_whole() && self.network.lagging.is_none();

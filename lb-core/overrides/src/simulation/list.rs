@@ -98,13 +98,6 @@ impl List {
         lines
     }
 
-    /// Returns the number of running entries that precede `key` in the file.
-    fn place_in_file(&self, key: &str) -> Option<usize> {
-        let index = self.loaded.iter().position(|(known, _)| known == key)?;
-        let mut earlier = self.loaded[..index].iter();
-        Some(self.lines.iter().take_while(|(key, _)| earlier.any(|(known, _)| known == key)).count())
-    }
-
     /// Carries out a command as HAProxy would.
     pub fn apply(&mut self, edit: &PatternEdit) {
         self.is_edited = true;
@@ -139,6 +132,15 @@ impl List {
     }
 
     pub fn assign(&mut self, assignment: &Assignment) {
+        self.assign_value(assignment);
+        if let Some(order) = &assignment.order {
+            let arranged = crate::arrange(&self.loaded, &self.lines, order);
+            self.is_edited |= !arranged.is_sorted();
+            self.lines = arranged.into_iter().map(|index| self.lines[index].clone()).collect();
+        }
+    }
+
+    fn assign_value(&mut self, assignment: &Assignment) {
         let Some(value) = &assignment.value else {
             self.is_edited = true;
             self.lines = self.loaded.clone();
@@ -158,11 +160,6 @@ impl List {
                 self.apply(&PatternEdit::Set { key: key.clone(), value: value.clone() });
             }
             (Key::Entry { key, .. }, Value::Entry(None)) if has(key) => {}
-            (Key::Entry { key, .. }, Value::Entries { position: None, .. }) if !has(key) => {
-                let entries = value.entries().iter().map(|value| (key.clone(), value.clone()));
-                let index = self.place_in_file(key).unwrap_or(self.lines.len());
-                self.lines.splice(index..index, entries);
-            }
             (Key::Entry { key, .. }, _) => {
                 if assignment.is_moved {
                     self.lines.retain(|line| line.0 != *key);

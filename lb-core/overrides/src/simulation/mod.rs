@@ -38,12 +38,6 @@ fn nodes_follow_the_extended_model() {
     play_seeds(Scope::Extended);
 }
 
-#[test]
-#[ignore = "fails: appended entries are in the order of their arrival, and a rule's write has no position"]
-fn nodes_agree_on_the_order_of_all_entries() {
-    play_seeds(Scope::Ordered);
-}
-
 fn play_seeds(scope: Scope) {
     let first = env_number("LB_SIM_SEED").unwrap_or(0);
     let count = env_number("LB_SIM_COUNT").unwrap_or(DEFAULT_SEED_COUNT);

@@ -41,9 +41,6 @@ pub struct Cluster {
     pub loaded_lists: Vec<BTreeMap<Word, Lines>>,
     /// The lists that have been cleared.
     pub cleared: BTreeSet<Word>,
-    /// The names that have been written, and those that have left a list or its file, or have had a rule's value or several.
-    written: BTreeSet<Name>,
-    displaced: BTreeSet<Name>,
     /// The servers and lists that have had a write for one node.
     written_locally: BTreeSet<Word>,
     /// Each key's value after its last edit.
@@ -82,9 +79,7 @@ impl Cluster {
             files: vec![files.clone(); size],
             loaded_lists: vec![files.lists.clone(); size],
             cleared: BTreeSet::new(),
-            written: BTreeSet::new(),
             written_locally: BTreeSet::new(),
-            displaced: BTreeSet::new(),
             newest: Name::all().map(|name| (name, files.configured(name))).collect(),
             newest_lists: files.lists.clone(),
             overrides: Vec::new(),
@@ -96,19 +91,8 @@ impl Cluster {
         let lists = &self.loaded_lists[node];
         !matches!(it.kind, Kind::Timed(deadline) if deadline <= self.now)
             && it.only_on.is_none_or(|only| only == node)
-            && !it.ended_by.contains(&self.configured(node, it.name))
+            && !it.ended_by.contains(&self.files[node].configured(it.name))
             && it.ended_by_file.as_ref().is_none_or(|ended| !ended.contains(&lists[it.name.object()]))
-    }
-
-    /// The arguments of an added server count as configured, so a file that adopts them ends no command.
-    fn configured(&self, node: usize, name: Name) -> Configured {
-        if let Name::Weight(server) | Name::State(server) = name
-            && !self.files[node].servers.contains_key(server)
-            && let Setting::Added(address) = self.in_force(node, Name::Line(server))
-        {
-            return ServerLine::at(address).configured(name);
-        }
-        self.files[node].configured(name)
     }
 
     fn winner(&self, node: usize, name: Name) -> Option<&Override> {
@@ -140,11 +124,6 @@ impl Cluster {
             && self.cleared.iter().all(|list| self.loaded_lists[one][list] == self.loaded_lists[other][list])
     }
 
-    /// Returns whether the entry `name` may have been added to a running list again, which appends it.
-    pub fn may_have_returned(&self, name: Name) -> bool {
-        self.cleared.contains(name.object()) || self.written.contains(&name) && self.displaced.contains(&name)
-    }
-
     /// Returns whether `node` may differ in `name` from the nodes that have the same files.
     pub fn is_own(&self, node: usize, name: Name) -> bool {
         let is_related = |it: &&Override| it.name == name || it.name == Name::Line(name.object());
@@ -166,10 +145,6 @@ impl Cluster {
         if kind == Kind::Unrecorded || only_on.is_some() {
             self.written_locally.insert(name.object());
         }
-        let has_duplicates = matches!(&setting, Setting::Entries(values) if values.len() > 1);
-        if setting == Setting::Absent || has_duplicates || matches!(kind, Kind::Rule | Kind::Unrecorded) {
-            self.displaced.insert(name);
-        }
         // A reload takes an `@local` value over a rule's for the loss of that write.
         let has_rule = self.overrides.iter().any(|it| it.name == name && it.kind == Kind::Rule);
         let setting = if kind == Kind::Unrecorded && has_rule { Setting::Unspecified } else { setting };
@@ -188,7 +163,6 @@ impl Cluster {
     }
 
     fn push(&mut self, new: Override) {
-        self.written.insert(new.name);
         self.overrides.retain(|it| !new.replaces(it));
         self.overrides.push(new);
         self.prune();
@@ -231,14 +205,19 @@ impl Cluster {
     /// Rule 3: only the keys that have changed count, also when a node rereads a list.
     pub fn load_keys(&mut self, node: usize, files: &Files) {
         let before = std::mem::replace(&mut self.files[node], files.clone());
-        for name in before.differences(files) {
+        let mut changed = before.differences(files);
+        // Catching up with a server's removal does not touch one that a command has added since.
+        changed.retain(|name| {
+            let line = Name::Line(name.object());
+            matches!(name, Name::Line(_) | Name::Entry(..))
+                || files.servers.contains_key(name.object())
+                || self.is_edit(line, files)
+        });
+        for name in changed {
             let configured = files.configured(name);
             let is_edit = self.is_edit(name, files);
             self.newest.insert(name, configured.clone());
             self.open_unrecorded(node, name, is_edit);
-            if [&before, files].iter().any(|files| files.configured(name).1 == Setting::Absent) {
-                self.displaced.insert(name);
-            }
             for it in &mut self.overrides {
                 if is_edit && it.name == name && it.setting != Setting::Unspecified {
                     it.ended_by.push(configured.clone());

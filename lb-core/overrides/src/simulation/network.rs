@@ -145,12 +145,14 @@ impl Network {
         self.connect(node);
     }
 
-    /// Adds a member with `files`, and removes `node` for it.
+    /// Adds a member with `files`, and removes `node` before or after that.
     pub fn replace(&mut self, node: usize, files: &Files) {
         let mut members = self.table().members().to_vec();
         members.push(self.next_member);
-        self.set_members(members.clone());
-        members.retain(|member| *member != self.nodes[node].owner.member());
+        let old = self.nodes[node].owner.member();
+        let absent = if self.random.bool() { vec![old, self.next_member] } else { Vec::new() };
+        self.set_members(members.iter().copied().filter(|member| !absent.contains(member)).collect());
+        members.retain(|member| *member != old);
         self.set_members(members);
 
         self.stop(node);

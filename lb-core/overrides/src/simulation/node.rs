@@ -122,7 +122,7 @@ impl Node {
         let is_created = self.plan.read(&key) == Some(Value::Absent);
         self.plan.apply(change);
         let value = match self.plan.read(&key).unwrap() {
-            Value::Entries { values, .. } => Value::Entry(values.into_iter().next().flatten()),
+            Value::Entries { values, .. } if values[0].is_none() => Value::Entry(None),
             value => value,
         };
         let version = Version { stamp: 0, log_index: self.applied as u64, origin: self.owner.member() };

@@ -2,14 +2,13 @@
 
 use super::files::{BACKEND, Files, Name, SERVERS, ServerLine, Setting, Word, distinct, values_of};
 use super::list::{KeyChange, List};
-use crate::{ABSENT, Assignment, Digest, EntryChange, Failure, Key, Load, ServerField, Site, Stamp, Value};
+use crate::{
+    ABSENT, Assignment, Digest, EntryChange, Failure, Key, Load, ServerField, Site, Stamp, UNSET, Value,
+};
 use lb_wire::change::{Change, ServerState};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-
-/// The digest of a key whose list or backend exists, and for which the files set nothing.
-const UNSET: Digest = 1;
 
 #[derive(Clone, Copy, Debug)]
 struct Server {

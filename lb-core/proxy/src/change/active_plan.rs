@@ -130,13 +130,18 @@ impl ActivePlan {
         self.has_lost_marks.fetch_or(marks.has_overflowed(), Relaxed);
         let version = self.write_version();
         for (mut key, is_created) in marks.into_keys() {
-            if let Key::Entry { list, .. } = &mut key
-                && let Some(name) = plan.list_name(list)
+            let mut is_ordered = false;
+            if let Key::Entry { list: name, .. } = &mut key
+                && let Ok(list) = super::find_list(plan, name)
             {
-                *list = name;
+                plan.key_name(list).clone_into(name);
+                is_ordered = list.is_ordered();
             }
             let value = match plan.read(&key) {
-                Some(Value::Entries { values, .. }) => Value::Entry(values.into_iter().next().flatten()),
+                // Keeping a map in order is costly, and rules may write to it for each request.
+                Some(Value::Entries { values, .. }) if !is_ordered => {
+                    Value::Entry(values.into_iter().next().flatten())
+                }
                 Some(value) => value,
                 None => continue,
             };

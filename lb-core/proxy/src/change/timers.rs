@@ -79,8 +79,8 @@ pub fn import_timer(owner: &mut Owner, plan: &Plan, timer: &Timer, is_imported: 
     // An entry keeps its position.
     let commanded = owner.command(&key).map(|entry| entry.value.clone());
     let with_position = |value: Value| match (value, &commanded) {
-        (Value::Entries { values, .. }, Some(Value::Entries { position, .. })) => {
-            Value::Entries { values, position: *position }
+        (Value::Entries { values, .. }, Some(Value::Entries { positions, .. })) => {
+            Value::Entries { positions: positions.iter().copied().take(values.len()).collect(), values }
         }
         (value, _) => value,
     };

@@ -159,8 +159,11 @@ pub fn take() -> Marks {
     let names = variables.into_iter().filter_map(VarKey::process_name);
     keys.extend(names.map(|name| (Key::Variable(name), false)));
     for list in pending.lists {
-        let marked = std::mem::take(&mut *list.marked_keys());
+        let mut marked = Vec::from_iter(std::mem::take(&mut *list.marked_keys()));
         has_overflowed |= marked.len() >= MAX_MARKS;
+        if list.is_ordered() {
+            marked.sort_by_cached_key(|(key, _)| list.versions().first_with_key(key).map(|entry| entry.id));
+        }
         let name = list.stored_name();
         for (key, is_created) in marked {
             keys.push((Key::Entry { list: name.clone(), key }, is_created));

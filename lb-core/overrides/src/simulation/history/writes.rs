@@ -51,7 +51,12 @@ impl History {
 
     fn add_server(&mut self, node: usize, name: Name, address: u8) -> Option<()> {
         let server = name.object();
-        let mut all_files = self.model.files.iter().chain(self.fallback.iter().flat_map(|it| &it.files));
+        let mut all_files = self
+            .network
+            .running()
+            .into_iter()
+            .map(|node| &self.model.files[node])
+            .chain(self.fallback.iter().flat_map(|it| &it.files));
         let is_declared = all_files.any(|files| files.servers.contains_key(server));
         if is_declared || server == LOOPBACK || self.running_value(node, name) != Setting::Absent {
             return None;

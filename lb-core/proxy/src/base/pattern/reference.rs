@@ -20,6 +20,7 @@ use super::{ContentHash, ListFile};
 use crate::base::sample::Type;
 use haproxy_cfg_parser::model;
 use haproxy_cfg_parser::raw::list;
+use lb_overrides::Order;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
@@ -349,6 +350,17 @@ impl Reference {
     pub(crate) fn differs_from_file(&self) -> bool {
         let lines = self.is_edited().then(|| self.versions().lines());
         lines.is_some_and(|lines| lines[..] != self.loaded()[..])
+    }
+
+    /// Returns whether the current entries have `order`.
+    pub(crate) fn is_arranged(&self, order: &Order) -> bool {
+        let lines = self.versions().lines();
+        lb_overrides::arrange(self.loaded(), &lines, order).is_sorted()
+    }
+
+    /// Returns whether this is a map in which the first of several matching keys wins.
+    pub(crate) fn is_ordered(&self) -> bool {
+        self.all_views().iter().any(|view| view.is_ordered())
     }
 
     /// Returns the keys that differ from the configured entries, with their values. A deleted key has none.

@@ -7,7 +7,8 @@
 use super::ContentHash;
 use super::entries::{Base, Entries, parse_id};
 use super::overlay::Line;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use lb_overrides::Order;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 /// An entry of a pattern list.
@@ -332,32 +333,13 @@ impl Versions {
         }
     }
 
-    /// Moves the entries of `keys` to the places that they have in `file`. That rebuilds the list, unless they are there.
-    pub(crate) fn restore_places(&mut self, file: &Self, keys: &HashSet<&str>) {
-        if keys.is_empty() {
-            return;
-        }
+    /// Gives the entries their `order` among the lines of `file`. That rebuilds the list, unless they have it.
+    pub(crate) fn arrange(&mut self, file: &[Line], order: &Order) {
         let old = self.lines();
-        let mut moved: HashMap<&str, Vec<&Line>> = HashMap::new();
-        for line in old.iter().filter(|line| keys.contains(&*line.0)) {
-            moved.entry(&*line.0).or_default().push(line);
-        }
-
-        // The other entries start with a subsequence of the file's. The rest were appended, and stay last.
-        let mut others = old.iter().filter(|line| !keys.contains(&*line.0)).peekable();
-        let mut new: Vec<&Line> = Vec::with_capacity(old.len());
-        for entry in file.entries() {
-            match moved.remove(&*entry.key) {
-                Some(lines) => new.extend(lines),
-                None => new.extend(others.next_if(|line| line.0 == entry.key)),
-            }
-        }
-        new.extend(others);
-        new.extend(moved.into_values().flatten());
-
-        if !new.iter().copied().eq(&old) {
+        let arranged = lb_overrides::arrange(file, &old, order);
+        if !arranged.is_sorted() {
             self.clear(None);
-            for (key, value) in new {
+            for (key, value) in arranged.into_iter().filter_map(|index| old.get(index)) {
                 self.push(self.current, key, value.as_deref());
             }
         }
@@ -456,21 +438,6 @@ mod tests {
 
     fn keys(versions: &Versions) -> Vec<String> {
         versions.entries().map(|entry| entry.key.to_string()).collect()
-    }
-
-    #[test]
-    fn returning_keys_take_their_places_in_the_file() {
-        let list = |keys: &str| {
-            let entries = Vec::from_iter(keys.chars().map(|key| (0, key.to_string(), None)));
-            Versions::from_entries(0, 0, &entries)
-        };
-        for (running, returned, expected) in
-            [("bcxa", "a", "abcx"), ("axcb", "b c", "abcx"), ("cxb", "b", "bcx"), ("bac", "c", "bca")]
-        {
-            let mut versions = list(running);
-            versions.restore_places(&list("abc"), &returned.split(' ').collect());
-            assert_eq!(keys(&versions).concat(), expected);
-        }
     }
 
     #[test]

@@ -35,6 +35,10 @@ pub(crate) trait View: Send + Sync {
     fn as_map(self: Arc<Self>, _matcher: &str, _output: Type) -> Option<Arc<MapView>> {
         None
     }
+    /// Returns whether this is a map in which the first of several matching keys wins.
+    fn is_ordered(&self) -> bool {
+        false
+    }
     /// Returns the match method, if this is an [`AclView`].
     fn acl_method(&self) -> Option<&str> {
         None
@@ -227,6 +231,10 @@ impl View for MapView {
 
     fn as_map(self: Arc<Self>, matcher: &str, output: Type) -> Option<Arc<MapView>> {
         (self.matcher == matcher && self.output == output).then_some(self)
+    }
+
+    fn is_ordered(&self) -> bool {
+        !matches!(self.matcher, "str" | "beg" | "ip")
     }
 }
 

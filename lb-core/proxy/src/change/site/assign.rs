@@ -15,7 +15,6 @@ use crate::model::written::{self, Cause};
 use lb_overrides::{Assignment, Failure, Key, Limit, Secret, ServerField, Value};
 use lb_tls::{FileCopy, Seeds};
 use lb_wire::change::{self, Change, CheckTarget};
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -55,8 +54,11 @@ pub(super) fn assign(plan: &Plan, assignments: &[Assignment]) -> Vec<(Key, Failu
 
 /// Makes several assignments in one list, whose lookup structures are then updated only once.
 fn assign_entries(list: &Reference, assignments: &[Assignment]) -> Vec<Assigned> {
+    let order = assignments.last().and_then(|last| last.order.as_ref());
     // A change would make the list count as edited.
-    if assignments.iter().all(|assignment| has_no_effect(&list.versions(), assignment)) {
+    if assignments.iter().all(|assignment| has_no_effect(&list.versions(), assignment))
+        && order.is_none_or(|order| list.is_arranged(order))
+    {
         return Vec::new();
     }
 
@@ -69,12 +71,11 @@ fn assign_entries(list: &Reference, assignments: &[Assignment]) -> Vec<Assigned>
     };
     let checked: Vec<_> = assignments.iter().map(check).collect();
     let restores_file = assignments.iter().any(|assignment| assignment.value.is_none());
-    let file = restores_file.then(|| Arc::clone(list.loaded()));
+    let file = (restores_file || order.is_some()).then(|| Arc::clone(list.loaded()));
 
     let kind = if list.is_map() { "map" } else { "acl" };
     let results = list.change(|versions| {
         let mut results = Vec::with_capacity(assignments.len());
-        let mut returned = HashSet::new();
         for (assignment, checked) in assignments.iter().zip(checked) {
             if assignment.value.is_none() {
                 versions.clear(None);
@@ -82,20 +83,13 @@ fn assign_entries(list: &Reference, assignments: &[Assignment]) -> Vec<Assigned>
                     versions.add(None, key, value.as_deref(), kind)?;
                 }
             }
-            // The order of an ACL's patterns has no effect.
-            if let (Key::Entry { key, .. }, Some(Value::Entries { position: None, .. })) =
-                (&assignment.key, &assignment.value)
-                && list.is_map()
-                && !versions.has(key)
-                && list.configured().has(key)
-            {
-                returned.insert(key.as_str());
-            }
             results.push(
                 checked.and_then(|()| assign_in_list(versions, assignment, kind)).map_err(Failure::Refused),
             );
         }
-        versions.restore_places(list.configured(), &returned);
+        if let Some((order, file)) = order.zip(file.as_ref()) {
+            versions.arrange(file, order);
+        }
         Ok(results)
     });
     results.unwrap_or_default()

@@ -10,14 +10,11 @@ use crate::model::server::cookie::DynamicCookie;
 use crate::model::server::{Operational, Server, admin};
 use haproxy_cfg_parser::model::{Address, Host, Proxy, ServerLine};
 use haproxy_cfg_parser::{pinned, setting};
-use lb_overrides::{ABSENT, Digest, Key, Limit, ServerField, Value};
+use lb_overrides::{ABSENT, Digest, Key, Limit, ServerField, UNSET, Value};
 use lb_wire::change::{self, Change, CheckTarget, FrontendState, ServerState};
 use lb_wire::net::ServerAddress;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::Xxh3;
-
-/// The digest of a key whose list or proxy exists, and for which the files set nothing.
-const UNSET: Digest = 1;
 
 /// Keeps a hash from being taken for [`ABSENT`] or [`UNSET`].
 fn digest_of(hash: u64) -> Digest {
