@@ -68,8 +68,8 @@ class History:
         # The newest files, and those before the last change.
         self.files = START
         self.previous = START
-        # The changes that a rollback would make.
-        self.undo: Values = {}
+        # The changes that a rollback would make, or None if the last change is no version.
+        self.undo: Values | None = None
         self.down: set[int] = set()
         # Few objects make the writers collide.
         self.focus = self.random.choice([["a"], ["x"], [BANS], [ROUTES], [*SERVERS, BANS, ROUTES]])
@@ -132,7 +132,7 @@ class History:
     def set_files(self, files: Values, undo: Values | None = None) -> None:
         self.previous = self.files
         self.files = files
-        self.undo = undo or {}
+        self.undo = undo
         self.reference.load(files)
 
     def write(self, node: int) -> Step | None:
@@ -188,13 +188,14 @@ class History:
         """The model has no merge, so all nodes must have the same files."""
         if any(files != self.files for files in self.model.files):
             return None
-        changes = undo or self.change(self.files)
-        self.set_files(overlay(self.files, changes), {key: self.files.get(key) for key in changes})
+        changes = self.change(self.files) if undo is None else undo
+        stored = self.model.stored(changes, self.running()) if undo is None else set()
+        self.set_files(overlay(self.files, changes), {key: self.files.get(key) for key in changes.keys() - stored})
         self.model.install(changes)
-        return Step(Kind.ROLLBACK if undo else Kind.PUSH, [node])
+        return Step(Kind.PUSH if undo is None else Kind.ROLLBACK, [node])
 
     def rollback(self, node: int) -> Step | None:
-        return self.push(node, self.undo) if self.undo else None
+        return None if self.undo is None else self.push(node, self.undo)
 
     def stop(self, node: int) -> Step | None:
         if 2 * (len(self.down) + 1) >= self.size:

@@ -5,7 +5,8 @@
    on each node that has the edit. Loading what the last edit has already brought writes nothing.
 3. An edit writes only the settings and list entries that it changes. If a list's file on disk has a command's entry
    too, that node loads this one entry.
-4. An accepted push or rollback writes the keys that it changes.
+4. An accepted push or rollback writes the keys that it changes. An edited entry that is already in force on all nodes is
+   stored before the push, so a rollback keeps it.
 5. What rules have written is lost when all nodes stop. A cluster stores the rest.
 6. Only differences are stored. An override is forgotten once it has ended on all members, or only repeats their files.
 """
@@ -101,6 +102,11 @@ class Model:
         """Rule 3, for a command whose entry the node's file on disk has too."""
         self.write(key, value)
         self.load(node, overlay(self.files[node], {key: value}))
+
+    def stored(self, edits: Values, running: list[int]) -> set[Key]:
+        """Returns the entries among the `edits` on a node's disk that become a store before its push."""
+        in_force = [self.in_force(node) for node in running]
+        return {key for key, value in edits.items() if is_list(key[0]) and all(it.get(key) == value for it in in_force)}
 
     def install(self, changes: Values) -> None:
         """Rule 4."""
