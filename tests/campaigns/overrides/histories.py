@@ -51,6 +51,8 @@ class Step:
     in_force: dict[int, Values] = field(default_factory=dict)
     # The nodes that lack the newest files after the step.
     outdated: list[int] = field(default_factory=list)
+    # The newest files after the step.
+    newest: Values = field(default_factory=dict)
 
     def __str__(self) -> str:
         changes = [f"{name}:{key}={value}" for (name, key), value in sorted(self.changes.items())]
@@ -98,6 +100,7 @@ class History:
         if not (step := action(node)):
             return
         step.files = list(self.model.files)
+        step.newest = self.files
         step.in_force = {node: self.model.in_force(node) for node in self.running()}
         step.outdated = [node for node in self.running() if step.files[node] != self.files]
         if step.nodes and not step.changes:
@@ -213,6 +216,11 @@ class History:
 
     def replace(self, node: int) -> Step | None:
         if self.size == 1 or self.down:
+            return None
+        # Installing the version must neither remove the last copy of an edit, nor bring back the line of an added server.
+        version = self.model.version
+        is_last_copy = all(files != self.files for other, files in enumerate(self.model.files) if other != node)
+        if version is not None and (is_last_copy or version.keys() & self.reference.added.keys()):
             return None
         self.model.replace(node, self.files)
         return Step(Kind.REPLACE, [node])

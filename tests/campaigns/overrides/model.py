@@ -35,6 +35,10 @@ def is_list(name: str) -> bool:
     return name.endswith((".lst", ".map"))
 
 
+def file_of(key: Key) -> str:
+    return key[0] if is_list(key[0]) else "haproxy.cfg"
+
+
 def overlay(files: Values, changes: Values) -> Values:
     return {key: value for key, value in (files | changes).items() if value is not None}
 
@@ -61,6 +65,8 @@ class Model:
         self.files = [files] * size
         # Each key's value after its last edit.
         self.newest = dict(files)
+        # The files of the last accepted push or rollback.
+        self.version: Values | None = None
         # Oldest first.
         self.overrides: list[Override] = []
 
@@ -113,11 +119,16 @@ class Model:
         edited = {key for key, value in changes.items() if value != self.newest.get(key)}
         self.overrides = [it for it in self.overrides if it.key not in edited]
         self.files = [overlay(files, changes) for files in self.files]
+        self.version = self.files[0]
         self.newest |= changes
         self.prune()
 
     def replace(self, node: int, files: Values) -> None:
-        """A new member's first load is no edit."""
+        """A new member's first load is no edit. It installs the version over each file that not all others have loaded."""
+        others = self.files[:node] + self.files[node + 1:]
+        if self.version is not None:
+            differing = {file_of(key) for other in others for key in {*files, *other} if files.get(key) != other.get(key)}
+            files = overlay(files, {key: self.version.get(key) for key in {*files, *self.version} if file_of(key) in differing})
         self.files[node] = files
         self.prune()
 

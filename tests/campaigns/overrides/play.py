@@ -138,7 +138,7 @@ class Play:
                 cluster.settle()
                 member = cluster.running()[0]
                 shutil.rmtree(node.directory / "data")
-                self.write(node, files)
+                self.write(node, step.newest)
                 cluster.start(node)
                 member.run("cluster", "add-node", node.name, f"{node.address}:{CLUSTER_PORT}")
         if step.kind in (Kind.PUSH, Kind.ROLLBACK):
