@@ -258,6 +258,10 @@ impl ConfigWriter {
                 let lists = &self.running_lists;
                 Report::ListValues(run_yielding(|| lists.look_up(&query))?)
             }
+            Order::RecordEntries(lists) => match &mut self.file {
+                Some(file) => file.record_entries(&lists).map(|()| done())?,
+                None => done(),
+            },
             Order::LoadLedger => Report::Text(std::fs::read(&self.ledger_path).unwrap_or_default()),
             Order::SaveLedger(_) if !self.is_in_cluster => {
                 return Err("this node is not in a cluster".to_owned().into());

@@ -2,10 +2,11 @@
 //!
 //! Scripts often append an address to a list and send `add acl`, without a reload. If that line is later deleted, the next
 //! reload must end the grant, although the file is then the same as at the last load. Such entries therefore count as
-//! loaded ([`ActivePlan::reread`]).
+//! loaded ([`ActivePlan::reread`]), also in the merge of the next version.
 
 use crate::Files;
 use crate::disk::writer::{ListQuery, ListValues, MAX_LIST_BATCH_SIZE, Order, Report};
+use crate::merge::commands::{Commands, CommandsByList};
 use crate::runtime::{now, run_blocking, since, sleep, timeout};
 use lb_engine::admin::management;
 use lb_proxy::base::pattern::Reference;
@@ -106,11 +107,13 @@ async fn check_list(files: &Files, active_plan: &Arc<ActivePlan>, name: String) 
     let record = with_list(&plan, &name, move |plan, name, list| {
         // Most bans are not in the file, and need not be compared while the plan is locked.
         on_disk.retain(|key, values| list.versions().values_of(key).first() == values.first());
-        if !on_disk.is_empty() {
-            active_plan.reread(plan, name, content_hash, on_disk);
-        }
+        if on_disk.is_empty() { on_disk } else { active_plan.reread(plan, name, content_hash, on_disk) }
     });
-    record.await;
+    let entries = Commands { by_key: record.await.unwrap_or_default() };
+    if !entries.by_key.is_empty() && entries.size() <= MAX_LIST_BATCH_SIZE {
+        // After a failure, a version takes the entries for edits that have yet to be loaded.
+        _ = files.call_writer(Order::RecordEntries(CommandsByList::from([(name, entries)]))).await;
+    }
 }
 
 /// Runs `work` on the blocking pool, unless `plan` has been freed.

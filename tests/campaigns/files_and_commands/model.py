@@ -125,18 +125,16 @@ class Overrides:
 class Node:
     # The tree of the last version that this node has installed.
     version: Tree
-    # That tree, with the edits that a reload has read.
+    # That tree, with the edits that a reload has read, and the entries of rule 8.
     loaded: Tree
     # That tree, with all edits.
     disk: Tree
-    # Rule 8: the entries that count as loaded, although `loaded` has other values.
-    reread: Values = field(default_factory=dict)
     is_up: bool = True
     # Whether it has installed a version since version 0.
     has_version: bool = False
 
     def configured(self) -> Values:
-        return values_of(self.loaded) | self.reread
+        return values_of(self.loaded)
 
     def edit(self, name: str, content: Lines) -> None:
         self.disk = overlay(self.disk, {name: content})
@@ -154,9 +152,6 @@ class Node:
         return Installation(self.version, self.loaded, self.disk)
 
     def install(self, files: "Installation") -> None:
-        before = values_of(self.loaded)
-        after = values_of(files.loaded)
-        self.reread = {place: value for place, value in self.reread.items() if before.get(place) == after.get(place)}
         self.has_version = True
         self.version = files.version
         self.loaded = files.loaded
@@ -241,14 +236,13 @@ class Cluster:
             on_disk = values_of(node.disk)
             commands = self.commands_on(node)
             with self.loading(node):
-                node.reread = node.reread | {
-                    place: lines for place, lines in commands.items() if is_list(place[0]) and on_disk.get(place) == lines
-                }
+                for (file, entry), lines in commands.items():
+                    if is_list(file) and on_disk.get((file, entry)) == lines:
+                        node.loaded = overlay(node.loaded, {file: copy_keys(file, node.loaded[file], node.disk[file], {entry})})
 
     def reload(self, node: Node) -> None:
         with self.loading(node):
             node.loaded = node.disk
-            node.reread = {}
 
     def start(self, node: Node) -> None:
         """Only a cluster keeps its commands. A node that returns with a conflict stays outdated."""
@@ -399,7 +393,6 @@ class Cluster:
             self.overrides = overrides
             for node, backup in backups.items():
                 node.install(backup.installed())
-                node.reread = backup.reread
                 node.has_version = backup.has_version
             raise
 
@@ -417,7 +410,6 @@ class Cluster:
         for node, files in plans.items():
             with self.loading(node):
                 node.install(files)
-                node.reread = {place: value for place, value in node.reread.items() if not change.writes(place)}
             configured = node.configured()
             for place in filter(change.writes, overrides.commands):
                 self.overrides.edit(place, configured.get(place))
@@ -480,4 +472,3 @@ def revert(node: Node, backup: Node, tried: Installation, change: Change) -> Non
     disk, _ = merge(tried.disk, old_disk, node.disk)
     node.install(Installation(backup.version, loaded, disk))
     node.has_version = backup.has_version
-    node.reread = backup.reread

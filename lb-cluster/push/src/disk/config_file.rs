@@ -25,8 +25,10 @@ use super::tree::{Tree, path_error, read, read_up_to, write_private};
 use crate::change::node::NodeFiles;
 use crate::deploy::step::{FileStatus, InstallRecord};
 use crate::document::Document;
+use crate::merge::commands::CommandsByList;
 use crate::merge::{Blob, CONFIG, FileTree, TlsFiles, set};
 use crate::messages::config::Digest;
+use crate::names::NameIndex;
 use lb_proxy::change::deploy::{Bundle, Files};
 use loaded::Loaded;
 use serde::{Deserialize, Serialize};
@@ -114,6 +116,19 @@ impl ConfigFile {
     pub fn record_refresh(&mut self, read: &FilesRead, load: &Load) {
         self.loaded.update(&self.tree, load.changed.clone(), read);
         self.loaded.retain(load);
+    }
+
+    /// Records that commands have given the running `lists` entries that their files on the disk have too.
+    pub fn record_entries(&mut self, lists: &CommandsByList) -> Result<(), String> {
+        let names = NameIndex::new(self.loaded.usage.lists.names());
+        for (list, entries) in lists {
+            if let Some(name) = names.find(list).filter(|name| self.loaded.files.contains_key(*name))
+                && let Some(on_disk) = self.read_from_disk(name)?
+            {
+                self.loaded.add_entries(name, &on_disk, entries);
+            }
+        }
+        Ok(())
     }
 
     /// Records that `text` was loaded instead of the configuration on the disk.

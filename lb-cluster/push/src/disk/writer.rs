@@ -103,6 +103,8 @@ pub enum Order {
     CheckEdit(Request),
     /// Writes and loads the files of a store as a local edit, which makes no version. Answered with `Done`.
     Edit(Request),
+    /// Counts these entries as loaded, as far as the files on the disk have them. Lists are named as in the configuration.
+    RecordEntries(CommandsByList),
 }
 
 /// Response from the config writer.

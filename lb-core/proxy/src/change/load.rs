@@ -32,14 +32,15 @@ impl ActivePlan {
 
     /// Records that the list `file` of `plan` has been rewritten with the content hash `content`. `on_disk` has its values
     /// for some keys. Those that commands have also given to the running list count as loaded, so that removing them from
-    /// the file is an edit.
+    /// the file is an edit. Returns those that did not count as loaded before.
     pub fn reread(
         &self,
         plan: &Arc<Plan>,
         file: &str,
         content: Digest,
         on_disk: BTreeMap<String, Vec<Option<String>>>,
-    ) {
+    ) -> BTreeMap<String, Vec<Option<String>>> {
+        let mut loaded = BTreeMap::new();
         self.with_owner(|owner, running| {
             // A reload has read the file since.
             if !std::ptr::eq(running, &**plan) {
@@ -57,6 +58,7 @@ impl ActivePlan {
                     && digest == entries_digest(&list.versions().values_of(&name))
                     && !is_temporary
                 {
+                    loaded.insert(name.clone(), values.clone());
                     list.set_file_values(content, name, values);
                     keys.push((key, previous));
                 }
@@ -65,6 +67,7 @@ impl ActivePlan {
                 owner.reread(running, file, content, &keys);
             }
         });
+        loaded
     }
 }
 

@@ -274,6 +274,28 @@ fn storing_an_appended_line_keeps_the_commands_of_others() {
 }
 
 #[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_push_keeps_a_command_that_has_followed_an_appended_line() {
+    let fleet = Fleet::start(3);
+    let [first, second, third] = &fleet.nodes[..] else { panic!("three nodes") };
+    first.run("echo 192.0.2.4 >> lists/guests");
+    ctl(first, "add acl lists/guests 192.0.2.4");
+    // The node reads the file within three seconds of the command, and no command shows that it has.
+    std::thread::sleep(std::time::Duration::from_secs(4));
+    for node in [second, third] {
+        node.run("echo 192.0.2.4 >> lists/guests");
+        let reply = command(&node.path("master.sock"), "reload", wait::TIMEOUT).unwrap();
+        assert!(reply.contains("Success=1"), "{reply}");
+    }
+    ctl(second, "del acl lists/guests 192.0.2.4");
+    fleet.await_entries("2 3 admin");
+
+    second.run("echo 192.0.2.5 >> lists/guests");
+    deploy(second, &format!("push {QUICK} haproxy.cfg"));
+    fleet.await_entries("2 3 admin 5");
+}
+
+#[test]
 fn a_committed_certificate_lasts_until_its_file_is_edited() {
     let fleet = Fleet::start(1);
     let node = &fleet.nodes[0];

@@ -226,6 +226,7 @@ impl ConfigFile {
     pub fn load_of(&self, plan: &Plan) -> Load {
         let mut load = self.load_between(&plan.current, &plan.after);
         load.changed.extend(plan.written.keys().filter(|name| !self.loaded.is_config(name)).cloned());
+        load.changed.extend(self.loaded.amended.iter().cloned());
         load
     }
 

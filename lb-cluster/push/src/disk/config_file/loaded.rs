@@ -4,7 +4,8 @@
 use super::super::tree::Tree;
 use super::Load;
 use crate::MAX_TEXT;
-use crate::merge::{Blob, CONFIG, FileTree, Lists, TlsFiles};
+use crate::merge::commands::Commands;
+use crate::merge::{Blob, CONFIG, FileTree, List, Lists, TlsFiles};
 use haproxy_cfg_parser::file;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,12 +67,14 @@ pub struct Usage {
 pub(super) struct Loaded {
     pub(super) files: BTreeMap<String, LoadedFile>,
     pub(super) usage: Usage,
+    /// The lists whose copies have entries that no load has read. The next version loads them.
+    pub(super) amended: BTreeSet<String>,
 }
 
 impl Loaded {
     pub(super) fn new(tree: &Tree, usage: Usage, read: &FilesRead) -> Self {
         let names = usage.sources.iter().chain(&usage.files).cloned().chain([CONFIG.to_owned()]).collect();
-        let mut loaded = Self { files: BTreeMap::new(), usage };
+        let mut loaded = Self { usage, ..Self::default() };
         loaded.update(tree, names, read);
         loaded
     }
@@ -80,6 +83,7 @@ impl Loaded {
     pub(super) fn update(&mut self, tree: &Tree, mut names: Vec<String>, read: &FilesRead) {
         for name in &names {
             self.files.remove(name);
+            self.amended.remove(name);
         }
 
         names.sort_unstable();
@@ -106,6 +110,24 @@ impl Loaded {
                 size += length;
                 self.files.insert(name, file);
             }
+        }
+    }
+
+    /// Gives the copy of the list `name` those of the `entries` that its file `on_disk` has too.
+    pub(super) fn add_entries(&mut self, name: &str, on_disk: &Blob, entries: &Commands) {
+        let Some(kind) = self.usage.lists.kind(name) else { return };
+        let Some(file) = self.files.get_mut(name) else { return };
+        let Some((loaded, edited)) = List::parse(&file.content, kind).zip(List::parse(on_disk, kind)) else {
+            return;
+        };
+
+        let edited_entries = edited.entries();
+        let mut keys = loaded.changed_keys(&edited);
+        keys.names.retain(|key| entries.agrees(key, &edited_entries) == Some(true));
+        keys.has_order = false;
+        if !keys.is_empty() {
+            file.content = loaded.with_keys_of(&edited, &keys);
+            self.amended.insert(name.to_owned());
         }
     }
 
