@@ -44,6 +44,17 @@ impl TlsEdit {
                     | Content::Tickets(_)
             )
     }
+
+    /// Gives a newly loaded `plan` the edit, unless that has ended. Returns whether it is in force.
+    fn restore(&self, owner: &Owner, plan: &Plan) -> bool {
+        let has_file = plan.store.file_hash(&self.copy.key()) != 0;
+        // The table dates only whole files, so the lines of a crt-list are compared with those that they have replaced.
+        if matches!(self.copy.content, Content::Lines { .. }) {
+            return has_file && plan.store.apply_copy(&self.copy, false) == Ok(true);
+        }
+        let command = TlsCommand { copy: &self.copy, stamp: self.date, follows_start: self.date > 0 };
+        (has_file || !self.replaces_loaded_file()) && command.restore(owner, plan) == Ok(true)
+    }
 }
 
 /// The edited files, in the order of their first edits.
@@ -75,9 +86,7 @@ impl TlsEdits {
                 plan.config.is_refresh
             };
 
-            let is_read = !edit.replaces_loaded_file() || plan.store.file_hash(&edit.copy.key()) != 0;
-            let command = TlsCommand { copy: &edit.copy, stamp: edit.date, follows_start: edit.date > 0 };
-            let is_in_force = is_kept && is_read && command.restore(owner, plan) == Ok(true);
+            let is_in_force = is_kept && edit.restore(owner, plan);
             if !is_in_force && !edit.has_ended && lacks_edit(plan, &edit.copy) {
                 files.report_discarded(plan, &edit.copy);
             }

@@ -342,7 +342,10 @@ impl Authority for CommandReplicator {
     fn spread(&self, active_plan: &ActivePlan, plan: &Plan, copies: Vec<FileCopy>) {
         let shared = &self.handle.shared;
         active_plan.owner(|owner| {
-            for copy in copies {
+            for mut copy in copies {
+                if shared.has_older_member() {
+                    copy = plan.store.for_older_node(copy);
+                }
                 let key = Key::Tls(copy.key());
                 let value = secrets::encode(&copy);
                 if !copy.is_public() || shared.has_older_member() {

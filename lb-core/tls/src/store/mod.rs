@@ -8,6 +8,7 @@ mod defects;
 mod edit;
 mod inventory;
 mod jwt;
+mod lines;
 mod lists;
 mod load;
 mod renew;

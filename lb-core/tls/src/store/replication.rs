@@ -8,7 +8,7 @@ use super::super::list::{CrtList, CrtListEntry, CrtListError, ListChange};
 use super::super::pair::{self, CertificateDraft, CertificateError, CompanionFile};
 use super::super::tickets::Seeds;
 use super::super::updates::UpdateConflict;
-use super::{Files, Store, StoredCertificate};
+use super::{Files, Store, StoredCertificate, lines};
 use lb_wire::change::tls::{Edit, Kind, Secret};
 use openssl::error::ErrorStack;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 /// Why this node cannot apply another node's copy of a file.
 #[derive(Debug, thiserror::Error)]
-enum CopyError {
+pub(super) enum CopyError {
     #[error(transparent)]
     Certificate(#[from] CertificateError),
     #[error("'{name}.{extension}' cannot be read")]
@@ -63,7 +63,7 @@ pub enum Content {
     Authorities(String),
     /// Certificate revocation lists in PEM.
     Revoked(String),
-    /// The numbered lines of a crt-list, and the highest line number assigned so far.
+    /// The numbered lines of a crt-list, and the highest line number assigned so far. Only lb 0.8 needs this form.
     List(Vec<(usize, String)>, usize),
     /// Session ticket keys in base64.
     Tickets(Vec<Secret>),
@@ -71,6 +71,9 @@ pub enum Content {
     Gone(Kind),
     /// Whether JWT converters may use the certificate.
     AllowsJwt(bool),
+    /// The lines that a crt-list has for one certificate. Each has its place after the file's last line, or 0 if it comes
+    /// from the file.
+    Lines { certificate: String, lines: Vec<(usize, String)> },
 }
 
 /// Names of the kinds of TLS file. A replicated file is identified by its kind and name, as in
@@ -102,6 +105,7 @@ impl FileCopy {
             Content::Tickets(_) => TICKETS,
             Content::AllowsJwt(_) => JWT,
             Content::Gone(kind) => kind_name(*kind),
+            Content::Lines { certificate, .. } => return lines::key(&self.name, certificate),
         };
         key(kind, &self.name)
     }
@@ -127,6 +131,7 @@ impl FileCopy {
                 let crls = crl::parse(pem.as_bytes()).unwrap_or_default();
                 hash_parts(crls.iter().filter_map(|crl| crl.to_der().ok()))
             }
+            Content::Lines { lines: texts, .. } => lines::hash(texts),
             _ => return false,
         };
         hash == self.base
@@ -170,7 +175,10 @@ impl Store {
 
     /// Returns the hash of the file with this [`FileCopy::key`] on this node's disk, or 0 if there is none.
     pub fn file_hash(&self, key: &str) -> u64 {
-        self.file_hashes.lock().get(key).copied().unwrap_or(0)
+        match lines::split_key(key) {
+            Some((path, certificate)) => self.hash_of_loaded_lines(path, certificate),
+            None => self.file_hashes.lock().get(key).copied().unwrap_or(0),
+        }
     }
 
     /// Returns the [`FileCopy::key`] of each way in which the configuration reads the file `name`.
@@ -189,8 +197,9 @@ impl Store {
             Edit::Commit(kind, name) | Edit::Delete(kind, name) => self.copy(&files, *kind, name),
             Edit::Replace(name, _) => self.copy(&files, Kind::Certificate, name),
             // `add ssl crt-list` and `del ssl crt-list`.
-            Edit::Enlist(list, _) | Edit::Strike(list, _) => {
-                self.copy_of_list(&files, list.trim_end_matches('/'))
+            Edit::Enlist(list, payload) => self.copy_of_added_line(&files, list, payload),
+            Edit::Strike(list, target) => {
+                self.copy_of_lines(&files, list, super::show::split_index(target).0)
             }
             // `set ssl ocsp-response`.
             Edit::Vouch(response) => return self.copies_with_ocsp_response(response),
@@ -203,6 +212,15 @@ impl Store {
             Some(copy) => vec![copy],
             None => Vec::new(),
         }
+    }
+
+    /// Returns `copy` in a form that lb 0.8 can read, which replicates a crt-list as a whole.
+    pub fn for_older_node(&self, copy: FileCopy) -> FileCopy {
+        if !matches!(copy.content, Content::Lines { .. }) {
+            return copy;
+        }
+        let files = self.files().clone();
+        self.copy_of_list(&files, &copy.name).unwrap_or(copy)
     }
 
     /// Returns copies of the certificates that staple `response`.
@@ -255,6 +273,9 @@ impl Store {
     }
 
     fn copy_by_key(&self, files: &Files, key: &str) -> Option<FileCopy> {
+        if let Some((path, certificate)) = lines::split_key(key) {
+            return self.copy_of_lines(files, path, certificate);
+        }
         let (word, name) = key.split_once(' ')?;
         if word == LIST {
             return self.copy_of_list(files, name);
@@ -350,6 +371,7 @@ impl Store {
                 self.replace_files(files, Kind::Revoked, name)?;
             }
             Content::List(lines, last_line_number) => self.apply_list(name, lines, *last_line_number)?,
+            Content::Lines { certificate, lines } => self.apply_lines(name, certificate, lines)?,
             Content::Tickets(texts) => {
                 let Some((_, keys)) = self.find_ticket_keys(name) else { return Ok(true) };
                 if !keys.replace(texts.iter().map(|text| text.0.as_str())) {
@@ -415,28 +437,7 @@ impl Store {
         let mut items = Vec::with_capacity(lines.len());
         for (number, text) in lines {
             let entry = CrtListEntry::read(text, *number)?.unwrap_or_default();
-            if files.pair(&entry.certificate).is_none() {
-                return Err(CopyError::MissingCertificate(entry.certificate));
-            }
-
-            let register = || {
-                self.updates.register(
-                    &entry.certificate,
-                    entry.ocsp_update(),
-                    self.defaults.updates_ocsp,
-                    current.update_precedence(),
-                )
-            };
-            // A conflict means that this node has missed the removal of an earlier entry for the certificate.
-            if register().is_err() {
-                self.updates.forget(&entry.certificate);
-                register()?;
-            }
-            if self.updates.is_enabled(&entry.certificate)
-                && let Some(pair) = files.pair(&entry.certificate)
-            {
-                pair.enable_stapling();
-            }
+            self.register_copied_entry(&entry, &current, &files)?;
             items.push(entry);
         }
 
@@ -456,6 +457,35 @@ impl Store {
             self.updates.forget(&entry.certificate);
         }
         self.schedule_ocsp_updates();
+        Ok(())
+    }
+
+    /// Checks that this node has the certificate of another node's `entry` in `list`, and records its `ocsp-update`.
+    pub(super) fn register_copied_entry(
+        &self,
+        entry: &CrtListEntry,
+        list: &CrtList,
+        files: &Files,
+    ) -> Result<(), CopyError> {
+        let name = &entry.certificate;
+        let Some(pair) = files.pair(name) else { return Err(CopyError::MissingCertificate(name.clone())) };
+
+        let register = || {
+            self.updates.register(
+                name,
+                entry.ocsp_update(),
+                self.defaults.updates_ocsp,
+                list.update_precedence(),
+            )
+        };
+        // A conflict means that this node has missed the removal of an earlier entry for the certificate.
+        if register().is_err() {
+            self.updates.forget(name);
+            register()?;
+        }
+        if self.updates.is_enabled(name) {
+            pair.enable_stapling();
+        }
         Ok(())
     }
 

@@ -138,6 +138,42 @@ fn an_added_certificate_stays_in_its_list_after_a_renewal() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn an_edit_of_a_certificate_directory_ends_only_the_commands_for_its_files() {
+    let folder = tempfile::tempdir().unwrap();
+    let ca = TestCa::new(folder.path(), "ca").unwrap();
+    let directory = folder.path().join("certs");
+    std::fs::create_dir(&directory).unwrap();
+    let file = |name: &str| directory.join(format!("{name}.pem"));
+    let issue = |name: &str| ca.issue(name, &[&format!("{name}.test")], 9).unwrap();
+    for name in ["first", "gone"] {
+        std::fs::copy(issue(name), file(name)).unwrap();
+    }
+    let mut trio = Trio::start();
+    add_tls_frontends(&mut trio, &directory);
+    let listed = |trio: &Trio, index: usize| {
+        let list = trio.command(index, &format!("show ssl crt-list {}", directory.display()));
+        ["added.pem", "gone.pem", "other.pem"].map(|name| list.contains(name))
+    };
+
+    trio.command(0, &format!("new ssl cert {}", file("added").display()));
+    commit(&trio, &file("added"), &issue("added"));
+    trio.command(0, &format!("add ssl crt-list {} {}", directory.display(), file("added").display()));
+    trio.command(0, &format!("del ssl crt-list {} {}", directory.display(), file("gone").display()));
+    std::fs::copy(issue("other"), file("other")).unwrap();
+    for index in members() {
+        trio.reload(index);
+        wait::for_value([true, false, true], || listed(&trio, index));
+    }
+
+    std::fs::remove_file(file("gone")).unwrap();
+    trio.reload(0);
+    std::fs::copy(issue("gone"), file("gone")).unwrap();
+    trio.reload(0);
+    wait::for_value([true, true, true], || listed(&trio, 0));
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn tls_session_resumes_on_another_node() {
     let folder = tempfile::tempdir().unwrap();
     let file = TestCa::new(folder.path(), "ca").unwrap().issue("site", &["site.test"], 9).unwrap();
