@@ -47,7 +47,7 @@ impl Standalone {
     /// Applies the edits of TLS files that a worker without a cluster has `exported`, and returns those that `plan` keeps.
     pub fn restore_tls_edits(exported: &[u8], owner: &Owner, plan: &Plan) -> Vec<FileCopy> {
         let ExportedState { mut tls_edits, .. } = serde_json::from_slice(exported).unwrap_or_default();
-        tls_edits.restore(&Files::default(), owner, plan);
+        tls_edits.restore(&Files::default(), owner, plan, None);
         tls_edits.in_force().cloned().collect()
     }
 
@@ -55,7 +55,7 @@ impl Standalone {
     fn load(&self, active_plan: &ActivePlan, plan: &Plan, is_first: bool) {
         let version = self.files.take_version_load();
         load_overrides(active_plan, plan, version.as_ref(), is_first, |owner| {
-            self.files.0.tls_edits.lock().restore(&self.files, owner, plan);
+            self.files.0.tls_edits.lock().restore(&self.files, owner, plan, version.as_ref());
         });
         self.files.save_discarded_lists(plan);
     }

@@ -13,6 +13,7 @@ use crate::merge::{TlsFiles, TlsRole, crl, pem};
 use lb_overrides::{Key, Owner, Stamp, Value};
 use lb_proxy::change::{ActivePlan, TlsCommand};
 use lb_proxy::compile::Plan;
+use lb_proxy::model::plan::keeps_changes;
 use lb_tls::{Content, FileCopy};
 use lb_wire::change::tls::{Edit, Kind, Secret};
 use lb_wire::process::{self, Severity};
@@ -45,6 +46,35 @@ impl TlsEdit {
             )
     }
 
+    /// Returns whether the edit is still needed after the load of `plan`.
+    fn is_kept(&self, plan: &Plan, is_rollback: bool) -> bool {
+        if self.replaces_loaded_file() {
+            return true;
+        }
+        let copy = &self.copy;
+        let is_obsolete = match &copy.content {
+            // ACME keeps its own certificates across a reload.
+            Content::Certificate(..) => {
+                !plan.config.is_refresh
+                    && plan.store.file_hash(&copy.key()) == 0
+                    && plan.store.certificate(&copy.name).is_some()
+            }
+            Content::Gone(_) => copy.base == 0,
+            Content::Lines { lines, .. } => lines.is_empty() && copy.equals_base(),
+            _ => false,
+        };
+        !is_obsolete && (!self.has_ended || is_rollback)
+    }
+
+    /// Returns when the edit is restored. A crt-list needs its files, and only an unused file can be deleted.
+    fn phase(&self) -> u8 {
+        match self.copy.content {
+            Content::List(..) | Content::Lines { .. } => 1,
+            Content::Gone(_) => 2,
+            _ => 0,
+        }
+    }
+
     /// Gives a newly loaded `plan` the edit, unless that has ended. Returns whether it is in force.
     fn restore(&self, owner: &Owner, plan: &Plan) -> bool {
         let has_file = plan.store.file_hash(&self.copy.key()) != 0;
@@ -57,7 +87,7 @@ impl TlsEdit {
     }
 }
 
-/// The edited files, in the order of their first edits.
+/// The last edit of each file.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct TlsEdits(Vec<TlsEdit>);
 
@@ -76,16 +106,18 @@ impl TlsEdits {
         self.0.iter().filter(|edit| !edit.has_ended).map(|edit| &edit.copy)
     }
 
-    /// Applies the edits that are still in force to a newly loaded `plan`.
-    pub(crate) fn restore(&mut self, files: &Files, owner: &Owner, plan: &Plan) {
+    /// Applies the edits that are still in force to a newly loaded `plan`, which may be that of a `version`.
+    pub(crate) fn restore(
+        &mut self,
+        files: &Files,
+        owner: &Owner,
+        plan: &Plan,
+        version: Option<&VersionLoad>,
+    ) {
+        let is_rollback = version.is_some_and(|version| version.is_rollback);
+        self.0.sort_by_key(|edit| (edit.phase(), edit.date));
         self.0.retain_mut(|edit| {
-            // Added certificates and their crt-list entries survive only a partial reload (a refresh).
-            let is_kept = if edit.replaces_loaded_file() {
-                lb_proxy::model::plan::keeps_changes(&plan.config)
-            } else {
-                plan.config.is_refresh
-            };
-
+            let is_kept = keeps_changes(&plan.config) && edit.is_kept(plan, is_rollback);
             let is_in_force = is_kept && edit.restore(owner, plan);
             if !is_in_force && !edit.has_ended && lacks_edit(plan, &edit.copy) {
                 files.report_discarded(plan, &edit.copy);
@@ -220,7 +252,7 @@ mod tests {
             let copy = FileCopy { name: "ca.pem".into(), base, content: Content::Authorities(String::new()) };
             let edit = TlsEdit { copy, date: 1, has_ended: true };
             let mut edits = TlsEdits(vec![edit]);
-            edits.restore(&Files::default(), &Owner::default(), &plan);
+            edits.restore(&Files::default(), &Owner::default(), &plan, None);
             assert_eq!(edits.0.len(), kept);
             assert_eq!(edits.in_force().count(), 0);
         }

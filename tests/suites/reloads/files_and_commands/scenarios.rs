@@ -322,6 +322,38 @@ fn a_committed_certificate_lasts_until_its_file_is_edited() {
 }
 
 #[test]
+fn changes_of_a_crt_list_last_until_their_lines_are_edited() {
+    let fleet = Fleet::start(1);
+    let node = &fleet.nodes[0];
+    let send = |line: &str| command(&node.path("admin.sock"), line, wait::TIMEOUT).unwrap();
+    let listed_after = |edit: &str| {
+        node.run(edit);
+        fleet.reload();
+        let list = send("show ssl crt-list more");
+        ["added.pem", "gone.pem"].map(|name| list.contains(name))
+    };
+    assert_eq!(listed_after("cp more/0.pem more/gone.pem"), [false, true]);
+
+    let added = String::from_utf8(self_signed("added.test", 2)).unwrap();
+    send("new ssl cert more/added.pem");
+    send(&format!("set ssl cert more/added.pem <<\n{added}"));
+    assert!(send("commit ssl cert more/added.pem").contains("Success"));
+    assert!(send("add ssl crt-list more more/added.pem").contains("Success"));
+    assert!(send("del ssl crt-list more more/gone.pem").contains("deleted"));
+    assert_eq!(listed_after("true"), [true, false]);
+    assert_eq!(
+        listed_after("sed -i 's/nbthread 1/nbthread 2/' haproxy.cfg"),
+        [true, false],
+        "with a new worker"
+    );
+    assert_eq!(listed_after("cp more/0.pem more/other.pem"), [true, false]);
+
+    assert_eq!(listed_after("rm more/gone.pem"), [true, false]);
+    assert_eq!(listed_after("cp more/0.pem more/gone.pem"), [true, true]);
+    assert_eq!(listed_after("sed -i '/shared-config/a reload-state file' haproxy.cfg"), [false, true]);
+}
+
+#[test]
 #[ignore = "runs with ./tests/run --all"]
 fn a_reload_names_the_committed_certificate_that_it_discards() {
     for size in [1, 3] {
