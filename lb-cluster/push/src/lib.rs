@@ -43,7 +43,7 @@
 //! - **Runtime edits of a list are the difference between its live and loaded entries.** A version ends those of
 //!   the keys that it writes, and lb-overrides keeps the others.
 //! - **A date can refuse a change, but never selects a file.**
-//! - **Private keys from runtime API commands never reach a disk.** On a single node, `tls_edits` keeps them in memory.
+//! - **Private keys from runtime API commands never reach a disk.** `tls_edits` keeps a node's own in memory.
 
 mod change;
 pub mod commands;
@@ -66,7 +66,7 @@ pub use deploy::overrides::{VersionLoad, load_overrides};
 pub(crate) use deploy::push::{INTERRUPTED, PushRequest};
 pub use deploy::push::{STORE_WATCH, TRIAL_EXTRA_TIME, WATCH};
 pub use deploy::step::FileStatus;
-pub use deploy::tls_edits::replicated_tls_edits;
+pub use deploy::tls_edits::{TlsEdits, replicated_tls_edits};
 pub use disk::tls_paths::tls_paths;
 pub use merge::list::{ListKind, Lists};
 pub use merge::tls_files::{TlsFile, TlsFiles};
@@ -82,7 +82,6 @@ use crate::state::Member;
 use deploy::compose::ChangeError;
 use deploy::log::{Log, StateFile};
 use deploy::staging::{Candidate, InstallResults, StagingArea};
-use deploy::tls_edits::TlsEdits;
 use deploy::{follow, observe, push};
 use disk::writer::{ConfigWriter, Failure, Order, Report};
 use lb_consensus::{events, messages, raft, runtime, state, transport};
@@ -128,7 +127,7 @@ struct Inner {
     staging: Mutex<StagingArea>,
     /// Unused in a cluster.
     state_file: StateFile,
-    /// Unused in a cluster.
+    /// In a cluster, only those of `@local` commands.
     tls_edits: Mutex<TlsEdits>,
     /// Wakes the [`follow`] task, which keeps this node's configuration file in line with the cluster's.
     wake: Notify,

@@ -111,10 +111,7 @@ impl Authority for Standalone {
     /// reload.
     fn spread(&self, active_plan: &ActivePlan, plan: &Plan, copies: Vec<FileCopy>) {
         let date = active_plan.owner(|owner| owner.tick(plan));
-        let mut edits = self.files.0.tls_edits.lock();
-        for copy in copies {
-            edits.record(copy, date);
-        }
+        self.files.record_tls_edits(copies, date);
     }
 
     fn prepare(&self, active_plan: &ActivePlan, plan: &Plan) {
@@ -129,7 +126,7 @@ impl Authority for Standalone {
         let exported = std::mem::take(&mut active_plan.plan().inheritance().authority);
         let inherited: ExportedState = serde_json::from_slice(&exported).unwrap_or_default();
         self.files.staging().results.load = inherited.load;
-        *self.files.0.tls_edits.lock() = inherited.tls_edits;
+        self.files.inherit_tls_edits(inherited.tls_edits);
         active_plan
             .with(|plan| active_plan.start_alone(plan, |is_first| self.load(active_plan, plan, is_first)));
         self.files.attach_engine(active_plan);

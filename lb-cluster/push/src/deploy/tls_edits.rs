@@ -1,4 +1,4 @@
-//! Carries the runtime edits of TLS files across the reloads of a node without a cluster.
+//! Carries the runtime edits of TLS files across reloads: all those of a single machine, and a cluster node's `@local` ones.
 //!
 //! A command such as `commit ssl cert` changes a certificate only in memory, and a reload reads the file again. The
 //! edit is therefore applied again after each reload, until the file is edited. An edit that a version has
@@ -89,7 +89,7 @@ impl TlsEdit {
 
 /// The last edit of each file.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct TlsEdits(Vec<TlsEdit>);
+pub struct TlsEdits(Vec<TlsEdit>);
 
 impl TlsEdits {
     /// Records an edit that was made at `date`.
@@ -129,6 +129,40 @@ impl TlsEdits {
 }
 
 impl Files {
+    /// Records that a command has changed TLS files on this node at `date`.
+    pub fn record_tls_edits(&self, copies: Vec<FileCopy>, date: Stamp) {
+        let mut edits = self.0.tls_edits.lock();
+        for copy in copies {
+            edits.record(copy, date);
+        }
+    }
+
+    /// Forgets the edit of the file with this [`FileCopy::key`], because a cluster has taken it over.
+    pub fn forget_tls_edit(&self, key: &str) {
+        self.0.tls_edits.lock().0.retain(|edit| edit.copy.key() != key);
+    }
+
+    /// Returns the `@local` edits that no replicated write has replaced in the running plan.
+    pub fn local_tls_edits(&self) -> TlsEdits {
+        let mut edits = self.0.tls_edits.lock().clone();
+        if let Some(running) = self.running_plan() {
+            edits.0.retain(|edit| edit.has_ended || has_edit(&running, &edit.copy));
+        }
+        edits
+    }
+
+    /// Continues the [`Self::local_tls_edits`] of the previous worker.
+    pub fn inherit_tls_edits(&self, edits: TlsEdits) {
+        *self.0.tls_edits.lock() = edits;
+    }
+
+    /// Puts the `@local` edits over the replicated ones in a newly loaded `plan`, which may be that of a `version`.
+    pub fn restore_local_tls_edits(&self, owner: &Owner, plan: &Plan, version: Option<&VersionLoad>) {
+        let mut edits = self.local_tls_edits();
+        edits.restore(self, owner, plan, version);
+        *self.0.tls_edits.lock() = edits;
+    }
+
     /// Returns the names of the TLS files that runtime API commands have changed.
     pub(super) fn edited_tls_files(&self, active_plan: &ActivePlan) -> BTreeSet<String> {
         if self.replica().is_none() {
@@ -212,6 +246,13 @@ fn pem_of(plan: &Plan, kind: Kind, name: &str) -> Option<Vec<u8>> {
             Some(text.into_bytes())
         }
         _ => None,
+    }
+}
+
+fn has_edit(plan: &Plan, edit: &FileCopy) -> bool {
+    match edit.content {
+        Content::Certificate(..) => !lacks_edit(plan, edit),
+        _ => plan.store.holds(edit),
     }
 }
 

@@ -11,7 +11,7 @@ use lb_proxy::change::{ActivePlan, Authority, Override};
 use lb_proxy::compile::Plan;
 use lb_proxy::model::plan::keeps_changes;
 use lb_proxy::model::written::{self, Cause};
-use lb_push::Standalone;
+use lb_push::{Standalone, TlsEdits};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -27,6 +27,7 @@ struct ExportedState {
     followed_index: u64,
     import: import::Progress,
     local_values: Vec<(Key, super::differences::LocalValue)>,
+    local_tls_edits: TlsEdits,
 }
 
 impl CommandReplicator {
@@ -48,6 +49,7 @@ impl CommandReplicator {
             Some(inherited) => {
                 shared.applied_index.send_replace(exported.followed_index);
                 shared.edit_differences(|differences| differences.local.extend(exported.local_values));
+                self.handle.files.inherit_tls_edits(exported.local_tls_edits);
                 (exported.import, Owner::from_inherited(inherited))
             }
             None => {
@@ -96,6 +98,7 @@ impl CommandReplicator {
         if !shared.is_witness.load(Relaxed) {
             lb_push::load_overrides(active_plan, plan, version.as_ref(), is_first, |_| ());
             complete();
+            active_plan.owner(|owner| files.restore_local_tls_edits(owner, plan, version.as_ref()));
         }
 
         if let Some(writes) = replication.writes() {
@@ -153,6 +156,7 @@ impl CommandReplicator {
             import: shared.import.lock().progress,
             local_values: shared
                 .edit_differences(|differences| differences.local.clone().into_iter().collect()),
+            local_tls_edits: self.handle.files.local_tls_edits(),
         };
         serde_json::to_vec(&state).unwrap_or_default()
     }

@@ -343,6 +343,7 @@ impl Authority for CommandReplicator {
         let shared = &self.handle.shared;
         active_plan.owner(|owner| {
             for mut copy in copies {
+                self.handle.files.forget_tls_edit(&copy.key());
                 if shared.has_older_member() {
                     copy = plan.store.for_older_node(copy);
                 }
@@ -376,7 +377,12 @@ impl Authority for CommandReplicator {
 
     fn apply_locally(&self, active_plan: &ActivePlan, change: &Change) -> Applied {
         active_plan.with_owner(|owner, plan| {
-            self.handle.shared.edit_differences(|differences| differences.apply(owner, plan, change))
+            self.handle.shared.edit_differences(|differences| differences.apply(owner, plan, change))?;
+            // The edit counts as `@local` unless `spread` follows.
+            if let Change::Tls(edit) = change {
+                self.handle.files.record_tls_edits(plan.store.copies(edit), owner.tick(plan));
+            }
+            Ok(())
         })
     }
 

@@ -269,7 +269,12 @@ impl Store {
     /// Returns whether `copy` is what the store has.
     pub fn holds(&self, copy: &FileCopy) -> bool {
         let files = self.files().clone();
-        self.copy_by_key(&files, &copy.key()).is_some_and(|own| own.content == copy.content)
+        let own = match &copy.content {
+            Content::AllowsJwt(is_allowed) => return self.allows_jwt(&copy.name) == *is_allowed,
+            Content::Tickets(_) => self.copy_of_ticket_keys(&copy.name),
+            _ => self.copy_by_key(&files, &copy.key()),
+        };
+        own.is_some_and(|own| own.content == copy.content)
     }
 
     fn copy_by_key(&self, files: &Files, key: &str) -> Option<FileCopy> {

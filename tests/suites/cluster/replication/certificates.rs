@@ -116,6 +116,40 @@ fn an_edit_ends_a_committed_certificate_on_the_nodes_that_have_its_file_already(
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_local_certificate_outlasts_reloads_until_a_newer_write() {
+    let folder = tempfile::tempdir().unwrap();
+    let ca = TestCa::new(folder.path(), "ca").unwrap();
+    let file = ca.issue("site", &["old.test"], 9).unwrap();
+    let mut trio = Trio::start();
+    let (at, _) = add_tls_frontends(&mut trio, &file);
+    let local = std::fs::read_to_string(ca.issue("local", &["local.test"], 9).unwrap()).unwrap();
+    let commit_locally = || {
+        trio.command(1, &format!("@local set ssl cert {} <<\n{local}\n", file.display()));
+        let answer = trio.command(1, &format!("@local commit ssl cert {}", file.display()));
+        assert!(answer.contains("Success!"), "{answer}");
+    };
+    let reload = || {
+        trio.reload(1);
+        served_name(at[1])
+    };
+
+    commit_locally();
+    assert_eq!(reload(), "local.test");
+    assert_eq!(reload(), "local.test");
+    assert_eq!(served_name(at[0]), "old.test");
+
+    commit(&trio, &file, &ca.issue("shared", &["shared.test"], 9).unwrap());
+    wait::for_value("shared.test", || served_name(at[1]));
+    assert_eq!(reload(), "shared.test");
+
+    commit_locally();
+    assert_eq!(reload(), "local.test");
+    std::fs::copy(ca.issue("edited", &["edited.test"], 9).unwrap(), &file).unwrap();
+    assert_eq!(reload(), "edited.test");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn an_added_certificate_stays_in_its_list_after_a_renewal() {
     let folder = tempfile::tempdir().unwrap();
     let ca = TestCa::new(folder.path(), "ca").unwrap();
