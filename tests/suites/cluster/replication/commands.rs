@@ -148,6 +148,11 @@ fn without_quorum_writes_fail_and_reads_are_marked_stale() {
     // TLS files bypass the log, but the holder could not receive them either.
     assert!(trio.command(last, "new ssl crl-file extra.crl").starts_with("Not committed"));
     assert!(!trio.command(last, "show ssl crl-file").contains("extra.crl"));
+    for command in ["set rate-limit ssl-sessions global 33", "set dynamic-cookie-key backend b other"] {
+        let response = trio.command(last, command);
+        assert!(response.starts_with("Not committed"), "{command}: {response}");
+    }
+    assert!(trio.command(last, "show info").contains("SslRateLimit: 0\n"));
     let read = trio.command(last, "get weight b/s1");
     assert!(read.starts_with("1 (initial 1)\n# this output may be stale: "), "{read}");
     assert!(!trio.command(last, "show stat").contains("may be stale"));

@@ -9,7 +9,7 @@ use crate::admin::command::{self, Call, Command, Outcome};
 use crate::admin::execute::{Actor, AdminError, Role, execute_until};
 use crate::admin::{broadcast, suggest, timers};
 use crate::extension;
-use lb_proxy::change::COMMIT_TIMEOUT;
+use lb_proxy::change::{COMMIT_TIMEOUT, CommitError};
 use lb_proxy::model::module::{CommandOutput, CommandSpec};
 use lb_proxy::model::written::Cause;
 use lb_wire::change::Timer;
@@ -165,6 +165,13 @@ impl Session<'_> {
         let is_broadcast = spec.is_broadcast && !is_local && authority.is_shared();
         if spec.level > self.level {
             return Outcome::Error(DENIED.into());
+        }
+        // Without a quorum, the next holder may never receive a setting.
+        if is_broadcast
+            && broadcast::setting_of(words).is_some()
+            && let Err(reason) = authority.catch_up(Instant::now() + COMMIT_TIMEOUT).await
+        {
+            return Outcome::Error(CommitError::NotCommitted(reason).to_string());
         }
 
         let output = label(spec.words).run(|| (spec.run)(&self.context.active_plan.plan(), args));
