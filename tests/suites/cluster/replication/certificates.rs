@@ -224,6 +224,41 @@ fn tls_session_resumes_on_another_node() {
     });
 }
 
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_node_that_starts_with_edited_ticket_keys_takes_no_earlier_command() {
+    let folder = tempfile::tempdir().unwrap();
+    let certificate = TestCa::new(folder.path(), "ca").unwrap().issue("site", &["site.test"], 9).unwrap();
+    let file = folder.path().join("tickets");
+    // 64 letters are the base64 of a key with 48 bytes.
+    let write_keys = |letter: &str| std::fs::write(&file, (letter.repeat(64) + "\n").repeat(3)).unwrap();
+    write_keys("A");
+    let at = layout::free_ports();
+    let mut trio = Trio::start_with(|index| {
+        format!(
+            "frontend secure
+                 bind {} ssl crt {} tls-ticket-keys {}\n",
+            at[index],
+            certificate.display(),
+            file.display()
+        )
+    });
+    let count = |trio: &Trio, index: usize, letter: &str| {
+        trio.command(index, "show tls-keys *").matches(&letter.repeat(64)).count()
+    };
+
+    let last = layout::last();
+    trio.command(0, &format!("set ssl tls-key {} {}", file.display(), "B".repeat(64)));
+    wait::until("the new key", || count(&trio, last, "B") > 0);
+    trio.kill(last);
+    write_keys("C");
+    // The others keep the command in force, and may send it to the starting node before the log.
+    trio.start_node(last);
+    trio.wait_until_ready(last);
+    wait::for_value(3, || count(&trio, last, "C"));
+    assert_ne!(count(&trio, 0, "B"), 0);
+}
+
 /// Starts nodes that order a certificate from a mock CA, and waits until all of them serve it.
 fn start_with_acme(folder: &Path) -> (Trio, Arc<acme::Server>) {
     let at = layout::free_ports();
