@@ -349,3 +349,27 @@ fn a_missed_acme_certificate_arrives_after_a_restart_of_all_nodes() {
     let has_arrived = || std::fs::read(file(layout::last())).is_ok_and(|stored| stored == certificate);
     trio.wait_until("the certificate", has_arrived);
 }
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_certificate_that_replaces_an_ordered_one_stays_although_it_expires_earlier() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut trio, _server) = start_with_acme(folder.path());
+    let file = |index: usize| folder.path().join(format!("site{index}.pem"));
+    wait::until("the certificate file of every node", || members().all(|index| file(index).exists()));
+
+    let ca = TestCa::new(folder.path(), "operator").unwrap();
+    let replacement = std::fs::read(ca.issue("replacement", &["site.test"], 60).unwrap()).unwrap();
+    for index in members() {
+        std::fs::write(file(index), &replacement).unwrap();
+        trio.reload(index);
+    }
+    trio.kill(layout::last());
+    trio.start_node(layout::last());
+    trio.wait_until_ready(layout::last());
+
+    for index in members() {
+        trio.wait_for_output(index, "show ssl cert @/site", "Issuer: /CN=operator");
+        assert!(std::fs::read(file(index)).unwrap() == replacement, "node {index} has replaced the file");
+    }
+}
