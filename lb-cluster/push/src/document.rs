@@ -4,7 +4,7 @@
 //! has written. For all others, each node uses its copy of version 0, which leaves per-node files alone.
 
 use crate::change::Push;
-use crate::merge::{CONFIG, FileTree, Lists, Write};
+use crate::merge::{CONFIG, FileTree, Lists, Write, changed_names};
 use crate::messages::config::Digest;
 use lb_proxy::change::deploy::is_file_name;
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The first line of an encoded [`Document`]. The versions of lb 0.7 and older lack it.
 const MAGIC: &[u8] = b"lb-version-document\n";
+/// Maximum number of [`Document::past_edits`] for one file.
+const MAX_PAST_EDITS: usize = 16;
 
 /// The digests of files, by name. `None` means that the file does not exist.
 pub(crate) type Manifest = BTreeMap<String, Option<Digest>>;
@@ -58,6 +60,18 @@ pub(crate) struct Document {
     /// The document of version 0, if the history begins with this version.
     pub(crate) original: Option<Digest>,
     pub(crate) recorded: Option<Recorded>,
+    /// The last edits of each file that this or an earlier version has recorded. A node that was down meanwhile must not
+    /// keep one as its own, because later versions may have replaced it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) past_edits: BTreeMap<String, Vec<PastEdit>>,
+}
+
+/// A content that has become a version because it was in force on all running nodes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct PastEdit {
+    /// The version that the nodes had.
+    pub(crate) base: u64,
+    pub(crate) content: Digest,
 }
 
 /// A version that has recorded the nodes' edits just before another one.
@@ -114,6 +128,24 @@ impl Document {
             }
         }
         digests
+    }
+
+    /// Returns the [`Self::past_edits`] of the next version, before which the nodes have `edited` the files `accepted` of
+    /// this one, which has the number `base`.
+    pub(crate) fn past_edits_with(
+        &self,
+        base: u64,
+        accepted: &FileTree,
+        edited: &FileTree,
+    ) -> BTreeMap<String, Vec<PastEdit>> {
+        let mut past_edits = self.past_edits.clone();
+        for name in changed_names(accepted, edited) {
+            let Some(content) = edited.get(&name) else { continue };
+            let edits = past_edits.entry(name).or_default();
+            edits.insert(0, PastEdit { base, content: content.digest().clone() });
+            edits.truncate(MAX_PAST_EDITS);
+        }
+        past_edits
     }
 
     /// Returns the digests of the documents that join the history together with this one.

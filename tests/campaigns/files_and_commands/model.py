@@ -129,6 +129,8 @@ class Node:
     loaded: Tree
     # That tree, with all edits.
     disk: Tree
+    # The names and contents of the edits that were recorded while it was down.
+    missed_edits: frozenset[tuple[str, Lines]] = frozenset()
     is_up: bool = True
     # Whether it has installed a version since version 0.
     has_version: bool = False
@@ -153,6 +155,7 @@ class Node:
 
     def install(self, files: "Installation") -> None:
         self.has_version = True
+        self.missed_edits = frozenset()
         self.version = files.version
         self.loaded = files.loaded
         self.disk = files.disk
@@ -257,7 +260,8 @@ class Cluster:
             # It looks like a new node, which keeps the files that the others have loaded as edits.
             kept = {name for name in node.version if all(peer.loaded[name] == node.version[name] for peer in peers)}
             node.version = overlay(node.version, select(self.tree, kept))
-        files, conflicts = node.carry(self.tree)
+        recorded = {name: content for name, content in node.missed_edits if node.loaded.get(name) == content}
+        files, conflicts = replace(node, version=overlay(node.version, recorded)).carry(self.tree)
         if not conflicts:
             with self.loading(node):
                 node.install(files)
@@ -385,6 +389,7 @@ class Cluster:
             disk, _ = merge(node.loaded, loaded, node.disk)
             with self.loading(node):
                 node.install(Installation(tree, loaded, disk))
+        edits = {(name, content) for name, content in tree.items() if content != self.tree.get(name)}
         self.versions.append(Version(False, self.tree, tree, self.last_push))
         try:
             yield
@@ -395,6 +400,9 @@ class Cluster:
                 node.install(backup.installed())
                 node.has_version = backup.has_version
             raise
+        for node in self.nodes:
+            if not node.is_up:
+                node.missed_edits |= edits
 
     def deploy(self, change: Change, options: Options) -> Outcome:
         """Rule 1: installs a version on the running nodes, and keeps it if its trial passes."""

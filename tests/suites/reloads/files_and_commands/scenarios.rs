@@ -296,6 +296,24 @@ fn a_push_keeps_a_command_that_has_followed_an_appended_line() {
 }
 
 #[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_node_that_has_missed_two_pushes_keeps_no_edit_that_they_have_undone() {
+    let fleet = Fleet::start(3);
+    let [node, _, absent] = &fleet.nodes[..] else { panic!("three nodes") };
+    push(node, "");
+    fleet.everywhere("echo 192.0.2.4 >> lists/guests");
+    fleet.reload();
+    absent.crash();
+
+    for edit in ["sed -i /192.0.2.4/d lists/guests", "echo 192.0.2.5 >> lists/guests"] {
+        node.run(edit);
+        deploy(node, &format!("push {QUICK} haproxy.cfg"));
+    }
+    fleet.restart(absent);
+    fleet.await_entries("2 3 admin 5");
+}
+
+#[test]
 fn a_committed_certificate_lasts_until_its_file_is_edited() {
     let fleet = Fleet::start(1);
     let node = &fleet.nodes[0];

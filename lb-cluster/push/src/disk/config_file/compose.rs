@@ -567,10 +567,15 @@ impl ConfigFile {
         if situation.accepted.is_none() {
             original = Some(self.archive.add_document(&describe(&names, accepted, accepted)?)?);
         }
+        let past_edits = current.past_edits_with(situation.accepted_number, &accepted.tree, &state.tree);
         let mut recorded = None;
         if state.tree != accepted.tree {
             names.extend(changed_names(&accepted.tree, &state.tree));
-            let document = Document { original: original.clone(), ..describe(&names, accepted, state)? };
+            let document = Document {
+                original: original.clone(),
+                past_edits: past_edits.clone(),
+                ..describe(&names, accepted, state)?
+            };
             let digest = self.archive.add_document(&document)?;
             recorded =
                 Some(Recorded { base: situation.accepted_number, number: situation.next_number, digest });
@@ -592,6 +597,7 @@ impl ConfigFile {
             withdraws_edits: draft.withdraws_edits,
             original,
             recorded,
+            past_edits,
             ..describe(&names, state, next)?
         })
     }

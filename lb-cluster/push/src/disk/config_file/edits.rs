@@ -120,7 +120,8 @@ impl ConfigFile {
     }
 
     /// Returns the base from which `node` merges `document`. That is its version, except for the files of its version 0
-    /// that are edits on other nodes, or that it has since edited to what `document` replaces.
+    /// that are edits on other nodes, or that it has since edited to what `document` replaces, and for its
+    /// edits that a later version has recorded.
     pub(super) fn base_for(&self, node: &NodeFiles, document: &Document) -> Result<FileTree, ArchiveError> {
         let versioned = self.installed_document()?.files;
         let mut bases = document.before.clone();
@@ -130,7 +131,17 @@ impl ConfigFile {
             let is_current = node.loaded.get(name).map(Blob::digest) == before.as_ref();
             !versioned.contains_key(name) && (is_edit || is_current)
         });
-        self.archive.overlay(node.version.clone(), &bases)
+        let mut base = self.archive.overlay(node.version.clone(), &bases)?;
+
+        let installed = self.status()?.installed;
+        for (name, edits) in &document.past_edits {
+            if let Some(loaded) = node.loaded.get(name)
+                && edits.iter().any(|edit| edit.base >= installed && edit.content == *loaded.digest())
+            {
+                base.insert(name.clone(), loaded.clone());
+            }
+        }
+        Ok(base)
     }
 
     /// Returns `tree`, the version of all `nodes`, with the edits that are in force on every one of them.
