@@ -125,18 +125,18 @@ class Overrides:
 class Node:
     # The tree of the last version that this node has installed.
     version: Tree
-    # That tree, with the edits that a reload has read.
+    # That tree, with the edits that a reload has read, and the entries of rule 8.
     loaded: Tree
     # That tree, with all edits.
     disk: Tree
-    # Rule 8: the entries that count as loaded, although `loaded` has other values.
-    reread: Values = field(default_factory=dict)
+    # The names and contents of the edits that were recorded while it was down.
+    missed_edits: frozenset[tuple[str, Lines]] = frozenset()
     is_up: bool = True
     # Whether it has installed a version since version 0.
     has_version: bool = False
 
     def configured(self) -> Values:
-        return values_of(self.loaded) | self.reread
+        return values_of(self.loaded)
 
     def edit(self, name: str, content: Lines) -> None:
         self.disk = overlay(self.disk, {name: content})
@@ -154,10 +154,8 @@ class Node:
         return Installation(self.version, self.loaded, self.disk)
 
     def install(self, files: "Installation") -> None:
-        before = values_of(self.loaded)
-        after = values_of(files.loaded)
-        self.reread = {place: value for place, value in self.reread.items() if before.get(place) == after.get(place)}
         self.has_version = True
+        self.missed_edits = frozenset()
         self.version = files.version
         self.loaded = files.loaded
         self.disk = files.disk
@@ -241,14 +239,13 @@ class Cluster:
             on_disk = values_of(node.disk)
             commands = self.commands_on(node)
             with self.loading(node):
-                node.reread = node.reread | {
-                    place: lines for place, lines in commands.items() if is_list(place[0]) and on_disk.get(place) == lines
-                }
+                for (file, entry), lines in commands.items():
+                    if is_list(file) and on_disk.get((file, entry)) == lines:
+                        node.loaded = overlay(node.loaded, {file: copy_keys(file, node.loaded[file], node.disk[file], {entry})})
 
     def reload(self, node: Node) -> None:
         with self.loading(node):
             node.loaded = node.disk
-            node.reread = {}
 
     def start(self, node: Node) -> None:
         """Only a cluster keeps its commands. A node that returns with a conflict stays outdated."""
@@ -263,7 +260,8 @@ class Cluster:
             # It looks like a new node, which keeps the files that the others have loaded as edits.
             kept = {name for name in node.version if all(peer.loaded[name] == node.version[name] for peer in peers)}
             node.version = overlay(node.version, select(self.tree, kept))
-        files, conflicts = node.carry(self.tree)
+        recorded = {name: content for name, content in node.missed_edits if node.loaded.get(name) == content}
+        files, conflicts = replace(node, version=overlay(node.version, recorded)).carry(self.tree)
         if not conflicts:
             with self.loading(node):
                 node.install(files)
@@ -391,6 +389,7 @@ class Cluster:
             disk, _ = merge(node.loaded, loaded, node.disk)
             with self.loading(node):
                 node.install(Installation(tree, loaded, disk))
+        edits = {(name, content) for name, content in tree.items() if content != self.tree.get(name)}
         self.versions.append(Version(False, self.tree, tree, self.last_push))
         try:
             yield
@@ -399,9 +398,11 @@ class Cluster:
             self.overrides = overrides
             for node, backup in backups.items():
                 node.install(backup.installed())
-                node.reread = backup.reread
                 node.has_version = backup.has_version
             raise
+        for node in self.nodes:
+            if not node.is_up:
+                node.missed_edits |= edits
 
     def deploy(self, change: Change, options: Options) -> Outcome:
         """Rule 1: installs a version on the running nodes, and keeps it if its trial passes."""
@@ -417,7 +418,6 @@ class Cluster:
         for node, files in plans.items():
             with self.loading(node):
                 node.install(files)
-                node.reread = {place: value for place, value in node.reread.items() if not change.writes(place)}
             configured = node.configured()
             for place in filter(change.writes, overrides.commands):
                 self.overrides.edit(place, configured.get(place))
@@ -480,4 +480,3 @@ def revert(node: Node, backup: Node, tried: Installation, change: Change) -> Non
     disk, _ = merge(tried.disk, old_disk, node.disk)
     node.install(Installation(backup.version, loaded, disk))
     node.has_version = backup.has_version
-    node.reread = backup.reread

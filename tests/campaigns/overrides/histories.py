@@ -51,6 +51,8 @@ class Step:
     in_force: dict[int, Values] = field(default_factory=dict)
     # The nodes that lack the newest files after the step.
     outdated: list[int] = field(default_factory=list)
+    # The newest files after the step.
+    newest: Values = field(default_factory=dict)
 
     def __str__(self) -> str:
         changes = [f"{name}:{key}={value}" for (name, key), value in sorted(self.changes.items())]
@@ -68,8 +70,8 @@ class History:
         # The newest files, and those before the last change.
         self.files = START
         self.previous = START
-        # The changes that a rollback would make.
-        self.undo: Values = {}
+        # The changes that a rollback would make, or None if the last change is no version.
+        self.undo: Values | None = None
         self.down: set[int] = set()
         # Few objects make the writers collide.
         self.focus = self.random.choice([["a"], ["x"], [BANS], [ROUTES], [*SERVERS, BANS, ROUTES]])
@@ -98,6 +100,7 @@ class History:
         if not (step := action(node)):
             return
         step.files = list(self.model.files)
+        step.newest = self.files
         step.in_force = {node: self.model.in_force(node) for node in self.running()}
         step.outdated = [node for node in self.running() if step.files[node] != self.files]
         if step.nodes and not step.changes:
@@ -132,7 +135,7 @@ class History:
     def set_files(self, files: Values, undo: Values | None = None) -> None:
         self.previous = self.files
         self.files = files
-        self.undo = undo or {}
+        self.undo = undo
         self.reference.load(files)
 
     def write(self, node: int) -> Step | None:
@@ -188,13 +191,14 @@ class History:
         """The model has no merge, so all nodes must have the same files."""
         if any(files != self.files for files in self.model.files):
             return None
-        changes = undo or self.change(self.files)
-        self.set_files(overlay(self.files, changes), {key: self.files.get(key) for key in changes})
+        changes = self.change(self.files) if undo is None else undo
+        stored = self.model.stored(changes, self.running()) if undo is None else set()
+        self.set_files(overlay(self.files, changes), {key: self.files.get(key) for key in changes.keys() - stored})
         self.model.install(changes)
-        return Step(Kind.ROLLBACK if undo else Kind.PUSH, [node])
+        return Step(Kind.PUSH if undo is None else Kind.ROLLBACK, [node])
 
     def rollback(self, node: int) -> Step | None:
-        return self.push(node, self.undo) if self.undo else None
+        return None if self.undo is None else self.push(node, self.undo)
 
     def stop(self, node: int) -> Step | None:
         if 2 * (len(self.down) + 1) >= self.size:
@@ -212,6 +216,11 @@ class History:
 
     def replace(self, node: int) -> Step | None:
         if self.size == 1 or self.down:
+            return None
+        # Installing the version must neither remove the last copy of an edit, nor bring back the line of an added server.
+        version = self.model.version
+        is_last_copy = all(files != self.files for other, files in enumerate(self.model.files) if other != node)
+        if version is not None and (is_last_copy or version.keys() & self.reference.added.keys()):
             return None
         self.model.replace(node, self.files)
         return Step(Kind.REPLACE, [node])

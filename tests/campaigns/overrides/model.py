@@ -5,7 +5,8 @@
    on each node that has the edit. Loading what the last edit has already brought writes nothing.
 3. An edit writes only the settings and list entries that it changes. If a list's file on disk has a command's entry
    too, that node loads this one entry.
-4. An accepted push or rollback writes the keys that it changes.
+4. An accepted push or rollback writes the keys that it changes. An edited entry that is already in force on all nodes is
+   stored before the push, so a rollback keeps it.
 5. What rules have written is lost when all nodes stop. A cluster stores the rest.
 6. Only differences are stored. An override is forgotten once it has ended on all members, or only repeats their files.
 """
@@ -34,6 +35,10 @@ def is_list(name: str) -> bool:
     return name.endswith((".lst", ".map"))
 
 
+def file_of(key: Key) -> str:
+    return key[0] if is_list(key[0]) else "haproxy.cfg"
+
+
 def overlay(files: Values, changes: Values) -> Values:
     return {key: value for key, value in (files | changes).items() if value is not None}
 
@@ -60,6 +65,8 @@ class Model:
         self.files = [files] * size
         # Each key's value after its last edit.
         self.newest = dict(files)
+        # The files of the last accepted push or rollback.
+        self.version: Values | None = None
         # Oldest first.
         self.overrides: list[Override] = []
 
@@ -102,16 +109,26 @@ class Model:
         self.write(key, value)
         self.load(node, overlay(self.files[node], {key: value}))
 
+    def stored(self, edits: Values, running: list[int]) -> set[Key]:
+        """Returns the entries among the `edits` on a node's disk that become a store before its push."""
+        in_force = [self.in_force(node) for node in running]
+        return {key for key, value in edits.items() if is_list(key[0]) and all(it.get(key) == value for it in in_force)}
+
     def install(self, changes: Values) -> None:
         """Rule 4."""
         edited = {key for key, value in changes.items() if value != self.newest.get(key)}
         self.overrides = [it for it in self.overrides if it.key not in edited]
         self.files = [overlay(files, changes) for files in self.files]
+        self.version = self.files[0]
         self.newest |= changes
         self.prune()
 
     def replace(self, node: int, files: Values) -> None:
-        """A new member's first load is no edit."""
+        """A new member's first load is no edit. It installs the version over each file that not all others have loaded."""
+        others = self.files[:node] + self.files[node + 1:]
+        if self.version is not None:
+            differing = {file_of(key) for other in others for key in {*files, *other} if files.get(key) != other.get(key)}
+            files = overlay(files, {key: self.version.get(key) for key in {*files, *self.version} if file_of(key) in differing})
         self.files[node] = files
         self.prune()
 

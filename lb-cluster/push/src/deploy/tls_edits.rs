@@ -1,4 +1,4 @@
-//! Carries the runtime edits of TLS files across the reloads of a node without a cluster.
+//! Carries the runtime edits of TLS files across reloads: all those of a single machine, and a cluster node's `@local` ones.
 //!
 //! A command such as `commit ssl cert` changes a certificate only in memory, and a reload reads the file again. The
 //! edit is therefore applied again after each reload, until the file is edited. An edit that a version has
@@ -13,6 +13,7 @@ use crate::merge::{TlsFiles, TlsRole, crl, pem};
 use lb_overrides::{Key, Owner, Stamp, Value};
 use lb_proxy::change::{ActivePlan, TlsCommand};
 use lb_proxy::compile::Plan;
+use lb_proxy::model::plan::keeps_changes;
 use lb_tls::{Content, FileCopy};
 use lb_wire::change::tls::{Edit, Kind, Secret};
 use lb_wire::process::{self, Severity};
@@ -44,11 +45,51 @@ impl TlsEdit {
                     | Content::Tickets(_)
             )
     }
+
+    /// Returns whether the edit is still needed after the load of `plan`.
+    fn is_kept(&self, plan: &Plan, is_rollback: bool) -> bool {
+        if self.replaces_loaded_file() {
+            return true;
+        }
+        let copy = &self.copy;
+        let is_obsolete = match &copy.content {
+            // ACME keeps its own certificates across a reload.
+            Content::Certificate(..) => {
+                !plan.config.is_refresh
+                    && plan.store.file_hash(&copy.key()) == 0
+                    && plan.store.certificate(&copy.name).is_some()
+            }
+            Content::Gone(_) => copy.base == 0,
+            Content::Lines { lines, .. } => lines.is_empty() && copy.equals_base(),
+            _ => false,
+        };
+        !is_obsolete && (!self.has_ended || is_rollback)
+    }
+
+    /// Returns when the edit is restored. A crt-list needs its files, and only an unused file can be deleted.
+    fn phase(&self) -> u8 {
+        match self.copy.content {
+            Content::List(..) | Content::Lines { .. } => 1,
+            Content::Gone(_) => 2,
+            _ => 0,
+        }
+    }
+
+    /// Gives a newly loaded `plan` the edit, unless that has ended. Returns whether it is in force.
+    fn restore(&self, owner: &Owner, plan: &Plan) -> bool {
+        let has_file = plan.store.file_hash(&self.copy.key()) != 0;
+        // The table dates only whole files, so the lines of a crt-list are compared with those that they have replaced.
+        if matches!(self.copy.content, Content::Lines { .. }) {
+            return has_file && plan.store.apply_copy(&self.copy, false) == Ok(true);
+        }
+        let command = TlsCommand { copy: &self.copy, stamp: self.date, follows_start: self.date > 0 };
+        (has_file || !self.replaces_loaded_file()) && command.restore(owner, plan) == Ok(true)
+    }
 }
 
-/// The edited files, in the order of their first edits.
+/// The last edit of each file.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct TlsEdits(Vec<TlsEdit>);
+pub struct TlsEdits(Vec<TlsEdit>);
 
 impl TlsEdits {
     /// Records an edit that was made at `date`.
@@ -65,19 +106,19 @@ impl TlsEdits {
         self.0.iter().filter(|edit| !edit.has_ended).map(|edit| &edit.copy)
     }
 
-    /// Applies the edits that are still in force to a newly loaded `plan`.
-    pub(crate) fn restore(&mut self, files: &Files, owner: &Owner, plan: &Plan) {
+    /// Applies the edits that are still in force to a newly loaded `plan`, which may be that of a `version`.
+    pub(crate) fn restore(
+        &mut self,
+        files: &Files,
+        owner: &Owner,
+        plan: &Plan,
+        version: Option<&VersionLoad>,
+    ) {
+        let is_rollback = version.is_some_and(|version| version.is_rollback);
+        self.0.sort_by_key(|edit| (edit.phase(), edit.date));
         self.0.retain_mut(|edit| {
-            // Added certificates and their crt-list entries survive only a partial reload (a refresh).
-            let is_kept = if edit.replaces_loaded_file() {
-                lb_proxy::model::plan::keeps_changes(&plan.config)
-            } else {
-                plan.config.is_refresh
-            };
-
-            let is_read = !edit.replaces_loaded_file() || plan.store.file_hash(&edit.copy.key()) != 0;
-            let command = TlsCommand { copy: &edit.copy, stamp: edit.date, follows_start: edit.date > 0 };
-            let is_in_force = is_kept && is_read && command.restore(owner, plan) == Ok(true);
+            let is_kept = keeps_changes(&plan.config) && edit.is_kept(plan, is_rollback);
+            let is_in_force = is_kept && edit.restore(owner, plan);
             if !is_in_force && !edit.has_ended && lacks_edit(plan, &edit.copy) {
                 files.report_discarded(plan, &edit.copy);
             }
@@ -88,6 +129,40 @@ impl TlsEdits {
 }
 
 impl Files {
+    /// Records that a command has changed TLS files on this node at `date`.
+    pub fn record_tls_edits(&self, copies: Vec<FileCopy>, date: Stamp) {
+        let mut edits = self.0.tls_edits.lock();
+        for copy in copies {
+            edits.record(copy, date);
+        }
+    }
+
+    /// Forgets the edit of the file with this [`FileCopy::key`], because a cluster has taken it over.
+    pub fn forget_tls_edit(&self, key: &str) {
+        self.0.tls_edits.lock().0.retain(|edit| edit.copy.key() != key);
+    }
+
+    /// Returns the `@local` edits that no replicated write has replaced in the running plan.
+    pub fn local_tls_edits(&self) -> TlsEdits {
+        let mut edits = self.0.tls_edits.lock().clone();
+        if let Some(running) = self.running_plan() {
+            edits.0.retain(|edit| edit.has_ended || has_edit(&running, &edit.copy));
+        }
+        edits
+    }
+
+    /// Continues the [`Self::local_tls_edits`] of the previous worker.
+    pub fn inherit_tls_edits(&self, edits: TlsEdits) {
+        *self.0.tls_edits.lock() = edits;
+    }
+
+    /// Puts the `@local` edits over the replicated ones in a newly loaded `plan`, which may be that of a `version`.
+    pub fn restore_local_tls_edits(&self, owner: &Owner, plan: &Plan, version: Option<&VersionLoad>) {
+        let mut edits = self.local_tls_edits();
+        edits.restore(self, owner, plan, version);
+        *self.0.tls_edits.lock() = edits;
+    }
+
     /// Returns the names of the TLS files that runtime API commands have changed.
     pub(super) fn edited_tls_files(&self, active_plan: &ActivePlan) -> BTreeSet<String> {
         if self.replica().is_none() {
@@ -174,6 +249,13 @@ fn pem_of(plan: &Plan, kind: Kind, name: &str) -> Option<Vec<u8>> {
     }
 }
 
+fn has_edit(plan: &Plan, edit: &FileCopy) -> bool {
+    match edit.content {
+        Content::Certificate(..) => !lacks_edit(plan, edit),
+        _ => plan.store.holds(edit),
+    }
+}
+
 /// Returns whether `edit` is a certificate, CA file or CRL that `plan` does not use.
 fn lacks_edit(plan: &Plan, edit: &FileCopy) -> bool {
     let kind = match edit.content {
@@ -211,7 +293,7 @@ mod tests {
             let copy = FileCopy { name: "ca.pem".into(), base, content: Content::Authorities(String::new()) };
             let edit = TlsEdit { copy, date: 1, has_ended: true };
             let mut edits = TlsEdits(vec![edit]);
-            edits.restore(&Files::default(), &Owner::default(), &plan);
+            edits.restore(&Files::default(), &Owner::default(), &plan, None);
             assert_eq!(edits.0.len(), kept);
             assert_eq!(edits.in_force().count(), 0);
         }

@@ -116,6 +116,40 @@ fn an_edit_ends_a_committed_certificate_on_the_nodes_that_have_its_file_already(
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_local_certificate_outlasts_reloads_until_a_newer_write() {
+    let folder = tempfile::tempdir().unwrap();
+    let ca = TestCa::new(folder.path(), "ca").unwrap();
+    let file = ca.issue("site", &["old.test"], 9).unwrap();
+    let mut trio = Trio::start();
+    let (at, _) = add_tls_frontends(&mut trio, &file);
+    let local = std::fs::read_to_string(ca.issue("local", &["local.test"], 9).unwrap()).unwrap();
+    let commit_locally = || {
+        trio.command(1, &format!("@local set ssl cert {} <<\n{local}\n", file.display()));
+        let answer = trio.command(1, &format!("@local commit ssl cert {}", file.display()));
+        assert!(answer.contains("Success!"), "{answer}");
+    };
+    let reload = || {
+        trio.reload(1);
+        served_name(at[1])
+    };
+
+    commit_locally();
+    assert_eq!(reload(), "local.test");
+    assert_eq!(reload(), "local.test");
+    assert_eq!(served_name(at[0]), "old.test");
+
+    commit(&trio, &file, &ca.issue("shared", &["shared.test"], 9).unwrap());
+    wait::for_value("shared.test", || served_name(at[1]));
+    assert_eq!(reload(), "shared.test");
+
+    commit_locally();
+    assert_eq!(reload(), "local.test");
+    std::fs::copy(ca.issue("edited", &["edited.test"], 9).unwrap(), &file).unwrap();
+    assert_eq!(reload(), "edited.test");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn an_added_certificate_stays_in_its_list_after_a_renewal() {
     let folder = tempfile::tempdir().unwrap();
     let ca = TestCa::new(folder.path(), "ca").unwrap();
@@ -138,6 +172,42 @@ fn an_added_certificate_stays_in_its_list_after_a_renewal() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn an_edit_of_a_certificate_directory_ends_only_the_commands_for_its_files() {
+    let folder = tempfile::tempdir().unwrap();
+    let ca = TestCa::new(folder.path(), "ca").unwrap();
+    let directory = folder.path().join("certs");
+    std::fs::create_dir(&directory).unwrap();
+    let file = |name: &str| directory.join(format!("{name}.pem"));
+    let issue = |name: &str| ca.issue(name, &[&format!("{name}.test")], 9).unwrap();
+    for name in ["first", "gone"] {
+        std::fs::copy(issue(name), file(name)).unwrap();
+    }
+    let mut trio = Trio::start();
+    add_tls_frontends(&mut trio, &directory);
+    let listed = |trio: &Trio, index: usize| {
+        let list = trio.command(index, &format!("show ssl crt-list {}", directory.display()));
+        ["added.pem", "gone.pem", "other.pem"].map(|name| list.contains(name))
+    };
+
+    trio.command(0, &format!("new ssl cert {}", file("added").display()));
+    commit(&trio, &file("added"), &issue("added"));
+    trio.command(0, &format!("add ssl crt-list {} {}", directory.display(), file("added").display()));
+    trio.command(0, &format!("del ssl crt-list {} {}", directory.display(), file("gone").display()));
+    std::fs::copy(issue("other"), file("other")).unwrap();
+    for index in members() {
+        trio.reload(index);
+        wait::for_value([true, false, true], || listed(&trio, index));
+    }
+
+    std::fs::remove_file(file("gone")).unwrap();
+    trio.reload(0);
+    std::fs::copy(issue("gone"), file("gone")).unwrap();
+    trio.reload(0);
+    wait::for_value([true, true, true], || listed(&trio, 0));
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn tls_session_resumes_on_another_node() {
     let folder = tempfile::tempdir().unwrap();
     let file = TestCa::new(folder.path(), "ca").unwrap().issue("site", &["site.test"], 9).unwrap();
@@ -152,6 +222,41 @@ fn tls_session_resumes_on_another_node() {
         resumes(at[0]);
         at.iter().all(|at| resumes(*at))
     });
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_node_that_starts_with_edited_ticket_keys_takes_no_earlier_command() {
+    let folder = tempfile::tempdir().unwrap();
+    let certificate = TestCa::new(folder.path(), "ca").unwrap().issue("site", &["site.test"], 9).unwrap();
+    let file = folder.path().join("tickets");
+    // 64 letters are the base64 of a key with 48 bytes.
+    let write_keys = |letter: &str| std::fs::write(&file, (letter.repeat(64) + "\n").repeat(3)).unwrap();
+    write_keys("A");
+    let at = layout::free_ports();
+    let mut trio = Trio::start_with(|index| {
+        format!(
+            "frontend secure
+                 bind {} ssl crt {} tls-ticket-keys {}\n",
+            at[index],
+            certificate.display(),
+            file.display()
+        )
+    });
+    let count = |trio: &Trio, index: usize, letter: &str| {
+        trio.command(index, "show tls-keys *").matches(&letter.repeat(64)).count()
+    };
+
+    let last = layout::last();
+    trio.command(0, &format!("set ssl tls-key {} {}", file.display(), "B".repeat(64)));
+    wait::until("the new key", || count(&trio, last, "B") > 0);
+    trio.kill(last);
+    write_keys("C");
+    // The others keep the command in force, and may send it to the starting node before the log.
+    trio.start_node(last);
+    trio.wait_until_ready(last);
+    wait::for_value(3, || count(&trio, last, "C"));
+    assert_ne!(count(&trio, 0, "B"), 0);
 }
 
 /// Starts nodes that order a certificate from a mock CA, and waits until all of them serve it.
@@ -243,4 +348,28 @@ fn a_missed_acme_certificate_arrives_after_a_restart_of_all_nodes() {
     }
     let has_arrived = || std::fs::read(file(layout::last())).is_ok_and(|stored| stored == certificate);
     trio.wait_until("the certificate", has_arrived);
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_certificate_that_replaces_an_ordered_one_stays_although_it_expires_earlier() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut trio, _server) = start_with_acme(folder.path());
+    let file = |index: usize| folder.path().join(format!("site{index}.pem"));
+    wait::until("the certificate file of every node", || members().all(|index| file(index).exists()));
+
+    let ca = TestCa::new(folder.path(), "operator").unwrap();
+    let replacement = std::fs::read(ca.issue("replacement", &["site.test"], 60).unwrap()).unwrap();
+    for index in members() {
+        std::fs::write(file(index), &replacement).unwrap();
+        trio.reload(index);
+    }
+    trio.kill(layout::last());
+    trio.start_node(layout::last());
+    trio.wait_until_ready(layout::last());
+
+    for index in members() {
+        trio.wait_for_output(index, "show ssl cert @/site", "Issuer: /CN=operator");
+        assert!(std::fs::read(file(index)).unwrap() == replacement, "node {index} has replaced the file");
+    }
 }

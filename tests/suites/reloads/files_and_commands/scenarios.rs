@@ -274,6 +274,46 @@ fn storing_an_appended_line_keeps_the_commands_of_others() {
 }
 
 #[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_push_keeps_a_command_that_has_followed_an_appended_line() {
+    let fleet = Fleet::start(3);
+    let [first, second, third] = &fleet.nodes[..] else { panic!("three nodes") };
+    first.run("echo 192.0.2.4 >> lists/guests");
+    ctl(first, "add acl lists/guests 192.0.2.4");
+    // The node reads the file within three seconds of the command, and no command shows that it has.
+    std::thread::sleep(std::time::Duration::from_secs(4));
+    for node in [second, third] {
+        node.run("echo 192.0.2.4 >> lists/guests");
+        let reply = command(&node.path("master.sock"), "reload", wait::TIMEOUT).unwrap();
+        assert!(reply.contains("Success=1"), "{reply}");
+    }
+    ctl(second, "del acl lists/guests 192.0.2.4");
+    fleet.await_entries("2 3 admin");
+
+    second.run("echo 192.0.2.5 >> lists/guests");
+    deploy(second, &format!("push {QUICK} haproxy.cfg"));
+    fleet.await_entries("2 3 admin 5");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_node_that_has_missed_two_pushes_keeps_no_edit_that_they_have_undone() {
+    let fleet = Fleet::start(3);
+    let [node, _, absent] = &fleet.nodes[..] else { panic!("three nodes") };
+    push(node, "");
+    fleet.everywhere("echo 192.0.2.4 >> lists/guests");
+    fleet.reload();
+    absent.crash();
+
+    for edit in ["sed -i /192.0.2.4/d lists/guests", "echo 192.0.2.5 >> lists/guests"] {
+        node.run(edit);
+        deploy(node, &format!("push {QUICK} haproxy.cfg"));
+    }
+    fleet.restart(absent);
+    fleet.await_entries("2 3 admin 5");
+}
+
+#[test]
 fn a_committed_certificate_lasts_until_its_file_is_edited() {
     let fleet = Fleet::start(1);
     let node = &fleet.nodes[0];
@@ -297,6 +337,38 @@ fn a_committed_certificate_lasts_until_its_file_is_edited() {
     assert_eq!(serial_after("mv edited.pem certs/site.pem"), 3);
     commit();
     assert_eq!(serial_after("sed -i '/shared-config/a reload-state file' haproxy.cfg"), 3);
+}
+
+#[test]
+fn changes_of_a_crt_list_last_until_their_lines_are_edited() {
+    let fleet = Fleet::start(1);
+    let node = &fleet.nodes[0];
+    let send = |line: &str| command(&node.path("admin.sock"), line, wait::TIMEOUT).unwrap();
+    let listed_after = |edit: &str| {
+        node.run(edit);
+        fleet.reload();
+        let list = send("show ssl crt-list more");
+        ["added.pem", "gone.pem"].map(|name| list.contains(name))
+    };
+    assert_eq!(listed_after("cp more/0.pem more/gone.pem"), [false, true]);
+
+    let added = String::from_utf8(self_signed("added.test", 2)).unwrap();
+    send("new ssl cert more/added.pem");
+    send(&format!("set ssl cert more/added.pem <<\n{added}"));
+    assert!(send("commit ssl cert more/added.pem").contains("Success"));
+    assert!(send("add ssl crt-list more more/added.pem").contains("Success"));
+    assert!(send("del ssl crt-list more more/gone.pem").contains("deleted"));
+    assert_eq!(listed_after("true"), [true, false]);
+    assert_eq!(
+        listed_after("sed -i 's/nbthread 1/nbthread 2/' haproxy.cfg"),
+        [true, false],
+        "with a new worker"
+    );
+    assert_eq!(listed_after("cp more/0.pem more/other.pem"), [true, false]);
+
+    assert_eq!(listed_after("rm more/gone.pem"), [true, false]);
+    assert_eq!(listed_after("cp more/0.pem more/gone.pem"), [true, true]);
+    assert_eq!(listed_after("sed -i '/shared-config/a reload-state file' haproxy.cfg"), [false, true]);
 }
 
 #[test]
