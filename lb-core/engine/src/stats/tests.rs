@@ -135,7 +135,6 @@ fn backend(
         retry_on: RetryOn::default(),
         cookie: None,
         http_reuse: model::HttpReuse::Safe,
-        repeats_first_requests: false,
         fullconn,
         replies: Arc::default(),
         logger: None,

@@ -148,7 +148,6 @@ pub(super) fn backend(
             Some(_) => model::HttpReuse::Never,
             None => proxy.http_reuse.unwrap_or_default(),
         },
-        repeats_first_requests: proxy.http_reuse.is_none() && implicit_target(proxy).is_none(),
         fullconn,
         replies: Arc::new(Replies::compile(proxy, context)),
         logger: None,

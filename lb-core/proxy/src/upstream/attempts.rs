@@ -29,8 +29,6 @@ pub(crate) struct Attempts {
     pub(super) is_forced: bool,
     /// The `maxconn` slot of the failed attempt, kept if the next attempt goes to the same server.
     pub(super) slot: Option<Slot>,
-    /// Whether the next attempt only replaces a stale connection. It opens a new one, and is not counted.
-    pub(super) is_repetition: bool,
     pub(super) hold: Hold,
 }
 
@@ -123,12 +121,6 @@ impl Attempts {
         if !self.redispatch && slot.server().is_some_and(|server| server.limit() > 0) {
             self.slot = Some(slot);
         }
-    }
-
-    /// Makes the attempt that holds `slot` start again on a new connection, without spending a retry.
-    pub(crate) fn repeat(&mut self, slot: Slot) {
-        self.slot = Some(slot);
-        self.is_repetition = true;
     }
 
     /// Spends a retry on a redispatch after `on-marked-down` or `on-marked-up` has ended the attempt on `server`.

@@ -177,7 +177,6 @@ pub(crate) async fn connect_to_server<W: Waiter>(
 ) -> Result<(Box<Upstream<W::ServerConnection>>, usize), NoConnection> {
     loop {
         // Select a server and reserve one of its slots.
-        let is_repetition = std::mem::take(&mut attempts.is_repetition);
         let acquired = match attempts.slot.take() {
             Some(kept) => Ok(kept),
             None if backend.extras.is_some() && outage::must_wait(backend, waiter.exchange(), attempts) => {
@@ -205,9 +204,7 @@ pub(crate) async fn connect_to_server<W: Waiter>(
             continue;
         }
         let now = clock::now();
-        if !is_repetition {
-            record_attempt(waiter, backend, server, attempts, now);
-        }
+        record_attempt(waiter, backend, server, attempts, now);
         // `force-persist` and `redir` are among the rarely used settings in `extras`.
         if backend.extras.is_some() {
             attempts.is_forced = waiter.exchange().persist == Persist::Forced;
@@ -218,7 +215,7 @@ pub(crate) async fn connect_to_server<W: Waiter>(
 
         // Prefer an existing connection.
         let in_use = pool::begin(server);
-        if !is_repetition && let Some(io) = waiter.reuse(backend, server) {
+        if let Some(io) = waiter.reuse(backend, server) {
             record_reuse(waiter.exchange(), backend, server, now);
             return Ok((new_upstream(waiter, io, true, in_use, slot), 0));
         }

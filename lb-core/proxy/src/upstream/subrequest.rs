@@ -190,12 +190,12 @@ fn take_idle(server: &Arc<Server>, exchange: &Exchange) -> Option<Link> {
         return None;
     }
 
-    let idle = if server.restricts_reuse() {
+    let io = if server.restricts_reuse() {
         pool::take_named(server, Wanted::Any, &reuse_key(server, exchange))
     } else {
         pool::take(server, Wanted::Any)
     };
-    idle.map(|idle| Link::Own(idle.io))
+    io.map(Link::Own)
 }
 
 /// Sends the request and reads the whole response. Returns whether an HTTP/1 connection can be reused.

@@ -430,12 +430,6 @@ impl Io {
         }
     }
 
-    /// Returns whether TCP has timed out waiting for an acknowledgement, and has received none since.
-    pub fn is_retransmitting(&self) -> bool {
-        // The kernel counts probes instead of retransmissions if it could not send the data at all.
-        crate::sys::tcp_info(&self.fd()).is_ok_and(|info| info.tcpi_retransmits > 0 || info.tcpi_probes > 0)
-    }
-
     /// Returns whether an idle connection is still open and has no data to read. Never blocks.
     #[inline]
     pub fn is_quiet(&mut self) -> bool {

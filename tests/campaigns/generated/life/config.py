@@ -7,7 +7,7 @@ SERVER_PORTS = {"s1": 8001, "s2": 8002}
 # Checks go to a port of their own, so that the servers receive only traffic.
 CHECK_PORT = 9000
 
-# The last two lines restore the defaults of HAProxy 3.2.
+# The last line restores the default of HAProxy 3.2, as the migration guide advises.
 HEADER = """\
 global
     nbthread 1
@@ -19,7 +19,6 @@ defaults
     mode http
     log global
     balance roundrobin
-    http-reuse safe
 """
 
 

@@ -39,7 +39,6 @@ defaults
     timeout server 5s
     balance roundrobin
     retries 1
-    http-reuse safe
 frontend fe
     bind <0>
     http-request use-service prometheus-exporter if { path /metrics }

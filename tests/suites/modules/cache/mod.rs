@@ -634,7 +634,7 @@ fn expired_response_is_revalidated_without_leaking_cookies() {
     }
     assert_eq!(
         (origin.count(), metric(&site, "revalidated_total"), origin.origin.connections().len()),
-        (2, 1, 1)
+        (2, 1, 2)
     );
 }
 

@@ -75,35 +75,6 @@ fn a_complete_response_does_not_wait_for_its_script() {
     }
 }
 
-#[test]
-fn a_first_request_is_repeated_if_its_process_has_exited() {
-    let site = Site::running(
-        "fcgi-app a
-             docroot /srv
-         listen l
-             bind <0>
-             retries 0
-             use-fcgi-app a
-             server s <3> proto fcgi pool-purge-delay 1h",
-    );
-    let listener = TcpListener::bind(site.at[3]).unwrap();
-    let mut idle: Option<TcpStream> = None;
-    for _ in 0..2 {
-        let mut client = connect(site.at[0]);
-        client.write_all(GET.as_bytes()).unwrap();
-        if let Some(mut stream) = idle.take() {
-            read_request(&mut stream, b"/");
-        }
-
-        let stream = idle.insert(accept(&listener));
-        let (id, _) = read_request(stream, b"/");
-        send(stream, STDOUT, id, "Status: 204\r\n\r\n");
-        end(stream, id);
-        assert!(read_until(&mut client, "\r\n\r\n").starts_with("HTTP/1.1 204"));
-        wait::until("the release", || is_idle(&site));
-    }
-}
-
 fn is_idle(site: &Site) -> bool {
     ["idle_conn_cur", "safe_conn_cur"].into_iter().any(|field| site.stat("l", "s", field) == "1")
 }

@@ -350,8 +350,6 @@ pub struct Exchange {
     pub log_level: Option<Option<u8>>,
     /// Set by `http-request disable-l7-retry`, which overrides `retry-on` for this request.
     pub retry_forbidden: bool,
-    /// Whether lb repeats this first request on a new connection if a reused one is lost.
-    pub(crate) allows_repetition: bool,
     /// Result of the backend's `force-persist` and `ignore-persist` lines.
     #[doc(hidden)]
     pub persist: Persist,
@@ -462,7 +460,6 @@ impl Exchange {
             server_queue: 0,
             log_level: None,
             retry_forbidden: false,
-            allows_repetition: false,
             persist: Persist::Normal,
             limits: Limits::default(),
             unique_id: Default::default(),

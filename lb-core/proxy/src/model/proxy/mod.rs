@@ -247,9 +247,6 @@ thread_safe!(
         pub cookie: Option<model::Cookie>,
         /// Policy for reusing idle server connections (`http-reuse`).
         pub http_reuse: model::HttpReuse,
-        /// Whether a client's first `GET` or `HEAD` may take an idle connection, and is repeated if that is lost. Set if the
-        /// backend has no `http-reuse` line.
-        pub repeats_first_requests: bool,
         /// Backend load at which servers reach their `maxconn` (`fullconn`).
         pub fullconn: u32,
         /// Error responses, set by `errorfile` and `errorloc`.

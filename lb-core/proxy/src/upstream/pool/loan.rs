@@ -15,7 +15,6 @@ pub struct Loan {
     since: Instant,
     address_changes: u32,
     proven: bool,
-    first_request_deadline: Option<Instant>,
 }
 
 /// Takes an idle connection with the reuse key `name` out of any thread's pool.
@@ -29,18 +28,8 @@ pub(crate) fn lend(server: &Server, requirement: Wanted, name: Option<&[u8]>) ->
             }
             None => pool.take(server, requirement),
         };
-        if let Some(Idle { io, since, address_changes, proven, first_request_deadline }) = idle {
-            return Some((
-                io,
-                Loan {
-                    thread,
-                    name: name.map(Box::from),
-                    since,
-                    address_changes,
-                    proven,
-                    first_request_deadline,
-                },
-            ));
+        if let Some(Idle { io, since, address_changes, proven }) = idle {
+            return Some((io, Loan { thread, name: name.map(Box::from), since, address_changes, proven }));
         }
     }
     None
@@ -49,14 +38,14 @@ pub(crate) fn lend(server: &Server, requirement: Wanted, name: Option<&[u8]>) ->
 impl Loan {
     /// Puts the connection back. It keeps its idle time, so that checks do not prevent `pool-purge-delay`.
     pub fn give_back(self, server: &Server, io: Io) {
-        let Self { thread, name, since, address_changes, proven, first_request_deadline } = self;
+        let Self { thread, name, since, address_changes, proven } = self;
         let Some(pool) = server.idle_connections.all(server).iter().nth(thread) else { return };
         let mut pool = pool.lock();
         if server.retired.load(Ordering::Relaxed) || server.transport().has_strict_maxconn {
             return;
         }
 
-        let idle = Idle { io, since, address_changes, proven, first_request_deadline };
+        let idle = Idle { io, since, address_changes, proven };
         match name {
             Some(name) => pool.named.get_or_insert_default().put(name, idle),
             None if proven => pool.proven.push_back(idle),

@@ -119,8 +119,6 @@ pub struct InUse {
     /// The server's `uid`.
     server: usize,
     address_changes: u32,
-    /// The value of [`Idle::first_request_deadline`] if the connection returns to the pool.
-    pub(crate) first_request_deadline: Option<Instant>,
 }
 
 impl InUse {
@@ -146,18 +144,17 @@ pub fn begin(server: &Arc<Server>) -> InUse {
     with_demand(server, |demand| {
         demand.used += 1;
         demand.peak = demand.peak.max(demand.used);
-        InUse { server: server.uid, address_changes: demand.address_changes, first_request_deadline: None }
+        InUse { server: server.uid, address_changes: demand.address_changes }
     })
 }
 
 /// Returns whether the request would fail if its server closed an idle connection just as it is reused.
 ///
 /// This applies only to the first request of a client connection, because clients retry later requests themselves.
-/// It does not apply if lb repeats the request, or if `retry-on` makes lb retry such a failure.
+/// It does not apply if `retry-on` makes lb retry such a failure.
 #[inline]
 pub(crate) fn is_reuse_risky(exchange: &Exchange) -> bool {
     exchange.session.requests == 1
-        && !exchange.allows_repetition
         && !exchange.backend.as_ref().is_some_and(|backend| {
             let retry_on = &backend.retry_on;
             retry_on.empty_response && retry_on.response_timeout && retry_on.conn_failure
@@ -167,12 +164,12 @@ pub(crate) fn is_reuse_risky(exchange: &Exchange) -> bool {
 /// Takes an open idle connection: this thread's most recently used, or else one from another
 /// thread.
 #[inline]
-pub(crate) fn take(server: &Arc<Server>, requirement: Wanted) -> Option<Idle> {
+pub(crate) fn take(server: &Arc<Server>, requirement: Wanted) -> Option<Io> {
     take_from_any_pool(server, |pool| pool.take(server, requirement))
 }
 
 /// Takes an open idle connection whose reuse key is `name`.
-pub(crate) fn take_named(server: &Arc<Server>, requirement: Wanted, name: &[u8]) -> Option<Idle> {
+pub(crate) fn take_named(server: &Arc<Server>, requirement: Wanted, name: &[u8]) -> Option<Io> {
     take_from_any_pool(server, |pool| pool.named.as_mut()?.take(server, requirement, name))
 }
 
@@ -181,14 +178,14 @@ pub(crate) fn take_named(server: &Arc<Server>, requirement: Wanted, name: &[u8])
 fn take_from_any_pool(
     server: &Arc<Server>,
     mut take: impl FnMut(&mut ThreadPool) -> Option<Idle>,
-) -> Option<Idle> {
+) -> Option<Io> {
     if server.idle.load(Ordering::Relaxed) == 0 {
         return None;
     }
     let pools = server.idle_connections.all(server);
     let own = take(&mut server.idle_connections.mine(server));
-    if own.is_some() {
-        return own;
+    if let Some(idle) = own {
+        return Some(idle.io);
     }
     if count_takeover_and_check_limit(server) {
         return None;
@@ -200,7 +197,7 @@ fn take_from_any_pool(
         if let Some(idle) = take(&mut pool) {
             drop(pool);
             // Register the socket with this thread's event loop.
-            return Some(Idle { io: idle.io.moved_here()?, ..idle });
+            return idle.io.moved_here();
         }
     }
     None
@@ -242,7 +239,7 @@ pub(crate) fn give_with_key(
     now: Instant,
     name: Option<Box<[u8]>>,
 ) {
-    let InUse { address_changes, first_request_deadline, .. } = in_use;
+    let address_changes = in_use.address_changes;
     drop(in_use);
     with_demand(server, |demand| {
         let mut pool = server.idle_connections.mine(server);
@@ -276,7 +273,7 @@ pub(crate) fn give_with_key(
             }
         }
 
-        let idle = Idle { io, since: now, address_changes, proven, first_request_deadline };
+        let idle = Idle { io, since: now, address_changes, proven };
         match name {
             Some(name) => pool.named.get_or_insert_default().put(name, idle),
             None if proven => pool.proven.push_back(idle),
@@ -343,7 +340,7 @@ pub(super) fn close_excess(server: &Arc<Server>) {
 }
 
 /// Closes idle connections of any thread, as long as `must_close` returns `true`.
-pub(crate) fn close_idle_while(server: &Server, mut must_close: impl FnMut() -> bool) {
+pub(super) fn close_idle_while(server: &Server, mut must_close: impl FnMut() -> bool) {
     for pool in server.idle_connections.all(server).iter() {
         pool.lock().close_while(server, &mut must_close);
     }

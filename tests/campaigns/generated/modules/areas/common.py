@@ -13,8 +13,6 @@ DEFAULT_SETTINGS = [
     "  timeout connect 20s",
     "  timeout client 40s",
     "  timeout server 40s",
-    # HAProxy's default. With lb's own, the statistics would show fewer server connections.
-    "  http-reuse safe",
 ]
 DEFAULTS = ["defaults", *DEFAULT_SETTINGS]
 FRONTEND_SETTINGS = ["  bind 127.0.0.1:8080", "  default_backend be"]

@@ -36,8 +36,6 @@ pub(crate) struct Idle {
     pub(crate) address_changes: u32,
     /// Whether the connection has carried a second request.
     pub(crate) proven: bool,
-    /// Until when a first request that lb would repeat may take the connection, if at all.
-    pub(crate) first_request_deadline: Option<Instant>,
 }
 
 /// Idle connections of one server on one thread. Each list ends with the most recently used.

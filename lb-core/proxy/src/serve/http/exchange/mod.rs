@@ -102,8 +102,6 @@ struct Run<'a> {
     /// Whether the server connection has connection-level authentication, and so is private to this
     /// client.
     has_connection_auth: bool,
-    /// How long the server connection stays open to first requests.
-    first_request_window: origin::FirstRequestWindow,
     /// Whether a `close` action has shut down the server connection. A truncated body is then no server error.
     has_cut_off_server: bool,
     /// Key that a later request must match to reuse the server connection from the idle pool. `None` if any
@@ -311,7 +309,6 @@ impl<'a> Run<'a> {
             skipped: Skipped::Nothing,
             server_closes: false,
             has_connection_auth: false,
-            first_request_window: origin::FirstRequestWindow::Unopened,
             has_cut_off_server: false,
             reuse_key: None,
             client_half_closed: false,

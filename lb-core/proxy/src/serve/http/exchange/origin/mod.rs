@@ -9,7 +9,6 @@ mod engine;
 mod filter;
 mod local;
 mod release;
-mod repetition;
 mod reply;
 mod server;
 mod service;
@@ -17,8 +16,6 @@ mod transfer;
 
 pub(super) use local::Local;
 pub(super) use server::{Forwarded, aborts_on_close};
-
-pub(super) use repetition::FirstRequestWindow;
 
 use crate::model::exchange::Exchange;
 use crate::serve::http::relay::Pump;

@@ -147,7 +147,7 @@ impl Run<'_> {
         if self.server_closes || !self.work.server.is_empty() {
             return;
         }
-        let Upstream { io: Link::Own(io), mut in_use, slot, reused, .. } = upstream else { return };
+        let Upstream { io: Link::Own(io), in_use, slot, reused, .. } = upstream else { return };
         // Before a retry, the slot has been detached and no longer names the server.
         let Some(server) = slot.server().or(self.exchange.server.as_ref()) else { return };
         // `slot` is released only after the connection is in the pool, so that `strict-maxconn` always counts it.
@@ -170,9 +170,7 @@ impl Run<'_> {
             let private = self.client.private.get_or_insert_default();
             private.put(connection, self.has_connection_auth, reuse_key.unwrap_or_default(), limit);
         } else {
-            let now = clock::now();
-            in_use.first_request_deadline = self.first_request_deadline(now);
-            pool::give_with_key(server, in_use, io, reused, now, reuse_key);
+            pool::give_with_key(server, in_use, io, reused, clock::now(), reuse_key);
         }
     }
 }

@@ -1,6 +1,5 @@
 //! Forwarding a request: server selection, connecting and retries.
 
-use super::FirstRequestWindow;
 use super::{Origin, Source};
 use crate::model::connect::Gateway;
 use crate::model::connect::idle::Wanted;
@@ -70,8 +69,6 @@ pub(crate) enum Attempt {
     Done(Origin),
     /// The request must be retried in this backend. The slot is the failed attempt's share of its server's `maxconn`.
     Retry(Arc<Backend>, Slot),
-    /// The reused connection was stale, so the request is repeated on a new one, which inherits the slot.
-    Repeat(Arc<Backend>, Slot),
     /// A filter cannot use the 304 response, so the request is repeated without validators.
     Unconditional(Arc<Backend>),
 }
@@ -167,10 +164,6 @@ impl Run<'_> {
                 Attempt::Retry(same_backend, slot) => {
                     backend = same_backend;
                     self.record_retry(&backend, &mut attempts, slot);
-                }
-                Attempt::Repeat(same_backend, slot) => {
-                    backend = same_backend;
-                    self.prepare_repetition(&mut attempts, slot);
                 }
             }
             self.write_head(&backend);
@@ -424,8 +417,6 @@ impl Waiter for Run<'_> {
     /// Takes an idle connection or HTTP/2 stream that `http-reuse` allows for this request.
     fn reuse(&mut self, backend: &Backend, server: &Arc<Server>) -> Option<Link> {
         self.has_connection_auth = false;
-        self.first_request_window = FirstRequestWindow::Unopened;
-        self.exchange.allows_repetition = self.allows_repetition(backend, server);
         if let Some(engine) = backend.engine() {
             return self.reuse_in_engine(engine, backend, server);
         }
@@ -463,16 +454,10 @@ impl Run<'_> {
         Some(Link::Stream(Stream::carried_by(carrier)))
     }
 
-    /// Computes the key under which the request's connection to `server` is pooled.
-    #[inline(always)]
-    pub(super) fn set_reuse_key(&mut self, server: &Server) {
-        self.reuse_key = server.restricts_reuse().then(|| reuse_key(server, &self.exchange).into());
-    }
-
     /// Computes the request's reuse key, and takes an idle HTTP/1 connection that is reserved for this client.
     #[inline(always)]
     pub(super) fn take_private(&mut self, server: &Arc<Server>) -> Option<Io> {
-        self.set_reuse_key(server);
+        self.reuse_key = server.restricts_reuse().then(|| reuse_key(server, &self.exchange).into());
         let private = self.client.private.as_ref()?;
         // A request that sets a packet mark or TOS on its server connection needs a new connection.
         if self.exchange.server_marking.is_set() {
@@ -500,11 +485,10 @@ impl Run<'_> {
             HttpReuse::Aggressive if is_risky => Wanted::Proven,
             HttpReuse::Safe | HttpReuse::Aggressive | HttpReuse::Always => Wanted::Any,
         };
-        let idle = match key {
+        match key {
             None => pool::take(server, requirement),
             Some(key) => pool::take_named(server, requirement, key),
-        };
-        self.accept_idle(idle?)
+        }
     }
 }
 

@@ -2,14 +2,13 @@
 //!
 //! This is one attempt on an established connection. The request is sent by a [`Pump`], called `upload`, which runs
 //! while the head is awaited, because a server may respond before it has read the whole body. The outcome is a
-//! response, a retry, a repetition, or an error page.
+//! response, a retry, or an error page.
 //!
 //! `Run` is the state of one request. Its `work` holds the buffers: `work.client` and `work.server` for the bytes
 //! received from each side, and `work.out` for the serialised head. A *multiplexed* link is a stream, as in HTTP/2,
 //! whose heads bypass those buffers. A `Connection` is not a socket, but a head's flags, such as `close` and `upgrade`.
 
 use super::release::close_with_fin;
-use super::repetition::poll_dead_connection;
 use super::server::{Attempt, Forwarded, RetryConditions, aborts_on_close};
 use super::{Origin, Source};
 use crate::base::check::Event;
@@ -45,7 +44,7 @@ use tokio::time::{Sleep, sleep};
 
 /// Reason why no response head was received.
 enum NoResponse {
-    /// The server closed or reset the connection before sending anything, or a reused connection is dead.
+    /// The server closed or reset the connection before sending anything.
     Empty,
     /// The server closed or reset the connection in the middle of the head.
     Truncated,
@@ -149,10 +148,6 @@ impl Run<'_> {
         if let Err(reason) = &outcome {
             reason.prepare_close(&mut upstream.io, &upload);
         }
-        if is_from_server && self.should_repeat(&outcome, &upstream) {
-            self.restore_request(upload);
-            return Ok(Attempt::Repeat(backend, upstream.slot.detach()));
-        }
 
         if is_from_server {
             // The loss of a reused connection may only mean that the server closed it while it was idle, so
@@ -233,9 +228,8 @@ impl Run<'_> {
                 upstream.io.with_io(|io| {
                     exchange.frontend.log.record_server_failure(io, &mut exchange.server_connection)
                 });
-                let leaves_retry_to_client = upstream.reused
-                    && !exchange.allows_repetition
-                    && !(retry.repeatable && backend.retry_on.empty_response);
+                let leaves_retry_to_client =
+                    upstream.reused && !(retry.repeatable && backend.retry_on.empty_response);
                 if reason.is_client_error() {
                     abandoned::release(upstream, &self.exchange, upload.last_progress, upload.is_done());
                 } else {
@@ -312,16 +306,6 @@ impl Run<'_> {
             upload.trailers.set_filter(filter);
         }
         upload
-    }
-
-    /// Returns whether `outcome` calls for a repetition on a new connection.
-    #[inline(always)]
-    fn should_repeat(&self, outcome: &Result<Connection, NoResponse>, upstream: &Upstream) -> bool {
-        match outcome {
-            Ok(_) => self.is_idle_timeout(upstream),
-            Err(NoResponse::Empty | NoResponse::Refused) => self.repeats_loss_of(upstream),
-            Err(_) => false,
-        }
     }
 
     /// Returns whether `retries` and `retry-on` call for another attempt after `outcome`.
@@ -434,7 +418,6 @@ impl Run<'_> {
             // No complete head is buffered. Continue the upload until the server sends more, a timeout expires or the
             // client disconnects.
             let mut disconnect_poll_delay = self.disconnect_poll_delay(backend);
-            let mut ack_timer = self.ack_timer(upstream, server_timeout);
             let Upstream { io: server, .. } = upstream;
             let bufsize = self.client.plan.bufsize;
             stream_head = poll_fn(|cx| {
@@ -478,9 +461,6 @@ impl Run<'_> {
                     return Poll::Ready(head.map_err(|reason| {
                         NoResponse::from_unanswered(reason, &work.server, &mut exchange.response)
                     }));
-                }
-                if poll_dead_connection(cx, &mut ack_timer, server, exchange) {
-                    return Poll::Ready(Err(NoResponse::Empty));
                 }
 
                 // Apply the timeout of the side that must act next. A pause that lb imposes is neither side's fault.
@@ -671,7 +651,7 @@ impl Run<'_> {
     }
 
     /// Ends an exchange that got no response, usually with an error page. `leaves_retry_to_client` means that the
-    /// server connection was reused, and that neither a repetition nor `retry-on` covers its loss.
+    /// server connection was reused, and that `retry-on` does not cover its loss.
     fn handle_no_response(
         &mut self,
         reason: NoResponse,
