@@ -32,7 +32,7 @@ use lb_wire::http::Link;
 use lb_wire::http::defect::Defect;
 use lb_wire::http::h1::{Body, Connection, Lenience, Parsed, add_accept, is_accepted, parse_response_with};
 use lb_wire::http::h2::Unanswered;
-use lb_wire::http::message::{Framing, Response};
+use lb_wire::http::message::{Framing, Response, Version};
 use lb_wire::net::{Buffer, Io};
 use lb_wire::sessions::Stage;
 use std::future::poll_fn;
@@ -411,7 +411,10 @@ impl Run<'_> {
                     return Ok(connection);
                 }
                 self.count_interim();
-                self.send_interim().await.map_err(|_| NoResponse::Aborted)?;
+                // An HTTP/1.0 client would take a 1xx response for the final one (RFC 9110 15.2).
+                if self.exchange.request.version != Version::Http10 {
+                    self.send_interim().await.map_err(|_| NoResponse::Aborted)?;
+                }
                 continue;
             }
 

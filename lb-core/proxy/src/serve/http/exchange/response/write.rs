@@ -23,13 +23,14 @@ impl Run<'_> {
         let is_draining = self.is_draining();
         let response = &mut self.exchange.response;
         let (mut framing_header, mut body) = FramingHeader::of_response(response, self.original_method);
-        // An HTTP/2 response without a length is normally chunked for HTTP/1, but HTTP/1.0 has no chunked encoding.
-        if framing_header == FramingHeader::Chunked
-            && response.version == Version::Http2
-            && self.exchange.request.version == Version::Http10
-        {
-            framing_header = FramingHeader::Silent;
-            body = Framing::UntilClose;
+        // HTTP/1.0 has no chunked encoding (RFC 9112 6.1).
+        if self.exchange.request.version == Version::Http10 {
+            if framing_header == FramingHeader::Chunked {
+                framing_header = FramingHeader::Silent;
+                body = Framing::UntilClose;
+            } else if framing_header == FramingHeader::Described {
+                response.headers.remove_of(HeaderId::TransferEncoding);
+            }
         }
 
         // A rule can close the client connection by setting `Connection: close`.
