@@ -15,3 +15,4 @@ mod reverse;
 mod trailers;
 mod truncation;
 mod tuning;
+mod upgrades;

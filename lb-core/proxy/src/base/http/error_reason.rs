@@ -28,7 +28,7 @@ pub(crate) enum ErrorReason {
     NoResponse,
     IncompleteResponse,
     StreamRefused,
-    /// A 101 response does not match the request.
+    /// A 101 response does not match the request, or an extended CONNECT has a 2xx response without a switch.
     InvalidUpgrade,
     /// `option checkcache` blocked the response.
     CacheableCookie,

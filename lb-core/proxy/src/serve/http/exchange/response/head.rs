@@ -106,6 +106,11 @@ impl Run<'_> {
             return Err(self.fail(Cause::Proxy, Phase::Headers, 500));
         }
 
+        if self.feigns_upgrade() {
+            self.exchange.error_reason = Some(ErrorReason::InvalidUpgrade);
+            return Err(self.fail(Cause::Proxy, Phase::Headers, 502));
+        }
+
         self.enter(Stage::Sending);
         let mut filters = None;
         let mut unfiltered_size = None;
@@ -171,8 +176,17 @@ impl Run<'_> {
         server.connection.upgrade
     }
 
+    /// Returns whether an HTTP/2 client would take an ordinary response for an open WebSocket, as it does with any 2xx
+    /// status (RFC 8441 5).
+    #[inline]
+    fn feigns_upgrade(&self) -> bool {
+        self.connection.upgrade
+            && self.client.link.is_multiplexed()
+            && (200..300).contains(&self.exchange.response.status)
+    }
+
     /// Processes the head of a local reply, which is already in `exchange.response`. Returns `false` if the reply must
-    /// be withheld, because a rule could not be evaluated.
+    /// be withheld, because a rule could not be evaluated or the client would misread the status.
     pub(super) fn process_reply_head(&mut self, message: &Message) -> bool {
         self.exchange.vars.end_request();
         self.exchange.response_room = Room::default();
@@ -182,7 +196,9 @@ impl Run<'_> {
         }
         self.enter(Stage::Reply);
         // The reply is still sent after a rewrite that does not fit.
-        if !self.run_after_response_rules() && self.exchange.error_reason == Some(ErrorReason::RuleFailed) {
+        let has_failed =
+            !self.run_after_response_rules() && self.exchange.error_reason == Some(ErrorReason::RuleFailed);
+        if has_failed || self.feigns_upgrade() {
             self.terminate(Cause::Proxy, Phase::Headers);
             return false;
         }
