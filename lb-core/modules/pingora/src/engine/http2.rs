@@ -230,6 +230,10 @@ fn take_upgrade(head: &mut RequestHeader) -> Option<String> {
 /// Turns an HTTP/1 head into an HTTP/2 one. Returns the protocol of an upgrade, which becomes an extended CONNECT.
 fn convert_to_http2(head: &mut RequestHeader, scheme: &str, server: &SocketAddr) -> Result<Option<String>> {
     let protocol = take_upgrade(head);
+    // The server reads an extended CONNECT as a GET.
+    if protocol.is_some() && head.method != Method::GET {
+        return Error::e_explain(ErrorType::HTTPStatus(502), "only a GET can upgrade over HTTP/2");
+    }
 
     // RFC 9113, section 8.2.2, forbids connection-specific headers.
     if has_token(head, TE, b"trailers") {

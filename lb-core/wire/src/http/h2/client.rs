@@ -150,14 +150,16 @@ impl Connection {
     }
 
     /// Sends a request head; `ends_stream` means that the request has no body. Returns `false` only for an extended
-    /// CONNECT request that has a body or that the server does not support. Any other failure returns `true`, and is
-    /// reported by [`Self::poll_response`].
+    /// CONNECT request that is not a GET without a body, or that the server does not support. Any other failure returns
+    /// `true`, and is reported by [`Self::poll_response`].
     pub(super) fn send_request(&mut self, slot: usize, request: &Request, ends_stream: bool) -> bool {
         let id = if self.last_stream_id == 0 { 1 } else { self.last_stream_id + 2 };
         let tunnel = Tunnel::from_request(request);
-        // Protocol upgrades use extended CONNECT (RFC 8441 section 3). The server must support it, and the
-        // request must have no body.
-        if matches!(tunnel, Tunnel::Protocol(_)) && !(ends_stream && self.peer_settings.extended_connect) {
+        // Protocol upgrades use extended CONNECT (RFC 8441 section 3). The server must support it, and reads
+        // it as a GET without a body.
+        if matches!(tunnel, Tunnel::Protocol(_))
+            && !(ends_stream && request.method() == Method::Get && self.peer_settings.extended_connect)
+        {
             return false;
         }
         let Some(state) = self.streams.get_mut(slot) else { return true };
