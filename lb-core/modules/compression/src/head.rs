@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 static ACCEPT_ENCODING: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"accept-encoding"));
 static CONTENT_ENCODING: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"content-encoding"));
-static ETAG: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"etag"));
+pub(crate) static ETAG: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"etag"));
 static VARY: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"vary"));
 
 /// The content types and sizes to compress.

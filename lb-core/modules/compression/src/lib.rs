@@ -11,6 +11,7 @@ mod limits;
 mod memory;
 mod resumable;
 mod state;
+mod weakened;
 mod wrapper;
 mod zstandard;
 

@@ -4,6 +4,7 @@ use crate::Scope;
 use crate::encoder::Encoder;
 use crate::head::{self, Selection};
 use crate::limits::Limits;
+use crate::weakened;
 use lb_proxy::base::http::compression::{Coding, Compression};
 use lb_proxy::model::exchange::Exchange;
 use lb_proxy::model::filter::{
@@ -135,6 +136,7 @@ impl Compressing {
 
         let encoder = self.encoder(coding)?;
         self.is_chunked = exchange.response.framing == Framing::Chunked;
+        weakened::record(&exchange.request, &exchange.response);
         head::rewrite_response(&mut exchange.response.headers, coding);
         exchange.count(|counters| counters.comp_rsp.inc());
         Some(encoder)
@@ -160,6 +162,7 @@ impl FilterState for Compressing {
     fn on_head(&mut self, side: Side, exchange: &mut Exchange) -> Access {
         let encoder = match side {
             Side::Request => {
+                weakened::restore(&mut exchange.request);
                 if self.applies_to(Side::Response, exchange) {
                     self.negotiate(exchange);
                 }

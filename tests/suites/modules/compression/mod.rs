@@ -289,3 +289,34 @@ fn truncated_response_stays_truncated() {
     let received = read_until_closed(&mut client);
     assert!(received.starts_with(b"HTTP/1.1 200") && !received.ends_with(b"\r\n0\r\n\r\n"));
 }
+
+#[test]
+fn if_match_reaches_the_server_with_the_tag_that_it_has_issued() {
+    let origin = Origin::start(|request| match request.header("if-match") {
+        Some(tags) => response(200, "", tags),
+        None if request.target == "/weak" => response(200, "etag: W/\"1\"\n", &text(5000)),
+        None => response(200, "etag: \"1\"\n", &text(5000)),
+    });
+    let site = Site::running(&format!(
+        "listen l
+             bind <0>
+             compression algo gzip
+             server s {}",
+        origin.address
+    ));
+    let mut client = Connection::open(site.at[0], false, None).unwrap();
+    for path in ["/strong", "/weak"] {
+        let download = client.get(path, &[("accept-encoding", "gzip")]).unwrap();
+        assert_eq!(download.header("etag"), Some(r#"W/"1""#));
+    }
+
+    for (method, path, sent, received) in [
+        ("PUT", "/strong", r#"W/"1""#, r#""1""#),
+        ("DELETE", "/strong", r#"W/"0", W/"1""#, r#"W/"0", "1""#),
+        ("PUT", "/weak", r#"W/"1""#, r#"W/"1""#),
+        ("GET", "/strong", r#"W/"1""#, r#"W/"1""#),
+    ] {
+        let reply = client.request(method, path, &[("if-match", sent)]).unwrap();
+        assert_eq!(reply.text(), received, "{method} {path}");
+    }
+}
