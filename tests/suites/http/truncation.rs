@@ -1,7 +1,8 @@
 //! A response that breaks off must not look complete.
 
-use crate::support::compare::{connect, exchange, read_until};
+use crate::support::compare::{GET, connect, exchange, on_both, read_until};
 use crate::support::site::Site;
+use lb_harness::wait;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpListener;
 
@@ -24,4 +25,26 @@ fn a_timeout_resets_a_close_delimited_response() {
     let end = client.read_to_end(&mut Vec::new());
     assert_eq!(end.map_err(|error| error.kind()), Err(ErrorKind::ConnectionReset));
     drop(server.join().unwrap());
+}
+
+#[test]
+fn a_body_that_breaks_off_counts_as_a_failure() {
+    on_both(|mut site| {
+        let listener = TcpListener::bind(site.at[1]).unwrap();
+        site.start(
+            "listen l
+                 bind <0>
+                 stick-table type string size 10 store http_fail_cnt
+                 http-request track-sc0 path
+                 server s <1>",
+        );
+        let mut client = connect(site.at[0]);
+        client.write_all(GET.as_bytes()).unwrap();
+        let (mut server, _) = listener.accept().unwrap();
+        read_until(&mut server, "\r\n\r\n");
+        server.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\nhalf").unwrap();
+        read_until(&mut client, "half");
+        drop(server);
+        wait::until("the count", || site.cli("show table l").contains("http_fail_cnt=1"));
+    });
 }

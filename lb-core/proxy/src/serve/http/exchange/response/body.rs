@@ -4,6 +4,7 @@
 //! body to the *peer*, which is a server or a local service. Most of this file decides which timeout applies while both
 //! are blocked, and which side is blamed if the transfer ends early.
 
+use crate::base::table::Event;
 use crate::model::exchange::{Cause, Phase};
 use crate::model::filter::Side;
 use crate::model::proxy::deliveries::Delivery;
@@ -432,7 +433,11 @@ impl Run<'_> {
         if cause == Cause::ServerTimeout {
             self.exchange.count_late_failure();
         }
-        if is_server_error && !self.has_cut_off_server && self.exchange.backend.is_some() {
+        let has_broken_off = is_server_error && !self.has_cut_off_server && self.exchange.backend.is_some();
+        if has_broken_off || cause == Cause::ServerTimeout {
+            self.exchange.count_tracked(&[(Event::Failure, 1)]);
+        }
+        if has_broken_off {
             self.exchange.revoke_success();
             count_upstream(&self.exchange, |counters| counters.eresp.inc());
         }
