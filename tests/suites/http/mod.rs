@@ -12,6 +12,7 @@ mod message_path;
 mod oversized;
 mod request_line;
 mod reverse;
+mod trace_method;
 mod trailers;
 mod truncation;
 mod tuning;

@@ -3,6 +3,7 @@
 use crate::base::http::captured::Capture;
 use crate::base::http::error_reason::ErrorReason;
 use crate::model::exchange::{Cause, Phase};
+use crate::model::proxy::Frontend;
 use crate::serve::http::exchange::buffering::scan_body;
 use crate::serve::http::exchange::{Run, Wake};
 use crate::serve::trace;
@@ -10,7 +11,7 @@ use lb_wire::clock;
 use lb_wire::http::End;
 use lb_wire::http::defect::Defect;
 use lb_wire::http::h1::{Body, Connection, Lenience, Parsed, add_key, parse_request_with};
-use lb_wire::http::message::Framing;
+use lb_wire::http::message::{Framing, Method, Request};
 use lb_wire::net::Fail;
 use std::future::poll_fn;
 use std::task::Poll;
@@ -66,8 +67,8 @@ impl Run<'_> {
             self.receive_failed(failure).await;
             return false;
         };
-        if request.has_miscased_method() && self.frontend.refuses_miscased_methods {
-            self.receive_failed(Failure::invalid(400, Defect::MiscasedMethod)).await;
+        if let Some(defect) = method_defect(request, self.frontend) {
+            self.receive_failed(Failure::invalid(400, defect)).await;
             return false;
         }
         if connection.upgrade {
@@ -170,14 +171,12 @@ impl Run<'_> {
                 self.capture_invalid_request(n);
                 Err(Failure::invalid(431, Defect::HeadTooLarge))
             }
-            Parsed::Complete(_)
-                if request.has_miscased_method() && self.frontend.refuses_miscased_methods =>
-            {
-                request.clear();
-                self.capture_invalid_request(0);
-                Err(Failure::invalid(400, Defect::MiscasedMethod))
-            }
             Parsed::Complete(n) => {
+                if let Some(defect) = method_defect(request, self.frontend) {
+                    request.clear();
+                    self.capture_invalid_request(0);
+                    return Err(Failure::invalid(400, defect));
+                }
                 // The parser has tolerated a protocol violation at this offset.
                 if let Some(at) = lenience.seen() {
                     add_key(request);
@@ -273,6 +272,16 @@ impl Run<'_> {
             }
         }
     }
+}
+
+/// Returns the reason for which `frontend` refuses the request's method, if there is one.
+#[inline]
+fn method_defect(request: &Request, frontend: &Frontend) -> Option<Defect> {
+    if request.method() == Method::Trace {
+        let is_refused = !Body::new(request.framing).is_done() && !frontend.options.accept_invalid_request;
+        return is_refused.then_some(Defect::BodyInTrace);
+    }
+    (request.has_miscased_method() && frontend.refuses_miscased_methods).then_some(Defect::MiscasedMethod)
 }
 
 /// Returns the status for a request head that does not fit in the buffer: 414 if the request line itself is
