@@ -66,6 +66,17 @@ fn values_match_haproxy() {
 }
 
 #[test]
+fn ungrpc_skips_compressed_messages() {
+    for (messages, expected) in [
+        ("0100000002082a", "<>"),
+        ("0100000002082a00000000020807", "<7>"),
+        ("0200000002082a00000000020807", "<>"),
+    ] {
+        assert_eq!(evaluate(&format!("bin({messages}),ungrpc(1,uint32)")), expected.as_bytes());
+    }
+}
+
+#[test]
 fn parts_of_a_token_are_decoded() {
     let token = "eyJhbGciOiJub25lIn0.eyJhIjpbMSwyXX0.";
     assert_eq!(evaluate(&format!("str({token}),jwt_header_query")), br#"<{"alg":"none"}>"#);

@@ -12,17 +12,22 @@ pub(super) const ROWS: &[ConverterSpec] = &[
     convert("ungrpc", Type::Bin, Type::Bin, ungrpc),
 ];
 
-/// Compiles `ungrpc`. Each gRPC message is prefixed with a one-byte compression flag, which HAProxy
-/// ignores, and a four-byte length (gRPC over HTTP/2, "Length-Prefixed-Message").
+/// Compiles `ungrpc`. Each gRPC message is prefixed with a one-byte compression flag and a four-byte length (gRPC over
+/// HTTP/2, "Length-Prefixed-Message"). Compressed messages are skipped.
 fn ungrpc(args: &Args<'_>, _: &mut crate::model::plan::Context<'_>) -> Built {
     with(Field::new(args)?, |field, input, _| {
         let bytes = input.into_bytes();
         let mut rest = &*bytes;
         while let Some((head, body)) = rest.split_first_chunk::<5>() {
-            let [_, length @ ..] = *head;
+            let [flag, length @ ..] = *head;
+            if flag > 1 {
+                return None;
+            }
             let (message, after) =
                 body.split_at_checked(usize::try_from(u32::from_be_bytes(length)).ok()?)?;
-            if let Some(found) = field.find(message) {
+            if flag == 0
+                && let Some(found) = field.find(message)
+            {
                 return Some(found);
             }
             rest = after;
