@@ -49,7 +49,7 @@ fn each_direction_has_its_own_order_and_selection() {
             "filter-sequence response lua.d,lua.c",
         ));
         let reply = get(site.at[0], "/", &[]);
-        assert_eq!((reply.text().as_str(), reply.header("order")), ("bacd", Some("bdc")));
+        assert_eq!((reply.text().as_str(), reply.header("order")), ("bacd", Some("dcb")));
         assert_eq!(get(site.at[0], "/private", &[]).status, 403);
     });
 
@@ -60,9 +60,9 @@ fn each_direction_has_its_own_order_and_selection() {
         let reply = Connection::open(site.at[0], is_http2, None).unwrap().get("/", &[]).unwrap();
         format!("{} {}", reply.text(), reply.header("order").unwrap())
     };
-    assert_eq!([orders(false), orders(true)], ["bcd abcd"; 2]);
+    assert_eq!([orders(false), orders(true)], ["bcd cdab"; 2]);
     site.reload(&config("", "filter-sequence request lua.d\n filter-sequence request lua.c"));
-    assert_eq!([orders(false), orders(true)], ["abdc abcd"; 2]);
+    assert_eq!([orders(false), orders(true)], ["abdc cdab"; 2]);
 }
 
 #[test]

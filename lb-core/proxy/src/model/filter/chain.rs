@@ -3,8 +3,9 @@
 //! An exchange without filters allocates no chain, so each of these methods costs only a null check.
 //!
 //! The chain has one `Slot` per filter. *Implicit* filters, which an action has added without a `filter` line, come
-//! first. The frontend's filters follow as one *group*, and the backend's as another. `filter-sequence` reorders the
-//! calls within a group. The chain also stores rarely used state of the exchange, to keep `Exchange` itself small.
+//! first. The frontend's filters follow as one *group*, and the backend's as another. A response passes the groups in
+//! reverse, and `filter-sequence` reorders the calls within a group. The chain also stores rarely used state of the
+//! exchange, to keep `Exchange` itself small.
 
 use super::deferred::Deferred;
 use super::suspend::Pending;
@@ -101,15 +102,16 @@ impl Chain {
         }
     }
 
-    /// Applies `filter-sequence` to `ids`: drops the filters that are disabled for `side` and sorts the rest. Implicit
-    /// filters go last if `implicit_last` is true, and first otherwise.
+    /// Drops the `ids` that `filter-sequence` disables for `side`, and sorts the rest into the order of their calls.
+    /// Implicit filters go last if `implicit_last` is true, and first otherwise.
     #[cold]
     fn apply_sequence(&self, side: Side, ids: &mut FilterIds, implicit_last: bool) {
         let rank = |id: &FilterId| {
             let slot = self.slots.iter().find(|slot| slot.id == *id)?;
             let position = slot.positions.get(side)?;
-            let goes_last = implicit_last && slot.is_implicit;
-            Some((goes_last, slot.group, position))
+            let goes_last = slot.is_implicit == implicit_last;
+            let group = if side == Side::Response { u8::MAX - slot.group } else { slot.group };
+            Some((goes_last, group, position))
         };
         ids.retain(|id| rank(id).is_some());
         ids.sort_by_key(rank);
@@ -198,7 +200,7 @@ impl Exchange {
         let Some(chain) = &self.filters else { return FilterIds::new() };
         let mut ids = chain.slots.iter().filter(|slot| slot.state.is_some()).map(|slot| slot.id).collect();
         if let Some(side) = side
-            && chain.is_sequenced
+            && (chain.is_sequenced || (side == Side::Response && chain.group_count > 1))
         {
             chain.apply_sequence(side, &mut ids, false);
         }

@@ -1,8 +1,8 @@
 //! Filters: per-proxy extensions that observe and modify exchanges (HAProxy manual 9).
 //!
 //! A [`Filter`] is compiled from a `filter` line and shared by all threads. For each request or TCP session
-//! it may create a [`FilterState`], whose callbacks run on the traffic thread and must not block. The
-//! frontend's filters run before the backend's, each in the order of their lines, in both directions.
+//! it may create a [`FilterState`], whose callbacks run on the traffic thread and must not block. A request
+//! passes the frontend's filters first, and a response the backend's, each in the order of their lines.
 //! `filter-sequence` can reorder them for one direction, or omit the callbacks of that direction.
 //!
 //! The callbacks of an HTTP exchange run in this order:
