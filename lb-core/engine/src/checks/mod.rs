@@ -5,7 +5,6 @@
 //! describes what to check. A [`Probe`] holds the check's runtime state.
 
 mod agent;
-mod first;
 mod h2;
 mod script;
 #[cfg(test)]
@@ -13,7 +12,6 @@ mod tests;
 mod udp;
 
 use agent::Administrative;
-use first::FirstChecks;
 use haproxy_cfg_parser::model::Mode;
 use lb_proxy::base::check::{Report, Status, pace};
 use lb_proxy::model::check::{CheckContext, CheckSpec, Method, Probe, ProbePolicy, Wake};
@@ -39,7 +37,6 @@ pub(crate) struct CheckTasks {
     /// The generation of the most recently applied plan.
     generation: u64,
     tasks: JoinSet<()>,
-    first_checks: Rc<FirstChecks>,
     /// The running tasks. The key is the server's unique ID and a flag that is true for an agent check.
     running: HashMap<(usize, bool), CheckTask>,
 }
@@ -60,10 +57,13 @@ struct TaskConfig {
 
 impl CheckTasks {
     pub(crate) fn new(policy: Arc<dyn ProbePolicy>) -> Self {
-        let first_checks = Rc::new(FirstChecks::new());
-        let mut tasks = JoinSet::new();
-        tasks.spawn_local(Rc::clone(&first_checks).review());
-        Self { policy, started: Instant::now(), generation: 0, tasks, first_checks, running: HashMap::new() }
+        Self {
+            policy,
+            started: Instant::now(),
+            generation: 0,
+            tasks: JoinSet::new(),
+            running: HashMap::new(),
+        }
     }
 
     /// Switches to a newly loaded configuration: keeps the check tasks of servers that remain, aborts those
@@ -98,7 +98,6 @@ impl CheckTasks {
         backends: &[Arc<Backend>],
         is_selected: impl Fn(&Server) -> bool,
     ) {
-        self.first_checks.set_plan(plan);
         let mut added = Vec::new();
         for backend in backends {
             for watch in backend.watches.load().iter().filter(|watch| is_selected(&watch.server)) {
@@ -147,14 +146,11 @@ impl CheckTasks {
             let server = Arc::clone(&server);
             let config = Rc::clone(&config);
             let policy = Arc::clone(&self.policy);
-            let first_checks = Rc::clone(&self.first_checks);
             let started = self.started;
             async move {
                 let probe = if agent { &server.agent } else { &server.check };
                 if let Some(probe) = probe {
-                    CheckLoop { server: &server, probe, config, first_checks, started }
-                        .run(delay, &*policy)
-                        .await;
+                    CheckLoop { server: &server, probe, config, started }.run(delay, &*policy).await;
                 }
             }
         });
@@ -175,7 +171,6 @@ struct CheckLoop<'a> {
     server: &'a Arc<Server>,
     probe: &'a Probe,
     config: Rc<RefCell<TaskConfig>>,
-    first_checks: Rc<FirstChecks>,
     started: Instant,
 }
 
@@ -215,11 +210,6 @@ impl CheckLoop<'_> {
 
             let outdated = probe.outdated();
             let is_first = server.begin_check(probe);
-            let _turn = if is_first && probe.is_active() {
-                Some(Box::pin(self.first_checks.turn(delay)).await)
-            } else {
-                None
-            };
 
             let config = self.config.borrow().clone();
             let watch = &config.watch;
@@ -278,7 +268,7 @@ impl CheckLoop<'_> {
             let interval = probe.interval(server.state() == Operational::Stopped);
             let mut next = pace::spread(interval, config.plan.checks.spread, fastrand::f64());
             if is_first {
-                // The check has run ahead of the schedule. Return to that, so that the later checks are spread.
+                // The check may have run ahead of the schedule. Return to that, so that the later checks are spread.
                 next += due.saturating_duration_since(Instant::now()).min(interval);
             }
             due = self.started + pace::align_to_slot(self.started.elapsed() + next, interval);
@@ -286,12 +276,12 @@ impl CheckLoop<'_> {
         }
     }
 
-    /// Waits until the check is `due`, or until a first check or the cluster needs one at once. Errors in live
+    /// Waits until the check is `due`, or until a request or the cluster needs one at once. Errors in live
     /// traffic can move `due` earlier. Returns the final value of `due`.
     async fn wait(&self, mut due: Instant, policy: &dyn ProbePolicy) -> Instant {
         let probe = self.probe;
         loop {
-            if probe.needs_first_check() {
+            if probe.is_first_check_urgent() {
                 return due;
             }
             tokio::select! {

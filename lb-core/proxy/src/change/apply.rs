@@ -4,7 +4,6 @@ use super::clear::{clear, clear_server};
 use super::{Applied, find, find_list};
 use crate::base::pattern::Versions;
 use crate::compile;
-use crate::model::check::Probe;
 use crate::model::log::LEVEL_WARNING;
 use crate::model::plan::Plan;
 use crate::model::proxy::{Backend, Frontend};
@@ -81,7 +80,7 @@ impl ApplyChange for Change {
                 let server = find(plan, backend, server)?;
                 let probe = if *agent { &server.agent } else { &server.check };
                 if let Some(probe) = probe {
-                    set_check_enabled(probe, *enabled);
+                    probe.enabled.store(*enabled, Ordering::Relaxed);
                 }
             }
             Self::Frontend { frontend, entrance } => {
@@ -175,13 +174,6 @@ pub(super) fn apply_edit(edit: &PatternEdit, versions: &mut Versions, kind: &str
 
 fn find_frontend<'a>(plan: &'a Plan, name: &str) -> Result<&'a Arc<Frontend>, &'static str> {
     plan.frontend_named(name).ok_or("No such frontend.")
-}
-
-fn set_check_enabled(probe: &Probe, is_enabled: bool) {
-    let was_enabled = probe.enabled.swap(is_enabled, Ordering::Relaxed);
-    if is_enabled && !was_enabled && !probe.last().report.status.is_result() {
-        probe.request_first_check();
-    }
 }
 
 /// Changes the host name that a server's `resolvers` section resolves.

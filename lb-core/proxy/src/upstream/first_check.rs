@@ -10,9 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// Maximum wait for a server that the thread of the checks does not attend to. A request that is bound to a withheld
-/// server waits until the check ends or times out.
-const MAX_WAIT: Duration = Duration::from_secs(5);
+/// Interval at which a request that is bound to a withheld server tests whether another server is still up.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Waits for the first check of `server`. Returns `false` if the request must select another server.
 ///
@@ -34,16 +33,24 @@ pub(super) async fn confirm<W: Waiter>(
         return Ok(true);
     }
 
-    while server.holds_request(is_bound) {
+    while server.is_unchecked() {
+        let remaining = server.hasten_first_check();
+        if remaining.is_none() {
+            backend.servers.review_first_checks();
+        }
+        if !server.holds_request(is_bound) {
+            break;
+        }
+
         if let Some(entry) = waiter.entry() {
             entry.enter(Stage::Queue);
         }
+        let limit = remaining.unwrap_or(REVIEW_INTERVAL);
         let check = server.wait_for_first_check(is_bound);
-        if waiter.wait_watching_client(backend, Phase::Queue, Some(MAX_WAIT), check).await?.is_none() {
-            server.presume_up();
-            if server.retired.load(Relaxed) {
-                return Ok(true);
-            }
+        let ended = waiter.wait_watching_client(backend, Phase::Queue, Some(limit), check).await?;
+        // No task checks a retired server.
+        if ended.is_none() && server.retired.load(Relaxed) {
+            return Ok(true);
         }
     }
 

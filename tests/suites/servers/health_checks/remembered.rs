@@ -238,6 +238,7 @@ fn health_survives_edits_to_the_checks() {
         )
     };
     let mut site = Site::running(&config("/check", ""));
+    assert_eq!(reached(&site, &[]), "primary");
     wait_for_status(&site, "primary", "UP");
     wait_for_status(&site, "replica", "DOWN");
     // Only the remembered results can now tell the servers apart.
@@ -351,17 +352,53 @@ fn queued_requests_go_to_the_backup() {
 }
 
 #[test]
-fn first_checks_are_bounded() {
-    const SERVERS: usize = 300;
-    let member = Member::start("member", Check::Hang);
-    let address = member.origin.address;
-    let site =
-        Site::running(&rarely_checked(&format!("server-template s {SERVERS} {address} check inter 24h")));
-    let started = || member.origin.connections().len();
-    wait::until("the first checks start", || started() >= 64);
-    thread::sleep(Duration::from_millis(200));
-    assert_eq!(started(), 64);
+fn a_first_check_runs_early_only_for_a_request() {
+    let first = Member::start("first", Check::Pass);
+    let second = Member::start("second", Check::Pass);
+    let idle = Member::start("idle", Check::Pass);
+    let site = Site::running(&rarely_checked(&format!(
+        "server first {first} check
+         server second {second} check
+         backend idle
+             server-template s 20 {idle} check inter 1h"
+    )));
+    assert_eq!(reached(&site, &[]), "first second");
+    assert_eq!(site.stat("l", "second", "check_status"), "L7OK");
+    assert_eq!(site.stat("idle", "s1", "check_status"), "INI");
+    assert_eq!(idle.origin.connections().len(), 0);
+}
 
-    member.set(Check::Pass);
-    wait_for_status(&site, &format!("s{SERVERS}"), "UP");
+#[test]
+fn no_session_reaches_a_replica_behind_silent_servers() {
+    let silent = Member::start("silent", Check::Hang);
+    let replica = Member::start("replica", Check::Fail);
+    let primary = Member::start("primary", Check::Pass);
+    let site = Site::running(&format!(
+        "backend fleet
+             option httpchk GET /check
+             server-template s 100 {silent} check inter 10s
+         listen postgres
+             mode tcp
+             bind <0>
+             balance roundrobin
+             timeout check 5s
+             option httpchk GET /check
+             http-check expect status 200
+             default-server inter 3s fall 3 rise 2 on-marked-down shutdown-sessions
+             server one {replica} maxconn 100 check
+             server two {primary} maxconn 100 check
+             server three {replica} maxconn 100 check"
+    ));
+    assert_eq!(reached(&site, &[]), "primary");
+}
+
+#[test]
+fn a_silent_server_is_not_used_before_the_others_are_checked() {
+    let silent = Member::start("silent", Check::Hang);
+    let primary = Member::start("primary", Check::Pass);
+    let site = Site::running(&rarely_checked(&format!(
+        "server-template s 20 {silent} check
+         server primary {primary} check"
+    )));
+    assert_eq!(reached(&site, &[]), "primary");
 }

@@ -34,7 +34,7 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         subject: "Health checks",
-        text: "a new server is checked at once, and gets traffic before that only if no checked server is up; to \
+        text: "a new server gets traffic before its first check only if no checked server is up; to \
                use it unchecked as HAProxy does, set 'init-state up'",
         places: |config| {
             backends(config, |proxy| {

@@ -34,7 +34,8 @@ const DEFAULT_ERROR_LIMIT: u32 = 10;
 // The values of `Probe::first_check`.
 const FIRST_CHECK_DONE: u8 = 0;
 const FIRST_CHECK_DUE: u8 = 1;
-const FIRST_CHECK_RUNNING: u8 = 2;
+const FIRST_CHECK_URGENT: u8 = 2;
+const FIRST_CHECK_RUNNING: u8 = 3;
 
 /// Runtime state of one server's health check or agent check.
 #[derive(Debug)]
@@ -63,7 +64,7 @@ pub struct Probe {
     pending_failure: Mutex<Option<Report>>,
     /// Wakes the check task.
     pub wakeup: Notify,
-    /// The progress of the first check, which runs at once because no earlier result is valid.
+    /// The progress of the first check, before which no earlier result is valid.
     first_check: AtomicU8,
     /// Interrupts a running check whose result would be outdated.
     outdated: Notify,
@@ -214,15 +215,32 @@ impl Probe {
         pending & bit != 0
     }
 
-    /// Makes the check task abandon any running check, and start a first check.
+    /// Makes the next check a first check. A running check is abandoned and repeated.
     pub(crate) fn request_first_check(&self) {
-        self.first_check.store(FIRST_CHECK_DUE, SeqCst);
+        let request = |state: u8| match state {
+            FIRST_CHECK_DONE => Some(FIRST_CHECK_DUE),
+            FIRST_CHECK_RUNNING => Some(FIRST_CHECK_URGENT),
+            _ => None,
+        };
+        // An error means that a first check is already waiting to start.
+        let _ = self.first_check.fetch_update(SeqCst, SeqCst, request);
         self.outdated.notify_waiters();
-        self.wakeup.notify_one();
+    }
+
+    /// Starts the first check at once, if it is waiting for its place in the schedule.
+    pub(crate) fn hasten_first_check(&self) {
+        if self.first_check.compare_exchange(FIRST_CHECK_DUE, FIRST_CHECK_URGENT, SeqCst, SeqCst).is_ok() {
+            self.wakeup.notify_one();
+        }
+    }
+
+    /// Returns whether the first check must start ahead of the schedule.
+    pub fn is_first_check_urgent(&self) -> bool {
+        self.first_check.load(SeqCst) == FIRST_CHECK_URGENT
     }
 
     /// Returns whether a first check has been requested and has not ended.
-    pub fn needs_first_check(&self) -> bool {
+    pub(crate) fn needs_first_check(&self) -> bool {
         self.first_check.load(SeqCst) != FIRST_CHECK_DONE
     }
 

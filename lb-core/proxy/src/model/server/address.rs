@@ -48,7 +48,7 @@ impl Server {
     /// Sets the address for new connections and returns whether it changed.
     ///
     /// After a change, idle connections to the old address are closed and active ones are not reused. The
-    /// load-balancing table is updated, and a health check starts at once.
+    /// load-balancing table is updated, and the results of earlier health checks are discarded.
     pub fn set_address(self: &Arc<Self>, address: ServerAddress) -> bool {
         let previous = self.current_address.address.swap(Arc::new(address.clone()));
         if *previous == address {

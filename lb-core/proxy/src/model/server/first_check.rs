@@ -2,7 +2,8 @@
 //!
 //! A server is *unchecked* after it has been created, has left maintenance or has changed its address. The balancer
 //! selects it as usual, so that hashes, backups and tiers do not depend on the order of the results, and the request
-//! waits for the check. If the check is slow, the server is withheld while a checked one is up, and is used otherwise.
+//! starts the check ahead of the schedule and waits for it. If the check is overdue, the server is withheld while another
+//! one can take the request, and is used otherwise.
 
 use super::{Operational, Server, ServerList};
 use crate::model::check::Probe;
@@ -11,12 +12,11 @@ use lb_wire::clock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU8, AtomicU64};
+use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Milliseconds for which requests wait for a first check, although a checked active server could take them.
-const SHORT_WAIT_MILLIS: u64 = 200;
-/// Milliseconds for which requests wait for a first check otherwise.
-const LONG_WAIT_MILLIS: u64 = 2000;
+/// Time for which requests wait for a first check before it is *overdue*.
+const MAX_WAIT: Duration = Duration::from_secs(2);
 
 /// The effect of a server's first check on requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,9 +26,9 @@ enum FirstCheck {
     Done = 0,
     /// Requests for the server wait for the check.
     Awaited,
-    /// The check is slow and a checked server is up, so the balancer skips this one.
+    /// Requests cannot wait any longer and another server can take them, so the balancer skips this one.
     Withheld,
-    /// The check is slow and no checked server is up, so this one gets traffic.
+    /// The check is overdue and no other server can take the requests, so this one gets them.
     Presumed,
     /// The server was not up after the check. A request that selected it earlier must select again.
     Failed,
@@ -43,9 +43,8 @@ impl FirstCheck {
 #[derive(Debug, Default)]
 pub(super) struct FirstCheckCell {
     state: AtomicU8,
-    /// The time of the first review that found the check pending, or 0. Counting from then excludes the time for
-    /// loading the configuration, during which no check runs.
-    pending_since: AtomicU64,
+    /// The time at which a request first needed the pending check, or 0.
+    needed_since: AtomicU64,
     changed: Notify,
 }
 
@@ -77,14 +76,6 @@ impl FirstCheckCell {
                 return from;
             }
         }
-    }
-
-    /// Returns the milliseconds since the first call for the present check.
-    fn pending_millis(&self) -> u64 {
-        if self.pending_since.load(Relaxed) == 0 {
-            self.pending_since.store(clock::millis().max(1), Relaxed);
-        }
-        clock::since(&self.pending_since)
     }
 }
 
@@ -130,12 +121,25 @@ impl Server {
         }
     }
 
-    /// Stops requests from waiting for a check that no task seems to run.
-    pub(crate) fn presume_up(&self) {
-        self.first_check.replace(FirstCheck::Awaited, FirstCheck::Presumed);
+    /// Starts the first check of this server, or of the one that it tracks, ahead of the schedule. Returns the time until
+    /// the check is overdue, or `None` if it already is.
+    pub(crate) fn hasten_first_check(&self) -> Option<Duration> {
+        if let Some(probe) = &self.check {
+            probe.hasten_first_check();
+        }
+        if let Some(tracked) = self.tracked() {
+            tracked.hasten_first_check();
+        }
+
+        let needed_since = &self.first_check.needed_since;
+        if needed_since.load(Relaxed) == 0 {
+            needed_since.store(clock::millis(), Relaxed);
+        }
+        let waited = Duration::from_millis(clock::since(needed_since));
+        MAX_WAIT.checked_sub(waited).filter(|remaining| !remaining.is_zero())
     }
 
-    /// Requests a health check at once. Without an `init-state`, the server is unchecked until then.
+    /// Makes the next health check a first check. Without an `init-state`, the server is unchecked until then.
     pub(super) fn request_first_check(&self) {
         let Some(probe) = self.check.as_deref().filter(|probe| probe.enabled.load(Relaxed)) else { return };
         if self.config.check.initial == InitState::Unset {
@@ -156,12 +160,15 @@ impl Server {
             (false, _) => InitState::Down,
         };
         probe.set_health(|health| health.assume(assumed));
+        probe.request_first_check();
 
-        // `init-state down` must not make a new address less safe than the default does.
-        if is_up && !matches!(self.config.check.initial, InitState::Up | InitState::FullyUp) {
+        if !is_up {
+            // No request selects a server that is down, and its next check may be a whole `downinter` away.
+            probe.hasten_first_check();
+        } else if !matches!(self.config.check.initial, InitState::Up | InitState::FullyUp) {
+            // `init-state down` must not make a new address less safe than the default does.
             self.mark_unchecked();
         }
-        probe.request_first_check();
     }
 
     /// Returns whether the check of `probe` that starts now is a first check, which [`Self::finish_first_check`] must end.
@@ -185,7 +192,7 @@ impl Server {
 
     fn mark_unchecked(&self) {
         if !self.is_unchecked() {
-            self.first_check.pending_since.store(0, Relaxed);
+            self.first_check.needed_since.store(0, Relaxed);
         }
         self.first_check.update(|state| if state.is_pending() { state } else { FirstCheck::Awaited });
         for tracker in self.live_trackers() {
@@ -229,45 +236,51 @@ impl Server {
 }
 
 impl ServerList {
-    /// Withholds or releases the servers whose first checks are slow. The thread that runs the checks calls this
-    /// regularly while one is pending.
-    pub fn review_first_checks(&self) {
-        self.review(SHORT_WAIT_MILLIS);
+    /// Withholds or releases the servers whose first checks are overdue.
+    pub(crate) fn review_first_checks(&self) {
+        self.review(true);
     }
 
     /// Withholds all unchecked servers if a checked active one is up. This is for datagrams and log messages, which
     /// cannot wait.
     #[cold]
     pub(crate) fn withhold_unchecked(&self) {
-        self.review(0);
+        self.review(false);
     }
 
-    fn review(&self, short_wait_millis: u64) {
+    /// Also starts all pending first checks, so that a request does not wait for one silent server after another.
+    fn review(&self, can_wait: bool) {
         let servers = self.load();
-        let Some(pool) = servers.iter().find(|server| server.is_unchecked()).map(|server| &server.pool)
-        else {
-            return;
-        };
-        let is_checked_and_usable = |server: &Server| !server.is_unchecked() && server.usable();
-        let has_active = servers.iter().any(|server| !server.config.backup && is_checked_and_usable(server));
-        let has_any = has_active || servers.iter().any(|server| is_checked_and_usable(server));
+        let mut pending = Vec::new();
+        let mut has_active = false;
+        let mut has_substitute = false;
+        for server in servers.iter() {
+            if server.is_unchecked() {
+                let is_overdue = server.hasten_first_check().is_none();
+                has_substitute |= !is_overdue && server.usable();
+                pending.push((server, is_overdue));
+            } else if server.usable() {
+                has_active |= !server.config.backup;
+                has_substitute = true;
+            }
+        }
+        let Some(&(first, _)) = pending.first() else { return };
+        let pool = &first.pool;
 
         let mut has_withheld = false;
         let mut moved = Vec::new();
-        for server in servers.iter() {
+        for (server, is_overdue) in pending {
             let from = server.first_check();
             if !from.is_pending() {
                 continue;
             }
-            let waited = server.first_check.pending_millis();
-            let to = if has_active && (waited >= short_wait_millis || from != FirstCheck::Awaited) {
+            let is_skipped = has_active && (!can_wait || from == FirstCheck::Withheld);
+            let to = if is_skipped || (is_overdue && has_substitute) {
                 FirstCheck::Withheld
-            } else if waited < LONG_WAIT_MILLIS && from != FirstCheck::Presumed {
-                FirstCheck::Awaited
-            } else if has_any {
-                FirstCheck::Withheld
-            } else {
+            } else if is_overdue {
                 FirstCheck::Presumed
+            } else {
+                FirstCheck::Awaited
             };
 
             has_withheld |= to == FirstCheck::Withheld;
