@@ -93,6 +93,8 @@ struct TrackedName {
     cache: RecordCache,
     /// Time of the last valid response, or of this entry's creation.
     last_valid: Instant,
+    /// Time of the last valid response that was not truncated.
+    last_complete: Option<Instant>,
     /// Whether the cache holds the records of a successful resolution.
     is_resolved: bool,
     /// Whether the servers use the leader's addresses, because the name has had no result since this node started.
@@ -287,6 +289,7 @@ impl Task {
                     truncated: Vec::new(),
                     cache: RecordCache::default(),
                     last_valid: now,
+                    last_complete: None,
                     is_resolved: false,
                     may_borrow: !self.has_resolved && kind != QueryKind::Service,
                     followers: Vec::new(),

@@ -181,7 +181,7 @@ impl Task {
         let index = response.index;
         let nameservers = Arc::clone(&self.nameservers);
         let Some(server) = nameservers.get(index) else { return };
-        let (key, reply) = match self.match_response(index, &response.bytes) {
+        let (key, mut reply) = match self.match_response(index, &response.bytes) {
             Ok(matched) => matched,
             Err(reason) => {
                 increment(match reason {
@@ -191,9 +191,21 @@ impl Task {
                 return;
             }
         };
+        let hold = self.config.hold.other;
+        let Some(name) = self.names.get_mut(key) else { return };
+
+        // Part of a list must not replace the whole (RFC 2181 section 9). Once `hold other` has expired, a failure would
+        // remove all servers, so the part is better.
+        let is_held = |time: Instant| now.saturating_duration_since(time) < hold;
+        let is_truncated = message::is_truncated(&response.bytes);
+        if is_truncated && name.is_resolved && name.last_complete.is_some_and(is_held) {
+            reply = Reply::Truncated;
+        }
+        if !is_truncated && matches!(reply, Reply::Records { .. }) {
+            name.last_complete = Some(now);
+        }
         count_reply(server, &reply);
 
-        let Some(name) = self.names.get_mut(key) else { return };
         if let Reply::Records { priorities, .. } = &reply {
             name.cache.priorities.extend(priorities.clone());
         }

@@ -4,6 +4,7 @@
 
 mod malformed;
 
+use crate::support::site::Site;
 use lb_harness::{DnsReply, Launch, NameServer, debian, eventually, loopback, wait};
 use std::collections::{BTreeSet, HashMap};
 use std::error::Error;
@@ -199,7 +200,7 @@ fn check_srv_additional_records(program: &Path) -> TestResult {
 
 #[test]
 fn a_new_worker_frees_the_server_of_a_withdrawn_srv_record() -> TestResult {
-    let mut site = crate::support::site::Site::new();
+    let mut site = Site::new();
     for (threads, hosts) in [(1, vec![1, 2]), (2, vec![2])] {
         // Each worker has its own name server, so that the old one never learns of the change.
         let server = NameServer::start()?;
@@ -224,6 +225,63 @@ fn a_new_worker_frees_the_server_of_a_withdrawn_srv_record() -> TestResult {
         }
         wait::for_value(hosts.len(), || site.master("@1 show servers state").matches("127.0.7.").count());
     }
+    Ok(())
+}
+
+const SERVICE: &str = "_web._tcp.test";
+
+/// Returns SRV records with these weights, for the targets `h1.test`, `h2.test` and so on.
+fn services(weights: &[u16]) -> Vec<(u16, u16, String)> {
+    weights.iter().zip(1_u8..).map(|(weight, number)| (*weight, 80, format!("h{number}.test"))).collect()
+}
+
+/// Returns a proxy whose three servers follow [`SERVICE`], with `options` added to the `resolvers` section.
+fn follower_of(server: &NameServer, options: &str) -> Site {
+    Site::running(&format!(
+        "listen b
+             bind <0>
+             server-template s 3 {SERVICE} resolvers r init-addr none
+         resolvers r
+             nameserver ns {}
+             timeout resolve 50ms
+             timeout retry 50ms
+             hold timeout 1h
+             {options}",
+        server.address()
+    ))
+}
+
+fn count_targets(site: &Site) -> usize {
+    let state = site.cli("show servers state b");
+    (1..=3).filter(|number| state.contains(&format!("h{number}.test"))).count()
+}
+
+#[test]
+fn a_truncated_list_does_not_replace_a_complete_one() -> TestResult {
+    let server = NameServer::start()?;
+    server.srv(SERVICE, DnsReply::TruncatedServices(services(&[1, 1])));
+    let site = follower_of(&server, "hold other 1h");
+    wait::for_value(2, || count_targets(&site));
+
+    server.srv(SERVICE, DnsReply::Services(services(&[1, 1, 1])));
+    wait::for_value(3, || count_targets(&site));
+
+    server.srv(SERVICE, DnsReply::TruncatedServices(services(&[1])));
+    let before = server.queries(SERVICE);
+    wait::until("several resolutions have ended", || server.queries(SERVICE) >= before + 8);
+    assert_eq!(count_targets(&site), 3);
+    Ok(())
+}
+
+#[test]
+fn a_truncated_list_counts_after_the_hold_period() -> TestResult {
+    let server = NameServer::start()?;
+    server.srv(SERVICE, DnsReply::Services(services(&[1, 1, 1])));
+    let site = follower_of(&server, "hold other 200ms");
+    wait::for_value(3, || count_targets(&site));
+
+    server.srv(SERVICE, DnsReply::TruncatedServices(services(&[1])));
+    wait::for_value(1, || count_targets(&site));
     Ok(())
 }
 

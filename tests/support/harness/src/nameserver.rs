@@ -33,6 +33,8 @@ pub enum DnsReply {
     NoResponse,
     /// An empty response with the truncation (TC) flag set.
     Truncated,
+    /// Like [`Self::Services`], with the truncation flag set.
+    TruncatedServices(Vec<(u16, u16, String)>),
     /// A malformed message with the correct query ID.
     Garbage,
     /// Raw bytes, with the first two replaced by the query ID.
@@ -239,6 +241,7 @@ fn answer(socket: &UdpSocket, to: SocketAddr, question: &Query, reply: DnsReply)
         DnsReply::Refused => respond(REFUSED, vec![]),
         DnsReply::ServFail => respond(SERVFAIL, vec![]),
         DnsReply::Truncated => respond(TRUNCATED, vec![]),
+        DnsReply::TruncatedServices(services) => respond(TRUNCATED, services.iter().map(service).collect()),
         DnsReply::NoResponse => {}
         DnsReply::Garbage => {
             let _ = socket.send_to(&[&question.id[..], &[0x81, 0x80, 0xff, 0xff, 0xff]].concat(), to);
