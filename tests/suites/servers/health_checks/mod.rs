@@ -7,6 +7,7 @@ mod killed_server;
 mod many_servers;
 mod protocols;
 mod remembered;
+mod timeouts;
 mod violations;
 
 use lb_harness::debian;

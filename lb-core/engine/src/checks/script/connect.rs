@@ -37,8 +37,9 @@ impl RunningCheck<'_> {
         self.linger = connect.linger;
 
         let timeouts = self.target.timeouts;
+        let check_timeout = timeouts.check.filter(|limit| !limit.is_zero());
         // As in HAProxy, `timeout connect` applies to a check only if `timeout check` is set too.
-        let limit = timeouts.connect.filter(|limit| timeouts.check.is_some() && !limit.is_zero());
+        let limit = timeouts.connect.filter(|limit| check_timeout.is_some() && !limit.is_zero());
         let now = Instant::now();
         let connect_deadline = now + limit.map_or(self.target.inter, |limit| limit.min(self.target.inter));
         self.deadline.set(Some(connect_deadline));
@@ -54,10 +55,9 @@ impl RunningCheck<'_> {
             None => self.dial(step, connect, delays_ack).await?,
         }
 
-        // Keep the later of the connect deadline and the `timeout check` deadline, because HAProxy only
-        // ever extends a check's timer.
-        let check_deadline = timeouts.check.and_then(|limit| Instant::now().checked_add(limit));
-        self.deadline.set(check_deadline.max(Some(connect_deadline)));
+        if let Some(limit) = check_timeout {
+            self.deadline.set(Instant::now().checked_add(limit));
+        }
         Ok(())
     }
 
