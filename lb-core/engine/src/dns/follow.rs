@@ -280,6 +280,8 @@ pub(super) fn assign_srv_records(
     priorities: &Priorities,
 ) -> Vec<TargetChange> {
     let priority = |service: &Service| priorities.get(&(service.target.clone(), service.port)).copied();
+    let weighted: HashSet<Option<u16>> =
+        records.iter().filter(|service| service.weight > 0).map(priority).collect();
     let mut changes = Vec::new();
     let mut backends: Vec<Arc<Backend>> = Vec::new();
     for follower in followers.iter() {
@@ -312,12 +314,12 @@ pub(super) fn assign_srv_records(
             let Some(follower) = group.get_mut(index) else { continue };
             let change = match assignment {
                 Assignment::Keep(_, service) => {
-                    apply_srv_values(&follower.server, &service, priority(&service));
+                    apply_srv_values(&follower.server, &service, priority(&service), &weighted);
                     resolve_srv_target(follower, &service, true)
                 }
                 Assignment::Release(_) => release_srv_record(follower, "entry removed from SRV record"),
                 Assignment::Assign(_, service) => {
-                    apply_srv_values(&follower.server, &service, priority(&service));
+                    apply_srv_values(&follower.server, &service, priority(&service), &weighted);
                     take_srv_record(follower, &service)
                 }
             };
@@ -390,12 +392,21 @@ pub(super) fn release_srv_record(follower: &mut ResolvedServer, cause: &str) -> 
     had_own_lookup.then(|| TargetChange::End(Arc::clone(&follower.server), target))
 }
 
-fn apply_srv_values(server: &Arc<Server>, service: &Service, priority: Option<u16>) {
-    if is_auto(&server.config, setting::TIER) {
+/// Sets the server's tier and weight. `weighted` has the priorities of the records whose weight is not 0.
+fn apply_srv_values(
+    server: &Arc<Server>,
+    service: &Service,
+    priority: Option<u16>,
+    weighted: &HashSet<Option<u16>>,
+) {
+    let has_tier = is_auto(&server.config, setting::TIER);
+    if has_tier {
         server.set_listing(&Listing { tier: priority, ..Listing::default() });
     }
     if !server.config.resolve.ignore_weight {
-        server.set_weight(service.server_weight());
+        // Servers that all have weight 0 are equal (RFC 2782).
+        let has_weights = if has_tier { weighted.contains(&priority) } else { !weighted.is_empty() };
+        server.set_weight(if has_weights { service.server_weight() } else { 1 });
     }
 }
 

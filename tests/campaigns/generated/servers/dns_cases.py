@@ -34,7 +34,11 @@ def zone(random: Random, is_service: bool, has_additional: bool) -> dict:
 
     hosts = random.sample(range(1, 6), random.choice([0, 1, 1, 2, 2, 3, 4]))
     if is_service:
-        return {"SRV": [service(random, host) for host in hosts], "additional": has_additional}
+        services = [service(random, host) for host in hosts]
+        # If all weights are 0, lb uses all servers and HAProxy none.
+        if services and not any(record["weight"] for record in services):
+            services[0]["weight"] = 1
+        return {"SRV": services, "additional": has_additional}
     return {"A": hosts, "AAAA": random.choice([[], [], [], [1], [2, 1]]), "alias": random.random() < 0.2}
 
 

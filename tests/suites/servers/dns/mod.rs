@@ -285,6 +285,20 @@ fn a_truncated_list_counts_after_the_hold_period() -> TestResult {
     Ok(())
 }
 
+#[test]
+fn weight_zero_drains_a_server_only_beside_a_higher_weight() -> TestResult {
+    let server = NameServer::start()?;
+    for number in 1..=3_u8 {
+        server.a(&format!("h{number}.test"), DnsReply::Addresses(vec![IpAddr::from([127, 0, 7, number])]));
+    }
+    let site = follower_of(&server, "");
+    for (weights, active) in [([0, 0, 0], "3"), ([0, 10, 0], "1"), ([0, 0, 0], "3")] {
+        server.srv(SERVICE, DnsReply::Services(services(&weights)));
+        wait::until(&format!("{active} servers are active"), || site.stat("b", "BACKEND", "act") == active);
+    }
+    Ok(())
+}
+
 /// Returns each server's address from `show servers state`.
 fn addresses(socket: &Path) -> std::io::Result<HashMap<String, String>> {
     let mut socket = UnixStream::connect(socket)?;
