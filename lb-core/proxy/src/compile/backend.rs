@@ -520,6 +520,16 @@ fn resolve_address(
     // state file has an address for all of them. `min` yields `None` otherwise, because `None` sorts first.
     let saved_ip = names.iter().map(|name| context.states.get(name)?.ip).min();
     let initial = resolve::initial_address(line, saved_ip.flatten(), context);
+    if let Address::Inet { host: Host::Name(host), ports, offset } = &line.address
+        && resolve::is_service(host, line)
+        && (ports.0 != 0 || offset.is_some())
+    {
+        let text = format!(
+            "{} : the port after '{host}' is ignored, because its SRV records provide the ports. Remove it.",
+            title_of(&line.name)
+        );
+        context.advise(&line.place, text);
+    }
 
     match &line.address {
         Address::Inet { host: Host::Name(host), .. } => match initial {

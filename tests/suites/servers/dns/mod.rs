@@ -299,6 +299,22 @@ fn weight_zero_drains_a_server_only_beside_a_higher_weight() -> TestResult {
     Ok(())
 }
 
+#[test]
+fn a_port_after_an_srv_name_is_reported() {
+    let site = Site::new();
+    for (port, is_reported) in [(":8080", true), ("", false)] {
+        let config = format!(
+            "listen b
+                 bind <0>
+                 server-template s 3 {SERVICE}{port} resolvers r init-addr none
+             resolvers r
+                 nameserver ns <1>"
+        );
+        let messages = site.check(&config).unwrap();
+        assert_eq!(messages.contains("its SRV records provide the ports"), is_reported, "{messages}");
+    }
+}
+
 /// Returns each server's address from `show servers state`.
 fn addresses(socket: &Path) -> std::io::Result<HashMap<String, String>> {
     let mut socket = UnixStream::connect(socket)?;
