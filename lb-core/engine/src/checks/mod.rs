@@ -6,6 +6,7 @@
 
 mod agent;
 mod h2;
+mod lookup;
 mod script;
 #[cfg(test)]
 mod tests;
@@ -37,6 +38,8 @@ pub(crate) struct CheckTasks {
     /// The generation of the most recently applied plan.
     generation: u64,
     tasks: JoinSet<()>,
+    /// The task that looks up the names of servers that are down.
+    lookups: Option<AbortHandle>,
     /// The running tasks. The key is the server's unique ID and a flag that is true for an agent check.
     running: HashMap<(usize, bool), CheckTask>,
 }
@@ -62,6 +65,7 @@ impl CheckTasks {
             started: Instant::now(),
             generation: 0,
             tasks: JoinSet::new(),
+            lookups: None,
             running: HashMap::new(),
         }
     }
@@ -73,6 +77,11 @@ impl CheckTasks {
             self.generation = plan.generation;
             recheck_down_servers(plan);
         }
+
+        if let Some(previous) = self.lookups.take() {
+            previous.abort();
+        }
+        self.lookups = lookup::task(plan).map(|task| self.tasks.spawn_local(task));
 
         let previous_tasks = std::mem::take(&mut self.running);
         self.replace(plan, previous_tasks, &plan.backends.load(), |_| true);

@@ -103,6 +103,17 @@ impl Server {
         }
     }
 
+    /// Returns the server's host name if the C library resolves it, and no command has set another address.
+    pub fn libc_name(&self) -> Option<&str> {
+        let model::Address::Inet { host: model::Host::Name(name), .. } = &self.config.address else {
+            return None;
+        };
+        let methods = self.config.init_addr.as_deref().unwrap_or(crate::model::resolve::METHODS);
+        let uses_libc = methods.split(',').find(|method| *method != "last") == Some("libc");
+        let has_other_source = self.config.resolve.resolvers.is_some() || self.history.is_readdressed();
+        (uses_libc && !has_other_source).then_some(name.as_str())
+    }
+
     /// Returns the SRV name that provides the server's address, if any.
     pub fn service(&self) -> Option<&str> {
         let model::Address::Inet { host: model::Host::Name(name), .. } = &self.config.address else {

@@ -273,7 +273,7 @@ impl Inspector<'_> {
                 self.report(
                     checks::NO_EFFECT,
                     &server.place,
-                    "Without 'resolvers', DNS is never queried for this line after the start.",
+                    "Without 'resolvers', this line does not follow the name's DNS records.",
                 );
             }
         }
