@@ -35,6 +35,8 @@ pub enum CheckKind {
     External,
     /// `option mysql-check` with `post-80`, and the user name.
     MySql8(ByteString),
+    /// `option mysql-check` with `post-80-sha2`, and the user name.
+    MySql8Sha2(ByteString),
 }
 
 /// Health check settings of a proxy.

@@ -185,7 +185,8 @@ pin_enums! {
     Arg { Str(a), Int(a), Time(a), Size(a), Ip(a), Mask(a), Var(a), Regex(a, b), Absent }
     CheckAction { Comment(a), Connect(a), Send(a), SendFormat(a, b), Request(a), Expect(a), Variable(a) }
     CheckKind {
-        Connect, Tcp, Http(a), SslHello, Smtp(a), Ldap, MySql(a), PgSql(a), Redis, Spop, External, MySql8(a)
+        Connect, Tcp, Http(a), SslHello, Smtp(a), Ldap, MySql(a), PgSql(a), Redis, Spop, External, MySql8(a),
+        MySql8Sha2(a)
     }
     CheckPattern {
         Text(a), Regex(a), Format(a), Binary(a), BinaryRegex(a), BinaryFormat(a), Status(a), StatusRegex(a),

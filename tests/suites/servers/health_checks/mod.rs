@@ -5,6 +5,7 @@ mod email;
 mod interim_responses;
 mod killed_server;
 mod many_servers;
+mod mysql;
 mod protocols;
 mod remembered;
 mod timeouts;

@@ -244,9 +244,12 @@ pub(crate) fn protocol_option(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_
         "mysql-check" if first == "user" => match args.get(4) {
             "" | "post-41" => CheckKind::MySql(Some((second.into(), false))),
             "post-80" => CheckKind::MySql8(second.into()),
+            "post-80-sha2" => CheckKind::MySql8Sha2(second.into()),
             "pre-41" => CheckKind::MySql(Some((second.into(), true))),
             other => {
-                let text = format!("keyword 'user' only supports 'post-41' and 'pre-41' (got '{other}').");
+                let text = format!(
+                    "keyword 'user' only supports 'post-41', 'pre-41', 'post-80' and 'post-80-sha2' (got '{other}')."
+                );
                 cx.error(args, 4, text);
                 return;
             }

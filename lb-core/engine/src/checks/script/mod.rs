@@ -239,6 +239,7 @@ impl RunningCheck<'_> {
                     format!("tcp-check send : failed to build log-format string at step {}", step.number);
                 Report::new(Status::L7Response, text)
             }),
+            Send::Reply(build) => Ok(build(self.received().filled())),
             Send::Hello => {
                 let now = lb_wire::clock::unix_seconds();
                 Ok(builtin::ssl_hello(u32::try_from(now).unwrap_or(u32::MAX)))
@@ -247,8 +248,10 @@ impl RunningCheck<'_> {
     }
 
     async fn send(&mut self, step: &Step, bytes: &[u8]) -> Result<(), Report> {
-        response_buffer(&mut self.input, &mut self.target.exchange).clear();
-        self.must_read = true;
+        if !matches!(step.action, Action::Send(Send::Reply(_))) {
+            response_buffer(&mut self.input, &mut self.target.exchange).clear();
+            self.must_read = true;
+        }
         let sent = match (&mut self.h2, &mut self.io) {
             (Some(h2), _) => h2.send(bytes, &mut self.deadline).await,
             (None, Some(io)) if self.loan.is_some() => {

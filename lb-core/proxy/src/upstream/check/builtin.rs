@@ -56,7 +56,8 @@ pub(super) fn steps(kind: &CheckKind) -> Option<Vec<Step>> {
         ],
         CheckKind::MySql(None) => vec![connect_with_linger(), expect_parsed(protocol::mysql_handshake, None)],
         CheckKind::MySql(Some((user, is_pre_41))) => mysql_login(mysql_hello(user, *is_pre_41)),
-        CheckKind::MySql8(user) => mysql_login(mysql8_hello(user)),
+        CheckKind::MySql8(user) => mysql8_login(user, b"mysql_native_password"),
+        CheckKind::MySql8Sha2(user) => mysql8_login(user, b"caching_sha2_password"),
         CheckKind::Ldap => vec![
             // An anonymous LDAPv3 bind request (RFC 4511 4.2).
             send(b"\x30\x0c\x02\x01\x01\x60\x07\x02\x01\x03\x04\x00\x80\x00"),
@@ -177,14 +178,26 @@ fn pgsql_hello(user: &[u8]) -> Vec<u8> {
 /// pre-4.1 format.
 fn mysql_hello(user: &[u8], is_pre_41: bool) -> Vec<u8> {
     const PRE_41_HEAD: &[u8] = b"\x00\x80\x00\x00\x01";
-    mysql_packets(&[if is_pre_41 { PRE_41_HEAD } else { &MYSQL_41_HEAD }, user, b"\0\0"].concat())
+    let login = [if is_pre_41 { PRE_41_HEAD } else { &MYSQL_41_HEAD }, user, b"\0\0"].concat();
+    let mut packets = protocol::mysql_packet(1, &login);
+    packets.extend_from_slice(protocol::MYSQL_QUIT);
+    packets
 }
 
-/// Builds a login packet that names its authentication plugin, because MySQL 8 has a different default.
-fn mysql8_hello(user: &[u8]) -> Vec<u8> {
+/// Returns the steps of a login that names its authentication plugin. The server may request another one, so `COM_QUIT`
+/// waits for its response.
+fn mysql8_login(user: &[u8], plugin: &[u8]) -> Vec<Action> {
     let mut head = MYSQL_41_HEAD;
     head[2] = 0x08; // CLIENT_PLUGIN_AUTH
-    mysql_packets(&[&head, user, b"\0\0mysql_native_password\0"].concat())
+    let login = [&head[..], user, b"\0\0", plugin, b"\0"].concat();
+    vec![
+        connect_with_linger(),
+        Action::Send(Send::Bytes(protocol::mysql_packet(1, &login))),
+        expect_parsed(protocol::mysql_handshake, None),
+        expect_parsed(protocol::mysql8_login_response, None),
+        Action::Send(Send::Reply(protocol::mysql8_reply)),
+        expect_parsed(protocol::mysql8_login_response, None),
+    ]
 }
 
 /// Capability flags, maximum packet size, UTF-8 character set and 23 reserved bytes.
@@ -204,12 +217,6 @@ fn mysql_login(hello: Vec<u8>) -> Vec<Action> {
         expect_parsed(protocol::mysql_handshake, None),
         expect_parsed(protocol::mysql_login_response, None),
     ]
-}
-
-/// Frames a login packet and appends `COM_QUIT`.
-fn mysql_packets(content: &[u8]) -> Vec<u8> {
-    let [a, b, c, ..] = content.len().to_le_bytes();
-    [&[a, b, c, 1][..], content, b"\x01\0\0\0\x01"].concat()
 }
 
 /// SPOP 2.0 HELLO frame with the `healthcheck` flag set.

@@ -58,6 +58,77 @@ pub(super) fn mysql_login_response(received: &ExpectInput<'_>, is_last_step: boo
     }
 }
 
+/// The packet `COM_QUIT`.
+pub(super) const MYSQL_QUIT: &[u8] = b"\x01\0\0\0\x01";
+
+/// Adds the header of a MySQL packet to `payload`.
+pub(super) fn mysql_packet(sequence: u8, payload: &[u8]) -> Vec<u8> {
+    let [a, b, c, ..] = payload.len().to_le_bytes();
+    [&[a, b, c, sequence][..], payload].concat()
+}
+
+/// Returns the sequence numbers and payloads of the complete packets after the handshake. Omits the notice of a
+/// successful fast authentication, because the result follows it.
+fn mysql_responses(mut bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+    let packets = std::iter::from_fn(move || {
+        let payload = mysql_payload(bytes)?;
+        let sequence = *bytes.get(3)?;
+        bytes = bytes.get(4 + payload.len()..)?;
+        Some((sequence, payload))
+    });
+    packets.skip(1).filter(|packet| !matches!(packet.1, [1, 3]))
+}
+
+/// Returns the empty password in the form of the plugin that an `AuthSwitchRequest` names, if that plugin is known.
+fn mysql_empty_password(request: &[u8]) -> Option<&'static [u8]> {
+    match request.split(|byte| *byte == 0).next()? {
+        b"mysql_native_password" => Some(&[]),
+        b"caching_sha2_password" | b"sha256_password" => Some(&[0]),
+        _ => None,
+    }
+}
+
+/// Evaluates the responses to a login that names its plugin. Only the last step waits for the result after a change of
+/// the plugin, which needs [`mysql8_reply`] first.
+pub(super) fn mysql8_login_response(received: &ExpectInput<'_>, is_last_step: bool) -> Verdict {
+    let invalid = |text: &str| done(Status::L7Response, 0, text.as_bytes());
+    let mut responses = mysql_responses(received.input).map(|(_, payload)| payload);
+    let mut response = responses.next();
+    if let Some([0xfe, request @ ..]) = response {
+        if mysql_empty_password(request).is_none() {
+            return invalid("Unsupported authentication plugin requested by the server");
+        }
+        if !is_last_step {
+            return Verdict::Pass;
+        }
+        response = responses.next();
+    }
+
+    match response {
+        None => truncated(received),
+        Some([0, ..]) => mysql_handshake(received, is_last_step),
+        Some([0xff, low, high, message @ ..]) => {
+            done(Status::L7Status, i32::from(u16::from_le_bytes([*low, *high])), message)
+        }
+        Some([1, 2 | 4, ..]) => {
+            invalid("Full authentication requested by the server, a password is required")
+        }
+        Some(_) => invalid("Unexpected MySQL packet in response to the authentication request"),
+    }
+}
+
+/// Builds the end of a login: the empty password if the server has requested another plugin, and `COM_QUIT`.
+pub(super) fn mysql8_reply(received: &[u8]) -> Vec<u8> {
+    let mut reply = Vec::new();
+    if let Some((sequence, [0xfe, request @ ..])) = mysql_responses(received).next()
+        && let Some(password) = mysql_empty_password(request)
+    {
+        reply = mysql_packet(sequence.wrapping_add(1), password);
+    }
+    reply.extend_from_slice(MYSQL_QUIT);
+    reply
+}
+
 /// A decoded BER length and the size of its encoding, or the reason why decoding failed.
 enum BerLength {
     Length { length: usize, length_size: usize },
@@ -330,7 +401,7 @@ mod tests {
         /// No input causes a panic, and complete input always yields a result.
         #[test]
         fn arbitrary_input_yields_a_result(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            for read in [mysql_handshake as ResponseParser, mysql_login_response, ldap, spop, agent] {
+            for read in [mysql_handshake as ResponseParser, mysql_login_response, mysql8_login_response, ldap, spop, agent] {
                 prop_assert!(evaluate(read, &bytes, true).2 != "wait");
                 evaluate(read, &bytes, false);
             }

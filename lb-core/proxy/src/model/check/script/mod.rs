@@ -100,6 +100,8 @@ pub enum Send {
     Binary(Format),
     /// An SSLv3 ClientHello, built at send time because it includes a timestamp.
     Hello,
+    /// A reply that the function builds from the received bytes, which remain for the next `expect` step.
+    Reply(fn(&[u8]) -> Vec<u8>),
 }
 
 /// The options of an `expect` step.
