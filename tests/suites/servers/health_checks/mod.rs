@@ -5,8 +5,10 @@ mod email;
 mod interim_responses;
 mod killed_server;
 mod many_servers;
+mod mysql;
 mod protocols;
 mod remembered;
+mod timeouts;
 mod violations;
 
 use lb_harness::debian;

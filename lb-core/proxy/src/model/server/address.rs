@@ -48,7 +48,7 @@ impl Server {
     /// Sets the address for new connections and returns whether it changed.
     ///
     /// After a change, idle connections to the old address are closed and active ones are not reused. The
-    /// load-balancing table is updated, and a health check starts at once.
+    /// load-balancing table is updated, and the results of earlier health checks are discarded.
     pub fn set_address(self: &Arc<Self>, address: ServerAddress) -> bool {
         let previous = self.current_address.address.swap(Arc::new(address.clone()));
         if *previous == address {
@@ -101,6 +101,17 @@ impl Server {
             // `hash-type ketama` places a server by its host name.
             self.pool.server_changed(self);
         }
+    }
+
+    /// Returns the server's host name if the C library resolves it, and no command has set another address.
+    pub fn libc_name(&self) -> Option<&str> {
+        let model::Address::Inet { host: model::Host::Name(name), .. } = &self.config.address else {
+            return None;
+        };
+        let methods = self.config.init_addr.as_deref().unwrap_or(crate::model::resolve::METHODS);
+        let uses_libc = methods.split(',').find(|method| *method != "last") == Some("libc");
+        let has_other_source = self.config.resolve.resolvers.is_some() || self.history.is_readdressed();
+        (uses_libc && !has_other_source).then_some(name.as_str())
     }
 
     /// Returns the SRV name that provides the server's address, if any.
