@@ -106,3 +106,31 @@ fn quic_depends_on_the_running_version() {
         }
     }
 }
+
+#[test]
+fn a_client_gets_no_longer_records_than_it_requests() {
+    /// Exceeds the nonce, the padding and the tag of a record.
+    const OVERHEAD: usize = 100;
+
+    on_both(|mut site| {
+        issue(&site);
+        site.write("page", "x".repeat(5000));
+        site.start(
+            "frontend f
+                 bind <0> ssl crt a.test.pem
+                 http-request return content-type text/plain file page",
+        );
+        let longest_record = |options: &[&str]| {
+            let options = [options, &["-msg", "-ign_eof"]].concat();
+            let output = s_client::run(site.at[0], &options, "GET / HTTP/1.0\r\n\r\n");
+            let lengths = output.lines().filter_map(|line| line.strip_prefix("    17 03 03 "));
+            let lengths = lengths.filter_map(|hex| usize::from_str_radix(&hex.replace(' ', ""), 16).ok());
+            lengths.max().unwrap_or_else(|| panic!("{output}"))
+        };
+        for version in ["-tls1_2", "-tls1_3"] {
+            assert!(longest_record(&[version]) > 5000, "{version}");
+            let length = longest_record(&[version, "-maxfraglen", "1024"]);
+            assert!((1024..1024 + OVERHEAD).contains(&length), "{version}: {length}");
+        }
+    });
+}

@@ -588,6 +588,7 @@ unsafe extern "C" {
         context: *const u8,
         context_len: usize,
     ) -> ::std::os::raw::c_int;
+    pub fn SSL_set_max_send_fragment(ssl: *mut SSL, max_send_fragment: usize) -> ::std::os::raw::c_int;
     pub fn SSL_set_early_data_enabled(ssl: *mut SSL, enabled: ::std::os::raw::c_int);
     pub fn SSL_in_early_data(ssl: *const SSL) -> ::std::os::raw::c_int;
     pub fn SSL_SESSION_early_data_capable(session: *const SSL_SESSION) -> ::std::os::raw::c_int;

@@ -87,6 +87,12 @@ pub(crate) fn set_groups(session: &mut SslRef, groups: &[u16]) -> Result<(), Err
     if status == 1 { Ok(()) } else { Err(ErrorStack::get()) }
 }
 
+/// Limits the plaintext of each record that a session sends, including those of the handshake.
+pub(crate) fn set_max_record_len(session: &mut SslRef, length: usize) {
+    // SAFETY: the session is borrowed, and the call only stores a number in it.
+    unsafe { openssl_sys::SSL_set_max_send_fragment(session.as_ptr(), length) };
+}
+
 /// Sets the key exchange groups of a context.
 pub(crate) fn set_default_groups(context: &mut SslContextBuilder, groups: &[u16]) -> Result<(), ErrorStack> {
     // SAFETY: the context is borrowed, and the list outlives the call, which copies it.

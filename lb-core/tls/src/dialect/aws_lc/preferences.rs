@@ -1,4 +1,5 @@
-//! Steers the choice of a session's group and TLS 1.3 cipher suite, which AWS-LC makes differently from OpenSSL.
+//! Steers the choice of a session's group, TLS 1.3 cipher suite and record size, which AWS-LC makes differently from
+//! OpenSSL.
 
 use super::names::{self, Suite};
 use crate::settings::Settings;
@@ -9,6 +10,7 @@ use openssl::error::ErrorStack;
 use openssl::ssl::{SslRef, SslVersion};
 
 // TLS extension types.
+const MAX_FRAGMENT_LENGTH: u16 = 1;
 const SUPPORTED_GROUPS: u16 = 10;
 const KEY_SHARE: u16 = 51;
 
@@ -36,6 +38,12 @@ impl Preferences {
 
     /// Applies the preferences to a session that has just received a ClientHello with the `offered` cipher suites.
     pub(crate) fn apply(&self, session: &mut SslRef, offered: &[u8]) -> Result<(), ErrorStack> {
+        // The library cannot acknowledge this extension (RFC 6066, section 4). Most devices continue without that, and
+        // only fail at a record that exceeds their buffer.
+        if let Some(&[code @ 1..=4]) = sys::hello_extension(session, MAX_FRAGMENT_LENGTH) {
+            library::set_max_record_len(session, 256_usize << code);
+        }
+
         let is_offered = |(id, _): &&Suite| offered.chunks_exact(2).any(|suite| suite == id);
         if let Some((_, name)) = self.suites.iter().find(is_offered) {
             library::set_suite(session, name)?;
