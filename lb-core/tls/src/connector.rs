@@ -458,6 +458,9 @@ impl Connector {
         };
         let mut session = Ssl::new(context)?;
         session.set_connect_state();
+        if self.settings.renegotiate != Some(false) {
+            library::allow_renegotiation(&mut session);
+        }
         if self.captures {
             capture::enable(&mut session)?;
         }

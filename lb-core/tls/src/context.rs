@@ -223,7 +223,10 @@ fn configure_protocol(
     context.set_min_proto_version(Some(range.min))?;
     context.set_max_proto_version(Some(range.max))?;
 
-    let mut options = library::OPTIONS | SslOptions::NO_RENEGOTIATION;
+    let mut options = library::OPTIONS;
+    if role == Role::Server || settings.renegotiate == Some(false) {
+        options |= SslOptions::NO_RENEGOTIATION;
+    }
     if role == Role::Server && !settings.prefer_client_ciphers {
         options |= library::SERVER_CIPHER_ORDER;
     }

@@ -74,6 +74,8 @@ pub struct Settings {
     pub sni_auto: Option<bool>,
     /// `allow-0rtt`: accept or send early data.
     pub(crate) allow_0rtt: Option<bool>,
+    /// `renegotiate`: follow a server's secure renegotiation (RFC 5746), which is the default.
+    pub(crate) renegotiate: Option<bool>,
     /// `ssl-security-level`: OpenSSL security level, which sets the minimum strength of keys and
     /// algorithms.
     pub(crate) security_level: Option<u32>,
@@ -133,6 +135,8 @@ impl Settings {
             "strict-sni" => self.strict_sni = Some(true),
             "no-strict-sni" => self.strict_sni = Some(false),
             "allow-0rtt" => self.allow_0rtt = Some(true),
+            "renegotiate" => self.renegotiate = Some(true),
+            "no-renegotiate" => self.renegotiate = Some(false),
             "sni-auto" => self.sni_auto = Some(true),
             "no-sni-auto" => self.sni_auto = Some(false),
             "ssl-min-ver" | "ssl-max-ver" if !crate::versions::is_known(value) => {
@@ -182,6 +186,7 @@ impl Settings {
             no_ca_names: self.no_ca_names || default.no_ca_names,
             strict_sni: self.strict_sni.or(default.strict_sni),
             allow_0rtt: self.allow_0rtt.or(default.allow_0rtt),
+            renegotiate: self.renegotiate.or(default.renegotiate),
             sni_auto: self.sni_auto.or(default.sni_auto),
             security_level: self.security_level.or(default.security_level),
             cache: self.cache.or(default.cache),

@@ -107,7 +107,6 @@ pub(crate) const OPTIONS: &[ServerOption] = &[
     flag(setting::NO_CHECK_SEND_PROXY.name, Full, store_verbatim, "Overrides an inherited `check-send-proxy`."),
     flag(setting::NO_CHECK_SNI_AUTO.name, Full, store_verbatim, "Does not derive the SNI of health checks from the Host header."),
     flag(setting::NO_CHECK_SSL.name, Full, store_verbatim, "Disables TLS for health checks."),
-    // `no-renegotiate` needs no implementation, because lb never allows TLS renegotiation.
     flag("no-renegotiate", Full, store_verbatim, "Disables TLS renegotiation."),
     flag("no-send-proxy", Full, set::no_send_proxy, "Overrides an inherited `send-proxy`."),
     flag("no-send-proxy-v2", Full, set::no_send_proxy_v2, "Overrides an inherited `send-proxy-v2`."),
@@ -139,7 +138,7 @@ pub(crate) const OPTIONS: &[ServerOption] = &[
     one(setting::PROXY_V2_OPTIONS.name, Full, set::proxy_v2_options, "Additional TLVs to send in the PROXY protocol v2 header.", "ssl"),
     one(setting::QUIC_CC_ALGO.name, Missing, store_verbatim, "QUIC congestion control algorithm.", "cubic"),
     one("redir", Full, set::redir, "Redirects GET and HEAD requests to this prefix instead of forwarding them.", "http://a.test"),
-    flag("renegotiate", Missing, store_verbatim, "Allows TLS renegotiation."),
+    flag("renegotiate", Full, store_verbatim, "Lets the server renegotiate TLS, which is the default."),
     one("resolve-net", Full, dns::resolve_net, "Preferred networks when DNS returns several addresses.", "10.0.0.0/8"),
     one("resolve-opts", Full, dns::resolve_opts, "Options for handling DNS responses.", "allow-dup-ip"),
     one("resolve-prefer", Full, dns::resolve_prefer, "Preferred address family in DNS responses.", "ipv4"),

@@ -18,12 +18,13 @@ const HEADERS: [&str; 4] = ["ssl", "ssl3", "tls1", "dtls1"];
 
 /// Types that need bindings although the scan of the calling code does not select them. They appear only in
 /// function arguments, are defined by C macros, or are opaque in libcrypto's bindings.
-const EXTRA_TYPES: [&str; 8] = [
+const EXTRA_TYPES: [&str; 9] = [
     "SRTP_PROTECTION_PROFILE",
     "SSL_client_hello_cb_fn",
     "SSL_psk_client_cb_func",
     "SSL_psk_server_cb_func",
     "srtp_protection_profile_st",
+    "ssl_renegotiate_mode_t",
     "ssl_select_cert_result_t",
     "stack_st_SRTP_PROTECTION_PROFILE",
     "stack_st_SSL_CIPHER",

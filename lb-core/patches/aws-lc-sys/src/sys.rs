@@ -177,6 +177,12 @@ pub const ssl_select_cert_result_t_ssl_select_cert_success: ssl_select_cert_resu
 pub const ssl_select_cert_result_t_ssl_select_cert_retry: ssl_select_cert_result_t = 0;
 pub const ssl_select_cert_result_t_ssl_select_cert_error: ssl_select_cert_result_t = -1;
 pub type ssl_select_cert_result_t = ::std::os::raw::c_int;
+pub const ssl_renegotiate_mode_t_ssl_renegotiate_never: ssl_renegotiate_mode_t = 0;
+pub const ssl_renegotiate_mode_t_ssl_renegotiate_once: ssl_renegotiate_mode_t = 1;
+pub const ssl_renegotiate_mode_t_ssl_renegotiate_freely: ssl_renegotiate_mode_t = 2;
+pub const ssl_renegotiate_mode_t_ssl_renegotiate_ignore: ssl_renegotiate_mode_t = 3;
+pub const ssl_renegotiate_mode_t_ssl_renegotiate_explicit: ssl_renegotiate_mode_t = 4;
+pub type ssl_renegotiate_mode_t = ::std::os::raw::c_uint;
 unsafe extern "C" {
     pub fn TLS_method() -> *const SSL_METHOD;
     pub fn DTLS_method() -> *const SSL_METHOD;
@@ -588,6 +594,7 @@ unsafe extern "C" {
         context: *const u8,
         context_len: usize,
     ) -> ::std::os::raw::c_int;
+    pub fn SSL_set_renegotiate_mode(ssl: *mut SSL, mode: ssl_renegotiate_mode_t);
     pub fn SSL_set_max_send_fragment(ssl: *mut SSL, max_send_fragment: usize) -> ::std::os::raw::c_int;
     pub fn SSL_set_early_data_enabled(ssl: *mut SSL, enabled: ::std::os::raw::c_int);
     pub fn SSL_in_early_data(ssl: *const SSL) -> ::std::os::raw::c_int;

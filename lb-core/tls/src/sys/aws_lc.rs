@@ -108,6 +108,13 @@ pub(crate) fn has_secure_renegotiation(session: &SslRef) -> bool {
     unsafe { openssl_sys::SSL_get_secure_renegotiation_support(session.as_ptr()) == 1 }
 }
 
+/// Lets the server of a session renegotiate. The library requires that its certificate stays the same.
+pub(crate) fn allow_renegotiation(session: &mut SslRef) {
+    let mode = openssl_sys::ssl_renegotiate_mode_t_ssl_renegotiate_freely;
+    // SAFETY: the session is borrowed, and the call only stores a number in it.
+    unsafe { openssl_sys::SSL_set_renegotiate_mode(session.as_ptr(), mode) };
+}
+
 /// Sets the CA store used to verify peer certificates.
 pub(crate) fn set_ca_store(context: &mut SslContextBuilder, store: X509Store) -> Result<(), ErrorStack> {
     // SAFETY: both pointers are valid, and the context takes its own reference.

@@ -166,6 +166,9 @@ pub(crate) fn set_groups(session: &mut SslRef, list: &str) -> Result<(), ErrorSt
     if status == 1 { Ok(()) } else { Err(ErrorStack::get()) }
 }
 
+/// Does nothing, because the context's options decide whether a server may renegotiate.
+pub(crate) fn allow_renegotiation(_: &mut SslRef) {}
+
 /// Sets the CA store used to verify peer certificates.
 pub(crate) fn set_ca_store(context: &mut SslContextBuilder, store: X509Store) -> Result<(), ErrorStack> {
     context.set_verify_cert_store(store)

@@ -24,6 +24,7 @@ pub(super) const TLS: &[&str] = &[
     "no-tlsv11",
     "no-tlsv12",
     "no-tlsv13",
+    "renegotiate",
     "sigalgs",
     "sni",
     "ssl",

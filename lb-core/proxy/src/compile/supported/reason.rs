@@ -49,7 +49,6 @@ const REASONS: &[ReasonEntry] = &[
         "it exposes or tunes HAProxy internals"),
     (Any, &["cpu_usage_*"], "HAProxy's inside",
         "it reports on HAProxy's scheduler"),
-    (Any, &["renegotiate"], "TLS", "lb never allows renegotiation, which TLS 1.3 has removed"),
     (Any, &["*sslv3", "ech", "ssl-engine"], "TLS",
         "lb's TLS library does not support it"),
 ];
