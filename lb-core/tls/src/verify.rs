@@ -265,13 +265,17 @@ fn on_library_check(is_valid: bool, store: &mut X509StoreContextRef) -> bool {
     }
     let error = ChainError { code: dialect::current_error(store), depth: store.error_depth() as usize };
     let is_accepted_host = matches!(error.code, HOSTNAME_MISMATCH | IP_MISMATCH) && has_accepted_host(store);
-    if is_accepted_host || concerns_crl_of_root(store, error) {
+    let Some(policy) = policy_of(store) else { return false };
+    if is_accepted_host
+        || concerns_crl_of_root(store, error)
+        || dialect::is_tolerated(store, error, &policy.trust)
+    {
         let previous = recorder_of(store).map_or(0, |recorder| recorder.last_ignored.load(Relaxed));
         sys::set_verification_error(store, previous);
         return true;
     }
     sys::set_verification_error(store, error.code);
-    policy_of(store).is_some_and(|policy| record(store, error, policy.ignored))
+    record(store, error, policy.ignored)
 }
 
 /// Returns whether `error` only means that no usable CRL covers the self-signed end of the chain. OpenSSL 3.6 and later need

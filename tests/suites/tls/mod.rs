@@ -15,6 +15,7 @@ mod interleaving;
 mod legacy;
 mod library;
 mod pem;
+mod private_cas;
 mod renegotiation;
 mod resumption;
 mod revocation;

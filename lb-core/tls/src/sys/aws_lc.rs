@@ -138,6 +138,13 @@ pub(crate) fn has_extension(certificate: &X509Ref, nid: i32) -> bool {
     unsafe { openssl_sys::X509_get_ext_by_NID(certificate.as_ptr(), nid, -1) >= 0 }
 }
 
+/// Returns the `EXFLAG_*` bits, which summarise a certificate's extensions.
+pub(crate) fn extension_flags(certificate: &X509Ref) -> i32 {
+    // SAFETY: the certificate is borrowed, and the library locks it to cache the flags.
+    let flags = unsafe { openssl_sys::X509_get_extension_flags(certificate.as_ptr()) };
+    flags.cast_signed()
+}
+
 /// Staples an OCSP response to the session's certificate.
 pub(crate) fn staple(session: &mut SslRef, response: &[u8]) -> Result<(), ErrorStack> {
     // SAFETY: the session is borrowed, and the bytes outlive the call, which copies them.

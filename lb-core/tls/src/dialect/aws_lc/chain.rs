@@ -56,6 +56,25 @@ pub(crate) fn current_error(store: &X509StoreContextRef) -> i32 {
     code
 }
 
+/// Returns whether the library's `error` only means that a trusted root has no basic constraints. OpenSSL accepts such a
+/// root if its key usage allows signing certificates.
+pub(crate) fn is_tolerated(store: &X509StoreContextRef, error: ChainError, trust: &Trust) -> bool {
+    const NOT_A_CA: [i32; 2] = [library::X509_V_ERR_INVALID_CA, library::X509_V_ERR_INVALID_PURPOSE];
+    /// Each of these flags can be another cause of those errors.
+    const RESTRICTIONS: i32 =
+        library::EXFLAG_BCONS | library::EXFLAG_XKUSAGE | library::EXFLAG_NSCERT | library::EXFLAG_INVALID;
+
+    let Some(chain) = store.chain() else { return false };
+    if !NOT_A_CA.contains(&error.code) || error.depth == 0 || error.depth + 1 != chain.len() {
+        return false;
+    }
+    let Some(root) = chain.get(error.depth) else { return false };
+    let flags = aws_lc::extension_flags(root);
+    // The library counts a certificate as self-signed only if its key usage allows that.
+    let required = library::EXFLAG_KUSAGE | library::EXFLAG_SS;
+    (flags & (required | RESTRICTIONS)) == required && trust.authorities().any(|trusted| trusted == root)
+}
+
 /// Returns whether a certificate's issuer and authority key identifier are its own. Unlike AWS-LC, OpenSSL disregards the key
 /// usage.
 fn is_self_signed(certificate: &X509Ref) -> bool {

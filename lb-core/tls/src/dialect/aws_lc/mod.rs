@@ -8,7 +8,7 @@ mod ciphers;
 mod names;
 mod preferences;
 
-pub(crate) use chain::{chain_errors, check_strength, current_error, error_number, prepare};
+pub(crate) use chain::{chain_errors, check_strength, current_error, error_number, is_tolerated, prepare};
 pub(crate) use preferences::Preferences;
 
 use crate::context::{ContextError, Role};

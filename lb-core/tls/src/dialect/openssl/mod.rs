@@ -96,6 +96,11 @@ pub(crate) fn current_error(store: &X509StoreContextRef) -> i32 {
     store.error().as_raw()
 }
 
+/// Returns `false`, because each of the library's errors counts.
+pub(crate) fn is_tolerated(_: &X509StoreContextRef, _: ChainError, _: &Trust) -> bool {
+    false
+}
+
 /// Returns no errors, because the library reports all of them.
 pub(crate) fn chain_errors(
     _: &X509StoreContextRef,

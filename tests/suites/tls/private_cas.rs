@@ -1,0 +1,53 @@
+//! Unusual certificates of private CAs, which the TLS libraries judge differently.
+
+use super::library::{issue, run};
+use super::s_client;
+use crate::support::compare::on_both;
+use crate::support::site::Site;
+
+/// Writes `root.crt`, and `client.pem` with a certificate from that root. Each has only the given extensions.
+fn write_chain(site: &Site, of_root: &str, of_client: &str) {
+    site.write("root.ext", of_root);
+    site.write("client.ext", of_client);
+    let request = "openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
+    run(
+        site,
+        &format!(
+            "set -e
+            {request} -subj /CN=root -keyout root.key -out root.csr
+            openssl x509 -req -in root.csr -signkey root.key -extfile root.ext -out root.crt
+            {request} -subj /CN=client -keyout client.pem -out client.csr
+            openssl x509 -req -in client.csr -CA root.crt -CAkey root.key -extfile client.ext >>client.pem"
+        ),
+    );
+}
+
+const FRONTEND: &str = r#"frontend f
+    bind <0> ssl crt a.test.pem verify required ca-file root.crt
+    log stderr format raw local0
+    error-log-format "refused with %[ssl_c_err]."
+    http-request return status 200"#;
+
+fn is_admitted(site: &Site) -> bool {
+    let certificate = site.path("client.pem").display().to_string();
+    let output = s_client::run(site.at[0], &["-quiet", "-cert", &certificate], "GET / HTTP/1.0\r\n\r\n");
+    output.contains(" 200 OK")
+}
+
+#[test]
+fn a_root_without_basic_constraints_needs_a_key_usage() {
+    on_both(|mut site| {
+        issue(&site);
+        for (of_root, expected) in [
+            ("keyUsage=keyCertSign", true),
+            ("keyUsage=digitalSignature", false),
+            ("subjectKeyIdentifier=hash", false),
+            ("keyUsage=keyCertSign\nbasicConstraints=CA:FALSE", false),
+            ("keyUsage=keyCertSign\nextendedKeyUsage=serverAuth", false),
+        ] {
+            write_chain(&site, of_root, "basicConstraints=CA:FALSE");
+            site.start(FRONTEND);
+            assert_eq!(is_admitted(&site), expected, "{of_root}");
+        }
+    });
+}
