@@ -190,7 +190,7 @@ pub(crate) fn peer(session: &SslRef) -> Option<X509> {
 }
 
 /// The verification errors to ignore, by position in the certificate chain.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct IgnoredErrors {
     /// Errors in the peer's own certificate (`crt-ignore-err`).
     pub(crate) certificate: Ignored,
@@ -232,7 +232,15 @@ pub(crate) fn verify_chain(store: &mut X509StoreContextRef) -> bool {
     if expected_host(store).is_some() {
         select_host_names(store);
     }
-    if dialect::prepare(store, &policy.trust).is_err() || !store.verify_cert().unwrap_or(false) {
+    if dialect::prepare(store, &policy.trust).is_err() {
+        return false;
+    }
+    if !store.verify_cert().unwrap_or(false) {
+        // For some errors, such as an invalid extension, AWS-LC stops without calling `on_library_check`.
+        if recorder_of(store).is_some_and(|recorder| recorder.rejected_depth.get().is_none()) {
+            let error = ChainError { code: store.error().as_raw(), depth: store.error_depth() as usize };
+            record(store, error, IgnoredErrors::default());
+        }
         return false;
     }
 

@@ -51,3 +51,15 @@ fn a_root_without_basic_constraints_needs_a_key_usage() {
         }
     });
 }
+
+#[test]
+#[cfg(feature = "aws-lc")]
+fn the_log_has_the_error_of_a_certificate_that_aws_lc_cannot_read() {
+    let mut site = Site::new();
+    issue(&site);
+    write_chain(&site, "basicConstraints=CA:TRUE", "basicConstraints=CA:FALSE,pathlen:0");
+    site.start(FRONTEND);
+    assert!(!is_admitted(&site));
+    // 41 is `X509_V_ERR_INVALID_EXTENSION`.
+    lb_harness::wait::for_text("refused with 41.", || site.messages());
+}
