@@ -7,6 +7,7 @@
 
 mod edit;
 mod lines;
+mod successors;
 #[cfg(test)]
 mod tests;
 
@@ -167,8 +168,15 @@ pub(crate) struct CertificateTable {
 #[derive(Clone)]
 struct SharedChoice {
     choice: Arc<CertificateChoice>,
+    successors: Vec<successors::Successor>,
     /// The number of name groups and addresses that select the choice.
     users: usize,
+}
+
+impl SharedChoice {
+    fn current(&self) -> Arc<CertificateChoice> {
+        Arc::clone(successors::current(&self.successors).unwrap_or(&self.choice))
+    }
 }
 
 /// What the certificates with equal settings have in common.
@@ -309,7 +317,7 @@ impl CertificateTable {
         if let Some(name) = name
             && let Some(shared) = self.choices.get(&self.sni_index.find(name))
         {
-            return Some(Arc::clone(&shared.choice));
+            return Some(shared.current());
         }
         if let Some(generator) = &self.generator
             && let Some(name) = name
@@ -327,7 +335,7 @@ impl CertificateTable {
             && let Some(ranks) = self.addresses.get(&address.to_canonical())
             && let Some(shared) = self.choices.get(&Matches::equal(ranks.clone()))
         {
-            return Some(Arc::clone(&shared.choice));
+            return Some(shared.current());
         }
         self.default.clone()
     }

@@ -1,6 +1,7 @@
 //! The certificates that clients receive by key type or without a server name, and the options that then apply.
 
-use crate::support::{client::Tls, compare::on_both, pki::Ca, site::Site};
+use crate::support::pki::{Ca, with_days_left};
+use crate::support::{client::Tls, compare::on_both, site::Site};
 use openssl::ssl::{Ssl, SslVersion};
 use openssl::{hash::MessageDigest, pkey::PKey, rsa::Rsa, x509::X509};
 
@@ -180,4 +181,38 @@ fn a_line_with_an_unknown_version_is_refused() {
             assert!(response.contains("unknown ssl/tls version"), "{response}");
         }
     });
+}
+
+/// HAProxy serves the first match, even if it has expired.
+#[test]
+fn a_valid_certificate_replaces_an_expired_one() {
+    let mut site = Site::new();
+    Ca::new(site.directory(), "ca.crt");
+    for (file, name, days) in [
+        ("expired.pem", "a.site.test", -1),
+        ("current.pem", "a.site.test", 10),
+        ("next.pem", "a.site.test", 80),
+        ("future.pem", "a.site.test", 200),
+        ("wildcard.pem", "*.site.test", 30),
+    ] {
+        site.write(file, with_days_left(name, days));
+    }
+
+    for (list, expected, admits) in [
+        ("expired.pem\nfuture.pem\nnext.pem\n", "next.pem", true),
+        ("expired.pem\nwildcard.pem\n", "wildcard.pem", true),
+        ("current.pem\nnext.pem\n", "current.pem", true),
+        ("expired.pem\nfuture.pem\n", "expired.pem", true),
+        ("expired.pem [verify required ca-file ca.crt]\nnext.pem\n", "next.pem", false),
+    ] {
+        site.write("list", list);
+        site.start(
+            "frontend f
+                 bind <0> ssl crt-list list
+                 http-request return status 200",
+        );
+        let found = served(&site, |ssl| ssl.set_hostname("a.site.test").unwrap());
+        assert_eq!(found, Some(certificate(&site, expected)), "{list}");
+        assert_eq!(is_admitted(&site, "-tls1_3", "ECDSA+SHA256"), admits, "{list}");
+    }
 }

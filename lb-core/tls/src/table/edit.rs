@@ -5,7 +5,7 @@
 
 use super::{
     CertificateChoice, CertificateTable, Inputs, Position, Rank, ServedCertificate, SharedChoice,
-    first_of_each_key_type, validate_all,
+    first_of_each_key_type, successors, validate_all,
 };
 use crate::addresses;
 use crate::endpoint::{BindLine, EndpointError, Source};
@@ -234,7 +234,10 @@ impl CertificateTable {
         if let Some(shared) = self.choices.get_mut(&matches) {
             shared.users += 1;
         } else if let Some(choice) = self.new_choice(&matches, line) {
-            self.choices.insert(matches, SharedChoice { choice, users: 1 });
+            let certificates: Vec<&Arc<ServedCertificate>> =
+                matches.all().iter().filter_map(|rank| self.certificates.get(&rank.position)).collect();
+            let successors = successors::prepare(&choice, &certificates);
+            self.choices.insert(matches, SharedChoice { choice, successors, users: 1 });
         }
     }
 
