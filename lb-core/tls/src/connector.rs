@@ -115,24 +115,29 @@ struct DefaultName {
     text: String,
     /// Whether the name is sent as the SNI.
     is_sent: bool,
+    /// Whether a certificate for this name is also accepted if a connection has another. That holds unless the line has
+    /// `sni` or `sni-auto`.
+    is_always_accepted: bool,
 }
 
 impl DefaultName {
     /// Returns the line's constant `sni`, or else the host of its address.
     fn of(line: &ServerLine, settings: &Settings) -> Self {
         if let Some(text) = line.constant_sni().filter(|text| !text.is_empty()) {
-            return Self { text, is_sent: true };
+            return Self { text, is_sent: true, is_always_accepted: false };
         }
+        let is_always_accepted = line.sni.is_none() && !line.has(setting::SNI_AUTO);
         match &line.address {
             Address::Inet { host: Host::Name(name), .. } => Self {
                 text: name.trim_end_matches('.').to_owned(),
                 is_sent: settings.sni_auto != Some(false),
+                is_always_accepted,
             },
             Address::Inet { host: Host::Ip(address), .. } => {
-                Self { text: address.to_string(), is_sent: false }
+                Self { text: address.to_string(), is_sent: false, is_always_accepted }
             }
             // No certificate matches this name (RFC 6761, section 6.4).
-            _ => Self { text: "invalid".to_owned(), is_sent: false },
+            _ => Self { text: "invalid".to_owned(), is_sent: false, is_always_accepted: false },
         }
     }
 }
@@ -507,7 +512,10 @@ impl Connector {
 
         // Also accept HAProxy's more lenient name matching, except for lb's own HTTP client. That client, which is
         // recognised by `omits_ip_sni`, connects to public services and so keeps the library's strict rules.
-        let expected = verify::ExpectedHost { name: host.to_owned(), is_lenient: !self.omits_ip_sni };
+        let is_lenient = !self.omits_ip_sni;
+        let alternative = self.default_name.as_ref().filter(|default| default.is_always_accepted);
+        let alternative = alternative.map(|default| default.text.clone());
+        let expected = verify::ExpectedHost { name: host.to_owned(), is_lenient, alternative };
         verify::record_host(session, expected)
     }
 }

@@ -16,6 +16,17 @@ pub(crate) fn is_covered(host: &str, certificate: &X509Ref) -> bool {
     names.iter().any(|name| *name == host || matches_wildcard(name, &host))
 }
 
+/// Returns whether `host` is an IP address among the alternative names of `certificate`.
+pub(crate) fn has_address(host: &str, certificate: &X509Ref) -> bool {
+    let octets = match host.parse::<IpAddr>() {
+        Ok(IpAddr::V4(address)) => address.octets().to_vec(),
+        Ok(IpAddr::V6(address)) => address.octets().to_vec(),
+        Err(_) => return false,
+    };
+    let Some(names) = certificate.subject_alt_names() else { return false };
+    names.iter().any(|name| name.ipaddress() == Some(octets.as_slice()))
+}
+
 /// Returns whether `certificate` has a DNS alternative name.
 pub(crate) fn has_dns_name(certificate: &X509Ref) -> bool {
     certificate.subject_alt_names().is_some_and(|names| names.iter().any(|name| name.dnsname().is_some()))

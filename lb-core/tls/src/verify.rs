@@ -93,6 +93,8 @@ pub(crate) struct ExpectedHost {
     pub(crate) name: String,
     /// Whether a certificate is also accepted if it matches only by the rules of [`host_name`].
     pub(crate) is_lenient: bool,
+    /// Another host name or IP address that the certificate may have instead.
+    pub(crate) alternative: Option<String>,
 }
 
 /// Snapshot of a session's verification errors: leaf error, CA error and the depth of the CA error.
@@ -141,10 +143,14 @@ fn leaf(store: &X509StoreContextRef) -> Option<&X509Ref> {
     store.chain()?.get(0)
 }
 
-/// Returns whether the rules of [`host_name`] apply, and accept the peer's certificate.
+/// Returns whether the peer's certificate matches by the rules of [`host_name`], or has the alternative name.
 fn has_accepted_host(store: &X509StoreContextRef) -> bool {
     let Some(host) = expected_host(store) else { return false };
-    host.is_lenient && leaf(store).is_some_and(|certificate| host_name::is_covered(&host.name, certificate))
+    let Some(certificate) = leaf(store) else { return false };
+    let has_alternative = host.alternative.as_deref().is_some_and(|name| {
+        host_name::is_covered(name, certificate) || host_name::has_address(name, certificate)
+    });
+    has_alternative || (host.is_lenient && host_name::is_covered(&host.name, certificate))
 }
 
 /// Both libraries have this flag, but the `openssl` crate names it only for OpenSSL.

@@ -56,6 +56,8 @@ fn the_certificate_must_match_a_name() {
         ("http", "ca-file @system-ca sni req.hdr(x-none)", "other.test.pem", HOST, false),
         ("http", "ca-file @system-ca", "other.test.pem", "", false),
         ("http", "ca-file @system-ca", "address.pem", "", true),
+        ("http", "ca-file @system-ca", "address.pem", HOST, true),
+        ("http", "ca-file @system-ca sni-auto", "address.pem", HOST, false),
         ("tcp", "ca-file @system-ca", "other.test.pem", HOST, false),
         ("tcp", "ca-file @system-ca", "address.pem", HOST, true),
         ("tcp", "ca-file @system-ca sni str(other.test)", "other.test.pem", HOST, true),
@@ -69,6 +71,26 @@ fn the_certificate_must_match_a_name() {
         );
         start(&mut site, &sections, pem);
         assert_eq!(is_served(&site, headers), expected, "{mode} {options} {pem} {headers}");
+    }
+}
+
+#[test]
+fn a_certificate_for_the_name_of_the_server_serves_every_host() {
+    let mut site = site();
+    let address = site.at[1];
+    for (name, options, expected) in
+        [("other.test", "", true), ("third.test", "", false), ("other.test", "sni req.hdr(host)", false)]
+    {
+        let sections = format!(
+            "listen l
+                bind <0>
+                retries 0
+                server s {name}:{} init-addr {} ssl ca-file @system-ca {options}",
+            address.port(),
+            address.ip()
+        );
+        start(&mut site, &sections, "other.test.pem");
+        assert_eq!(is_served(&site, "Host: site.test\r\n"), expected, "{name} {options}");
     }
 }
 

@@ -189,8 +189,11 @@ pub(super) fn build_connector(
         && line.ssl
         && !has_own_name
     {
-        let name =
-            if connector.name.is_some() { "the request's host".to_owned() } else { format!("'{address}'") };
+        let name = if connector.name.is_some() {
+            format!("the request's host or '{address}'")
+        } else {
+            format!("'{address}'")
+        };
         let text = format!(
             "server '{}' trusts the system's CAs, so its certificate must match {name}. Set 'sni' or 'verifyhost' to \
              expect another name.",
