@@ -1,4 +1,4 @@
-//! `jwt_verify` with an algorithm that the token selects.
+//! The algorithms and keys that the `jwt_verify` converters accept.
 
 use crate::support::client::get;
 use crate::support::site::Site;
@@ -31,4 +31,28 @@ fn the_name_of_a_key_file_is_no_hmac_secret() {
         let response = get(site.at[0], "/", &[("token", &hs256_token(key))]);
         assert_eq!(response.header("result"), Some(expected), "{key}");
     }
+}
+
+#[test]
+fn jwt_verify_secret_accepts_only_hmac() {
+    let site = Site::running(
+        "frontend f
+            bind <0>
+            http-request set-var(txn.alg) hdr(alg)
+            http-request return hdr result %[hdr(token),jwt_verify_secret(txn.alg,name.pem)]",
+    );
+    for (algorithm, token, expected) in [
+        ("HS256", hs256_token("name.pem"), "1"),
+        ("HS256", hs256_token("other"), "0"),
+        ("RS256", hs256_token("name.pem"), "-2"),
+        ("none", "e30.e30.".to_owned(), "-2"),
+    ] {
+        let response = get(site.at[0], "/", &[("alg", algorithm), ("token", token.as_str())]);
+        assert_eq!(response.header("result"), Some(expected), "{algorithm} {token}");
+    }
+
+    let config = "frontend f
+        bind <0>
+        http-request return hdr result %[hdr(token),jwt_verify_secret(RS256,secret)]";
+    assert!(site.check(config).unwrap_err().contains("non-HMAC-based tokens"));
 }

@@ -27,6 +27,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[
     convert("jwt_payload_query", Type::Bin, Type::Any, |args, context| part(args, 1, context)),
     convert("jwt_verify", Type::Bin, Type::Int, verify),
     convert("jwt_verify_cert", Type::Bin, Type::Int, verify_by_certificate),
+    convert("jwt_verify_secret", Type::Bin, Type::Int, verify_by_secret),
     convert("jwt_decrypt_secret", Type::Bin, Type::Bin, |args, context| {
         let secret = Secret::read(args, 0, "secret")?;
         let allowed = Allowed::from_global(&context.config.global)?;
@@ -197,9 +198,37 @@ fn verify(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     // An algorithm in a variable usually comes from the token itself, whose sender must not be able to choose `none`.
     let allows_none =
         matches!(algorithm, Operand::Fixed(_)) || context.config.global.has(setting::JWT_ALLOW_NONE_ALG);
+    verifier(algorithm, key, move |algorithm| algorithm != Algorithm::None || allows_none)
+}
+
+/// Compiles `jwt_verify_secret(alg,secret)`. Its second argument is never the name of a file.
+fn verify_by_secret(args: &Args<'_>, context: &mut Context<'_>) -> Built {
+    let algorithm = algorithm(args)?;
+    if matches!(algorithm, Operand::Fixed(fixed) if fixed.needs_file()) {
+        return Err("Can't use non-HMAC-based tokens with jwt_verify_secret converter".into());
+    }
+    let word = args.required_bytes(1)?;
+    let key = match VarKey::parse(word.display()) {
+        Some(variable) => Operand::Variable(variable),
+        None => Operand::Fixed(Key::secret(word)),
+    };
+
+    let allows_none = context.config.global.has(setting::JWT_ALLOW_NONE_ALG);
+    verifier(algorithm, key, move |algorithm| match algorithm {
+        Algorithm::None => allows_none,
+        other => !other.needs_file(),
+    })
+}
+
+/// Creates a converter that verifies tokens with `key`, if their algorithm passes `is_allowed`.
+fn verifier(
+    algorithm: Operand<Algorithm>,
+    key: Operand<Key>,
+    is_allowed: impl Fn(Algorithm) -> bool + Send + Sync + 'static,
+) -> Built {
     with_token((algorithm, key), move |(algorithm, key), input, exchange| {
         let algorithm = match algorithm.resolve(exchange)? {
-            Ok(Algorithm::None) if !allows_none => return Some(Sample::Int(DISABLED_ALGORITHM)),
+            Ok(algorithm) if !is_allowed(algorithm) => return Some(Sample::Int(DISABLED_ALGORITHM)),
             Ok(algorithm) => algorithm,
             Err(code) => return Some(Sample::Int(code)),
         };
