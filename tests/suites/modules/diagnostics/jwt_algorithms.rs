@@ -5,6 +5,7 @@ use crate::support::site::Site;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use openssl::hash::MessageDigest;
 use openssl::pkey::PKey;
+use openssl::rsa::Rsa;
 use openssl::sign::Signer;
 
 fn hs256_token(secret: &str) -> String {
@@ -55,4 +56,29 @@ fn jwt_verify_secret_accepts_only_hmac() {
         bind <0>
         http-request return hdr result %[hdr(token),jwt_verify_secret(RS256,secret)]";
     assert!(site.check(config).unwrap_err().contains("non-HMAC-based tokens"));
+}
+
+#[test]
+fn jwt_verify_cert_accepts_a_public_key() {
+    let key = PKey::from_rsa(Rsa::generate(2048).unwrap()).unwrap();
+    let mut signer = Signer::new(MessageDigest::sha256(), &key).unwrap();
+    let signature = BASE64.encode(signer.sign_oneshot_to_vec(b"e30.e30").unwrap());
+
+    let mut site = Site::new();
+    site.write("public.pem", key.public_key_to_pem().unwrap());
+    site.start(
+        "frontend f
+            bind <0>
+            http-request set-var(txn.alg) hdr(alg)
+            http-request return hdr result %[hdr(token),jwt_verify_cert(txn.alg,public.pem)]",
+    );
+    for (algorithm, token, expected) in [
+        ("RS256", format!("e30.e30.{signature}"), "1"),
+        ("RS256", format!("e30.W10.{signature}"), "0"),
+        ("HS256", hs256_token("public.pem"), "-2"),
+        ("none", "e30.e30.".to_owned(), "-2"),
+    ] {
+        let response = get(site.at[0], "/", &[("alg", algorithm), ("token", token.as_str())]);
+        assert_eq!(response.header("result"), Some(expected), "{algorithm} {token}");
+    }
 }

@@ -153,10 +153,15 @@ impl Operand<Algorithm> {
     }
 }
 
-/// Compiles `jwt_verify_cert(alg,cert)`. A certificate that a variable names must be enabled with `jwt on`.
+/// Compiles `jwt_verify_cert(alg,cert)`. A certificate that a variable names must be enabled with `jwt on`. A fixed name
+/// may also be that of a public key's file.
 fn verify_by_certificate(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     let name = CertificateName::read(args, 1, context)?;
     if let Operand::Fixed(name) = &name {
+        if key::is_public_key_file(name, context) {
+            let key = Operand::Fixed(Key::read(name, context)?);
+            return verifier(algorithm(args)?, key, Algorithm::needs_file);
+        }
         context.store.allow_jwt(name);
     }
     let data = (algorithm(args)?, name, Arc::clone(&context.store));

@@ -79,6 +79,13 @@ impl Algorithm {
     }
 }
 
+/// Returns whether `path` is a PEM file with a public key and no certificate.
+pub(super) fn is_public_key_file(path: &str, context: &Context<'_>) -> bool {
+    let Ok(content) = context.file(&raw::path(path)) else { return false };
+    let has = |label: &str| memchr::memmem::find(&content, label.as_bytes()).is_some();
+    has("PUBLIC KEY-----") && !has("CERTIFICATE-----")
+}
+
 /// A verification key from the configuration: a shared secret, a public key or both.
 pub(super) struct Key {
     secret: Option<Vec<u8>>,
