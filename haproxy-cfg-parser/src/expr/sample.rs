@@ -151,6 +151,13 @@ fn converters(
             return Err(ExprError::Converter(format!("unknown converter '{name}'")));
         };
         cx.record_use(Class::Converter, row.name);
+        if row.name == "jwt_verify"
+            && cx.config.uses.first(|word| word.name == "expose-deprecated-directives").is_none()
+        {
+            cx.advise_line(
+                "'jwt_verify' converter is deprecated, use 'jwt_verify_secret' or 'jwt_verify_cert' instead.",
+            );
+        }
         if !current_type.casts_to(row.input) {
             return Err(ExprError::Converter(format!("converter '{name}' cannot be applied")));
         }

@@ -28,7 +28,7 @@ pub(super) const CONVERTERS: &[Entry<Converter>] = &[
     converter("jwt_decrypt_secret", "string", Bin, Bin, "Decrypts a JSON Web Token with a shared secret."),
     converter("jwt_header_query", "[string,string]", Bin, Any, "Extracts the header of a JSON Web Token, or one value from it."),
     converter("jwt_payload_query", "[string,string]", Bin, Any, "Extracts the payload of a JSON Web Token, or one value from it."),
-    converter("jwt_verify", "string,string", Bin, Sint, "Verifies the signature of a JSON Web Token with a key."),
+    converter("jwt_verify", "string,string", Bin, Sint, "Verifies the signature of a JSON Web Token with a key. Deprecated."),
     converter("jwt_verify_cert", "string,string", Bin, Sint, "Verifies the signature of a JSON Web Token with a certificate or a public key."),
     converter("jwt_verify_secret", "string,string", Bin, Sint, "Verifies the HMAC signature of a JSON Web Token with a shared secret."),
     converter("mqtt_field_value", "string,string", Bin, Str, "Extracts a field from an MQTT packet."),

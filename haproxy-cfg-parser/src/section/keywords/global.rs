@@ -49,7 +49,7 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("deviceatlas-properties-cookie", Missing, plain::word, "Name of the cookie that carries DeviceAtlas client properties.", "deviceatlas-properties-cookie c"),
     row("deviceatlas-separator", Missing, plain::word, "Separator between DeviceAtlas property values.", "deviceatlas-separator ,"),
     row("dns-accept-family", Full, http_client::dns_families, "Address families accepted in DNS responses.", "dns-accept-family ipv4"),
-    row("expose-deprecated-directives", Full, plain::flag, "Suppresses the warning about the deprecated `program` section.", "expose-deprecated-directives"),
+    row("expose-deprecated-directives", Full, plain::flag, "Suppresses the warnings about the deprecated `program` section and `jwt_verify`.", "expose-deprecated-directives"),
     // lb does not require an opt-in for directives that are experimental in HAProxy.
     row("expose-experimental-directives", Full, plain::flag, "Allows experimental keywords.", "expose-experimental-directives"),
     row("external-check", Full, process::external_check, "Allows health checks that run external commands.", "external-check").privileged(true),

@@ -82,3 +82,18 @@ fn jwt_verify_cert_accepts_a_public_key() {
         assert_eq!(response.header("result"), Some(expected), "{algorithm} {token}");
     }
 }
+
+#[test]
+fn jwt_verify_is_deprecated_but_passes_zero_warning() {
+    let site = Site::new();
+    for (setting, warns) in [("zero-warning", true), ("expose-deprecated-directives", false)] {
+        let messages = site.check(&format!(
+            "global
+                {setting}
+            frontend f
+                bind <0>
+                http-request return hdr result %[hdr(token),jwt_verify(HS256,secret)]"
+        ));
+        assert_eq!(messages.unwrap().contains("'jwt_verify' converter is deprecated"), warns, "{setting}");
+    }
+}
