@@ -93,7 +93,7 @@ impl SessionInfo {
         }
     }
 
-    /// Returns the key exchange group's name, in upper case as in HAProxy.
+    /// Returns the key exchange group's registered name, as HAProxy does with OpenSSL 3.2 and later.
     pub fn group(&self) -> Option<String> {
         if self.group == 0 {
             return None;
@@ -104,16 +104,18 @@ impl SessionInfo {
 
         let nid = i32::try_from(self.group).ok().map(Nid::from_raw);
         let name = nid.and_then(|nid| nid.short_name().ok());
-        Some(name.unwrap_or_default().to_ascii_uppercase())
+        Some(name.unwrap_or_default().to_owned())
     }
 }
 
 /// Standard names of the key exchange groups for which the TLS library has no name or a non-standard one.
 const GROUPS: &[(i64, &str)] = &[
-    (Nid::X9_62_PRIME256V1.as_raw() as i64, "SECP256R1"),
-    (UNNAMED | 0x11EB, "SECP256R1MLKEM768"),
+    (Nid::X9_62_PRIME256V1.as_raw() as i64, "secp256r1"),
+    (openssl_sys::NID_X25519 as i64, "x25519"),
+    (openssl_sys::NID_X448 as i64, "x448"),
+    (UNNAMED | 0x11EB, "SecP256r1MLKEM768"),
     (UNNAMED | 0x11EC, "X25519MLKEM768"),
-    (UNNAMED | 0x11ED, "SECP384R1MLKEM1024"),
+    (UNNAMED | 0x11ED, "SecP384r1MLKEM1024"),
 ];
 
 /// Flag that OpenSSL adds to the TLS ID of a key exchange group for which it has no identifier (NID) of its

@@ -14,6 +14,11 @@ pub(super) fn issue(site: &Site) {
     Ca::new(site.directory(), "ca.crt").issue("a.test", 2);
 }
 
+/// Returns the value of `ssl_fc_curve` for the group `name`. HAProxy 3.2 has it in upper case.
+pub(super) fn curve(site: &Site, name: &str) -> String {
+    if site.is_lb() { name.to_owned() } else { name.to_ascii_uppercase() }
+}
+
 /// Runs a shell command in the site's directory.
 pub(super) fn run(site: &Site, command: &str) {
     let output = Command::new("sh").args(["-c", command]).current_dir(site.directory()).output().unwrap();
@@ -76,7 +81,7 @@ fn a_client_s_key_share_saves_a_round_trip() {
         site.start(FRONTEND);
         let response =
             s_client::run(site.at[0], &["-quiet", "-groups", "P-256:X25519"], "GET / HTTP/1.0\r\n\r\n");
-        assert!(response.contains("/SECP256R1\r\n"), "{response}");
+        assert!(response.contains(&format!("/{}\r\n", curve(&site, "secp256r1"))), "{response}");
     });
 }
 

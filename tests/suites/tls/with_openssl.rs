@@ -1,7 +1,7 @@
 //! What only the build with OpenSSL supports: providers, its configuration file, DHE and old curves.
 
 use super::legacy::{status_between, write_certificate};
-use super::library::{FRONTEND, issue, run};
+use super::library::{FRONTEND, curve, issue, run};
 use crate::support::client::Tls;
 use crate::support::compare::{GET, exchange, jail, on_both};
 use crate::support::site::Site;
@@ -76,15 +76,15 @@ fn policy_applies_under_chroot_and_a_reload_reads_its_update() {
         start_with_policy(&mut site, policy, &format!("{confined}frontend plain\n bind <1>\n"));
         let config = format!("{confined}{FRONTEND}");
         site.reload(&config);
-        expect_response(&site, "TLS_AES_128_GCM_SHA256/SECP384R1");
+        expect_response(&site, &format!("TLS_AES_128_GCM_SHA256/{}", curve(&site, "secp384r1")));
         assert!(!site.messages().contains("Starting a new worker"));
 
         site.write("policy", "Ciphersuites = TLS_CHACHA20_POLY1305_SHA256\nGroups = P-521\n");
         site.reload(&config);
-        expect_response(&site, "TLS_CHACHA20_POLY1305_SHA256/SECP521R1");
+        expect_response(&site, &format!("TLS_CHACHA20_POLY1305_SHA256/{}", curve(&site, "secp521r1")));
 
         site.reload(&format!("global\n ssl-default-bind-curves X25519\n{config}"));
-        expect_response(&site, "TLS_CHACHA20_POLY1305_SHA256/X25519");
+        expect_response(&site, &format!("TLS_CHACHA20_POLY1305_SHA256/{}", curve(&site, "x25519")));
     });
 }
 
