@@ -14,6 +14,7 @@ pub(super) const CONVERTERS: &[Entry<Converter>] = &[
     converter("base64", "", Bin, Str, "Encodes as base64."),
     converter("be2dec", "string[,integer,integer]", Bin, Str, "Formats big-endian chunks as decimal numbers."),
     converter("be2hex", "string[,integer,integer]", Bin, Str, "Formats big-endian chunks in hexadecimal."),
+    converter("be_sort", "integer", Bin, Bin, "Sorts big-endian integers of 1, 2, 4 or 8 bytes."),
     converter("bytes", "number or variable[,number or variable]", Bin, Bin, "Extracts a byte range by offset and length."),
     converter("crc32", "[integer]", Bin, Sint, "Computes the CRC-32 checksum used by Ethernet and gzip."),
     converter("crc32c", "[integer]", Bin, Sint, "Computes the CRC-32C (Castagnoli) checksum."),

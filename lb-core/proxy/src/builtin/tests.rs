@@ -66,6 +66,13 @@ fn values_match_haproxy() {
 }
 
 #[test]
+fn be_sort_needs_whole_elements() {
+    assert_eq!(evaluate("bin(020001ff0100),be_sort(2),hex"), b"<010001FF0200>");
+    assert_eq!(evaluate("bin(020001ff0100),be_sort(1),hex"), b"<0000010102FF>");
+    assert_eq!(evaluate("bin(020001ff0100),be_sort(4),hex"), b"<>");
+}
+
+#[test]
 fn parts_of_a_token_are_decoded() {
     let token = "eyJhbGciOiJub25lIn0.eyJhIjpbMSwyXX0.";
     assert_eq!(evaluate(&format!("str({token}),jwt_header_query")), br#"<{"alg":"none"}>"#);

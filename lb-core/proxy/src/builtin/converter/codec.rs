@@ -39,6 +39,21 @@ pub(super) const ROWS: &[ConverterSpec] = &[
             Some(Sample::Int(value))
         })
     }),
+    convert("be_sort", Type::Bin, Type::Bin, |args, _| {
+        let size = match args.int(0)?.unwrap_or_default() {
+            size @ (1 | 2 | 4 | 8) => size as usize,
+            other => return Err(format!("element size must be 1, 2, 4 or 8 (got {other})")),
+        };
+        plain(move |input| {
+            let bytes = input.into_bin()?;
+            if !bytes.len().is_multiple_of(size) {
+                return None;
+            }
+            let mut elements: Vec<&[u8]> = bytes.chunks(size).collect();
+            elements.sort_unstable();
+            Some(Sample::Bin(elements.concat().into()))
+        })
+    }),
     convert("be2dec", Type::Bin, Type::Str, |args, _| {
         chunks(args, 8, |chunk, out| {
             let value = chunk.iter().fold(0u64, |value, byte| value << 8 | u64::from(*byte));
