@@ -5,6 +5,7 @@ use crate::language::Type::{Addr, Any, Bin, Bool, Sint, Str};
 
 #[rustfmt::skip]
 pub(super) const CONVERTERS: &[Entry<Converter>] = &[
+    converter("curve2name", "string", Any, Str, "Converts the name or number of a TLS group to its `iana`, `ansi` or `nist` name."),
     converter("eth.data", "", Bin, Bin, "Payload of an Ethernet frame."),
     converter("eth.dst", "", Bin, Bin, "Destination MAC address of an Ethernet frame."),
     converter("eth.hdr", "", Bin, Bin, "Header of an Ethernet frame."),

@@ -73,6 +73,16 @@ fn be_sort_needs_whole_elements() {
 }
 
 #[test]
+fn curve2name_translates_known_groups() {
+    assert_eq!(evaluate("str(p-256),curve2name(ANSI)"), b"<prime256v1>");
+    assert_eq!(evaluate("str(SECP521R1),curve2name(nist)"), b"<P-521>");
+    assert_eq!(evaluate("int(41),curve2name(iana)"), b"<curveSM2>");
+    assert_eq!(evaluate("int(4588),curve2name(iana)"), b"<X25519MLKEM768>");
+    assert_eq!(evaluate("int(30),curve2name(nist)"), b"<30>");
+    assert_eq!(evaluate("str(other),curve2name(iana)"), b"<other>");
+}
+
+#[test]
 fn parts_of_a_token_are_decoded() {
     let token = "eyJhbGciOiJub25lIn0.eyJhIjpbMSwyXX0.";
     assert_eq!(evaluate(&format!("str({token}),jwt_header_query")), br#"<{"alg":"none"}>"#);

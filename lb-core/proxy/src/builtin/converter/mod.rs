@@ -7,6 +7,7 @@ mod backend;
 mod bytes;
 mod certificate;
 pub(super) mod codec;
+mod curve;
 mod date;
 mod digest;
 mod fix;
@@ -34,6 +35,7 @@ pub(super) const FAMILIES: &[&[ConverterSpec]] = &[
     bytes::ROWS,
     certificate::ROWS,
     codec::ROWS,
+    curve::ROWS,
     date::ROWS,
     digest::ROWS,
     backend::ROWS,
