@@ -53,6 +53,7 @@ keys! { Global in Global;
     NO_QUIC: Flag, Replaces = "no-quic",
     NODE_ZONE: Zone, Adds = "zone",
     NOREUSEPORT: Flag, Replaces = "noreuseport",
+    OCSP_UPDATE_TIMEOUT: Time, Replaces = "ocsp-update.timeout",
     PP2_NEVER_SEND_LOCAL: Flag, Replaces = "pp2-never-send-local",
     RELOAD_STATE: Text, Replaces = "reload-state",
     ROLLBACK_ON: RollbackLevel, Replaces = "rollback-on",

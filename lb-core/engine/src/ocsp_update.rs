@@ -90,7 +90,7 @@ async fn run_updates(store: Weak<Store>, logger: Option<Logger>, install: Instal
 async fn update(store: &Store, due: &Update, install: &InstallResponse) -> Result<(), (u8, String)> {
     let proxy = store.defaults.ocsp_proxy.as_deref();
     let response = Request { proxy, ..Request::post(&due.url, "application/ocsp-request", &due.request) }
-        .send(MAX_RESPONSE)
+        .send_within(store.defaults.ocsp_timeout, MAX_RESPONSE)
         .await;
     let response = response.map_err(|reason| (HTTP_ERROR, reason))?;
     if response.status != 200 {

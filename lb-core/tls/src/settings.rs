@@ -6,8 +6,10 @@ use super::protocols::{InvalidProtocolName, Protocols};
 use super::verify::{self, Ignored};
 use super::versions::Versions;
 use haproxy_cfg_parser::model::{Class, Config, Place, Word};
+use haproxy_cfg_parser::setting;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Why a TLS keyword or its value is rejected.
 #[derive(Debug, thiserror::Error)]
@@ -203,6 +205,8 @@ pub struct Defaults {
     pub(crate) is_rehearsal: bool,
     /// `ocsp-update.httpproxy`: the HTTP proxy through which OCSP responses are fetched.
     pub ocsp_proxy: Option<String>,
+    /// `ocsp-update.timeout`: the time limit for fetching an OCSP response.
+    pub ocsp_timeout: Option<Duration>,
     /// Defaults for `bind` lines.
     pub(crate) bind: Settings,
     /// Defaults for `server` lines.
@@ -265,6 +269,8 @@ impl Defaults {
         let lines = &config.global.tls;
         let total = lines.iter().filter(|(name, _)| name.starts_with(DEFAULT_KEYWORD_PREFIX)).count();
         let mut defaults = Self::from_directives(lines, total);
+        defaults.ocsp_timeout =
+            config.global.get(setting::OCSP_UPDATE_TIMEOUT).filter(|time| !time.is_zero());
         if total == 0 {
             return defaults;
         }

@@ -19,6 +19,12 @@ pub(crate) fn close_spread_time(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     check_argument(cx, args, "<time> or 'infinite' as argument", is_valid);
 }
 
+pub(crate) fn ocsp_timeout(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
+    check_argument(cx, args, "<time> as argument", |text| {
+        !text.is_empty() && value::parse_time(text).is_some()
+    });
+}
+
 pub(crate) fn dumpable(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     check_argument(cx, args, "'on', 'off' or 'libs'", |text| matches!(text, "" | "on" | "off" | "libs"));
 }

@@ -134,3 +134,19 @@ fn ocsp_updates_can_use_an_http_proxy() {
         wait::until("the request", || !proxy.requests("http://responder.test/ocsp").is_empty());
     });
 }
+
+#[test]
+fn ocsp_updates_obey_their_timeout() {
+    let mut site = Site::new();
+    let _silent_responder = std::net::TcpListener::bind(site.at[1]).unwrap();
+    let url = format!("http://{}/ocsp", site.at[1]);
+    Ca::new(site.directory(), "ca.crt").issue_with_responder("a.test", 2, Some(&url));
+    site.start(
+        "global
+             ocsp-update.mode on
+             ocsp-update.timeout 100ms
+         frontend f
+             bind <0> ssl crt a.test.pem",
+    );
+    wait::for_text("no response within 0.1 s", || site.messages());
+}

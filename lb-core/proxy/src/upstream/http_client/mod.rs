@@ -94,11 +94,20 @@ impl<'a> Request<'a> {
     /// # Errors
     /// Returns a description of the failure. A response with an HTTP error status is returned as `Ok`.
     pub async fn send(self, max_body: usize) -> Result<Response, String> {
+        self.send_within(None, max_body).await
+    }
+
+    /// Like [`Self::send`], with a time `limit` instead of the default one.
+    ///
+    /// # Errors
+    /// Returns a description of the failure. A response with an HTTP error status is returned as `Ok`.
+    pub async fn send_within(self, limit: Option<Duration>, max_body: usize) -> Result<Response, String> {
+        let limit = limit.unwrap_or(REQUEST_TIMEOUT);
         let exchange = async {
             let (head, session) = self.follow_redirects().await?;
             Response::read(head, session, max_body).await
         };
-        timeout(REQUEST_TIMEOUT, exchange).await.map_err(|_| timed_out())?
+        timeout(limit, exchange).await.map_err(|_| timed_out(limit))?
     }
 
     /// Sends the request and returns the head, and the body as a stream of lines of at most `max_line` bytes.
@@ -106,8 +115,9 @@ impl<'a> Request<'a> {
     /// # Errors
     /// Returns a description of the failure. A response with an HTTP error status is returned as `Ok`.
     pub async fn stream_lines(self, max_line: usize) -> Result<(Head, Lines), String> {
-        let (head, session) =
-            timeout(REQUEST_TIMEOUT, self.follow_redirects()).await.map_err(|_| timed_out())??;
+        let (head, session) = timeout(REQUEST_TIMEOUT, self.follow_redirects())
+            .await
+            .map_err(|_| timed_out(REQUEST_TIMEOUT))??;
         Ok((head, Lines::new(session, max_line)))
     }
 
@@ -193,6 +203,6 @@ impl<'a> Request<'a> {
     }
 }
 
-fn timed_out() -> String {
-    format!("no response within {} s", REQUEST_TIMEOUT.as_secs())
+fn timed_out(limit: Duration) -> String {
+    format!("no response within {} s", limit.as_secs_f64())
 }
