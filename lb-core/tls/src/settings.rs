@@ -6,8 +6,10 @@ use super::protocols::{InvalidProtocolName, Protocols};
 use super::verify::{self, Ignored};
 use super::versions::Versions;
 use haproxy_cfg_parser::model::{Class, Config, Place, Word};
+use haproxy_cfg_parser::setting;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Why a TLS keyword or its value is rejected.
 #[derive(Debug, thiserror::Error)]
@@ -74,6 +76,8 @@ pub struct Settings {
     pub sni_auto: Option<bool>,
     /// `allow-0rtt`: accept or send early data.
     pub(crate) allow_0rtt: Option<bool>,
+    /// `renegotiate`: follow a server's secure renegotiation (RFC 5746), which is the default.
+    pub(crate) renegotiate: Option<bool>,
     /// `ssl-security-level`: OpenSSL security level, which sets the minimum strength of keys and
     /// algorithms.
     pub(crate) security_level: Option<u32>,
@@ -133,6 +137,8 @@ impl Settings {
             "strict-sni" => self.strict_sni = Some(true),
             "no-strict-sni" => self.strict_sni = Some(false),
             "allow-0rtt" => self.allow_0rtt = Some(true),
+            "renegotiate" => self.renegotiate = Some(true),
+            "no-renegotiate" => self.renegotiate = Some(false),
             "sni-auto" => self.sni_auto = Some(true),
             "no-sni-auto" => self.sni_auto = Some(false),
             "ssl-min-ver" | "ssl-max-ver" if !crate::versions::is_known(value) => {
@@ -182,6 +188,7 @@ impl Settings {
             no_ca_names: self.no_ca_names || default.no_ca_names,
             strict_sni: self.strict_sni.or(default.strict_sni),
             allow_0rtt: self.allow_0rtt.or(default.allow_0rtt),
+            renegotiate: self.renegotiate.or(default.renegotiate),
             sni_auto: self.sni_auto.or(default.sni_auto),
             security_level: self.security_level.or(default.security_level),
             cache: self.cache.or(default.cache),
@@ -198,6 +205,8 @@ pub struct Defaults {
     pub(crate) is_rehearsal: bool,
     /// `ocsp-update.httpproxy`: the HTTP proxy through which OCSP responses are fetched.
     pub ocsp_proxy: Option<String>,
+    /// `ocsp-update.timeout`: the time limit for fetching an OCSP response.
+    pub ocsp_timeout: Option<Duration>,
     /// Defaults for `bind` lines.
     pub(crate) bind: Settings,
     /// Defaults for `server` lines.
@@ -260,6 +269,8 @@ impl Defaults {
         let lines = &config.global.tls;
         let total = lines.iter().filter(|(name, _)| name.starts_with(DEFAULT_KEYWORD_PREFIX)).count();
         let mut defaults = Self::from_directives(lines, total);
+        defaults.ocsp_timeout =
+            config.global.get(setting::OCSP_UPDATE_TIMEOUT).filter(|time| !time.is_zero());
         if total == 0 {
             return defaults;
         }

@@ -93,6 +93,8 @@ pub(crate) struct ExpectedHost {
     pub(crate) name: String,
     /// Whether a certificate is also accepted if it matches only by the rules of [`host_name`].
     pub(crate) is_lenient: bool,
+    /// Another host name or IP address that the certificate may have instead.
+    pub(crate) alternative: Option<String>,
 }
 
 /// Snapshot of a session's verification errors: leaf error, CA error and the depth of the CA error.
@@ -141,10 +143,14 @@ fn leaf(store: &X509StoreContextRef) -> Option<&X509Ref> {
     store.chain()?.get(0)
 }
 
-/// Returns whether the rules of [`host_name`] apply, and accept the peer's certificate.
+/// Returns whether the peer's certificate matches by the rules of [`host_name`], or has the alternative name.
 fn has_accepted_host(store: &X509StoreContextRef) -> bool {
     let Some(host) = expected_host(store) else { return false };
-    host.is_lenient && leaf(store).is_some_and(|certificate| host_name::is_covered(&host.name, certificate))
+    let Some(certificate) = leaf(store) else { return false };
+    let has_alternative = host.alternative.as_deref().is_some_and(|name| {
+        host_name::is_covered(name, certificate) || host_name::has_address(name, certificate)
+    });
+    has_alternative || (host.is_lenient && host_name::is_covered(&host.name, certificate))
 }
 
 /// Both libraries have this flag, but the `openssl` crate names it only for OpenSSL.
@@ -190,7 +196,7 @@ pub(crate) fn peer(session: &SslRef) -> Option<X509> {
 }
 
 /// The verification errors to ignore, by position in the certificate chain.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct IgnoredErrors {
     /// Errors in the peer's own certificate (`crt-ignore-err`).
     pub(crate) certificate: Ignored,
@@ -232,7 +238,15 @@ pub(crate) fn verify_chain(store: &mut X509StoreContextRef) -> bool {
     if expected_host(store).is_some() {
         select_host_names(store);
     }
-    if dialect::prepare(store, &policy.trust).is_err() || !store.verify_cert().unwrap_or(false) {
+    if dialect::prepare(store, &policy.trust).is_err() {
+        return false;
+    }
+    if !store.verify_cert().unwrap_or(false) {
+        // For some errors, such as an invalid extension, AWS-LC stops without calling `on_library_check`.
+        if recorder_of(store).is_some_and(|recorder| recorder.rejected_depth.get().is_none()) {
+            let error = ChainError { code: store.error().as_raw(), depth: store.error_depth() as usize };
+            record(store, error, IgnoredErrors::default());
+        }
         return false;
     }
 
@@ -265,13 +279,17 @@ fn on_library_check(is_valid: bool, store: &mut X509StoreContextRef) -> bool {
     }
     let error = ChainError { code: dialect::current_error(store), depth: store.error_depth() as usize };
     let is_accepted_host = matches!(error.code, HOSTNAME_MISMATCH | IP_MISMATCH) && has_accepted_host(store);
-    if is_accepted_host || concerns_crl_of_root(store, error) {
+    let Some(policy) = policy_of(store) else { return false };
+    if is_accepted_host
+        || concerns_crl_of_root(store, error)
+        || dialect::is_tolerated(store, error, &policy.trust)
+    {
         let previous = recorder_of(store).map_or(0, |recorder| recorder.last_ignored.load(Relaxed));
         sys::set_verification_error(store, previous);
         return true;
     }
     sys::set_verification_error(store, error.code);
-    policy_of(store).is_some_and(|policy| record(store, error, policy.ignored))
+    record(store, error, policy.ignored)
 }
 
 /// Returns whether `error` only means that no usable CRL covers the self-signed end of the chain. OpenSSL 3.6 and later need

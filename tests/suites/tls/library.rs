@@ -14,6 +14,11 @@ pub(super) fn issue(site: &Site) {
     Ca::new(site.directory(), "ca.crt").issue("a.test", 2);
 }
 
+/// Returns the value of `ssl_fc_curve` for the group `name`. HAProxy 3.2 has it in upper case.
+pub(super) fn curve(site: &Site, name: &str) -> String {
+    if site.is_lb() { name.to_owned() } else { name.to_ascii_uppercase() }
+}
+
 /// Runs a shell command in the site's directory.
 pub(super) fn run(site: &Site, command: &str) {
     let output = Command::new("sh").args(["-c", command]).current_dir(site.directory()).output().unwrap();
@@ -76,7 +81,7 @@ fn a_client_s_key_share_saves_a_round_trip() {
         site.start(FRONTEND);
         let response =
             s_client::run(site.at[0], &["-quiet", "-groups", "P-256:X25519"], "GET / HTTP/1.0\r\n\r\n");
-        assert!(response.contains("/SECP256R1\r\n"), "{response}");
+        assert!(response.contains(&format!("/{}\r\n", curve(&site, "secp256r1"))), "{response}");
     });
 }
 
@@ -105,4 +110,32 @@ fn quic_depends_on_the_running_version() {
             Err(error) => assert!(!has_quic && error.contains("OpenSSL before 3.5"), "{error}"),
         }
     }
+}
+
+#[test]
+fn a_client_gets_no_longer_records_than_it_requests() {
+    /// Exceeds the nonce, the padding and the tag of a record.
+    const OVERHEAD: usize = 100;
+
+    on_both(|mut site| {
+        issue(&site);
+        site.write("page", "x".repeat(5000));
+        site.start(
+            "frontend f
+                 bind <0> ssl crt a.test.pem
+                 http-request return content-type text/plain file page",
+        );
+        let longest_record = |options: &[&str]| {
+            let options = [options, &["-msg", "-ign_eof"]].concat();
+            let output = s_client::run(site.at[0], &options, "GET / HTTP/1.0\r\n\r\n");
+            let lengths = output.lines().filter_map(|line| line.strip_prefix("    17 03 03 "));
+            let lengths = lengths.filter_map(|hex| usize::from_str_radix(&hex.replace(' ', ""), 16).ok());
+            lengths.max().unwrap_or_else(|| panic!("{output}"))
+        };
+        for version in ["-tls1_2", "-tls1_3"] {
+            assert!(longest_record(&[version]) > 5000, "{version}");
+            let length = longest_record(&[version, "-maxfraglen", "1024"]);
+            assert!((1024..1024 + OVERHEAD).contains(&length), "{version}: {length}");
+        }
+    });
 }

@@ -5,6 +5,7 @@ use crate::language::Type::{Addr, Any, Bin, Bool, Sint, Str};
 
 #[rustfmt::skip]
 pub(super) const CONVERTERS: &[Entry<Converter>] = &[
+    converter("curve2name", "string", Any, Str, "Converts the name or number of a TLS group to its `iana`, `ansi` or `nist` name."),
     converter("eth.data", "", Bin, Bin, "Payload of an Ethernet frame."),
     converter("eth.dst", "", Bin, Bin, "Destination MAC address of an Ethernet frame."),
     converter("eth.hdr", "", Bin, Bin, "Header of an Ethernet frame."),
@@ -28,8 +29,9 @@ pub(super) const CONVERTERS: &[Entry<Converter>] = &[
     converter("jwt_decrypt_secret", "string", Bin, Bin, "Decrypts a JSON Web Token with a shared secret."),
     converter("jwt_header_query", "[string,string]", Bin, Any, "Extracts the header of a JSON Web Token, or one value from it."),
     converter("jwt_payload_query", "[string,string]", Bin, Any, "Extracts the payload of a JSON Web Token, or one value from it."),
-    converter("jwt_verify", "string,string", Bin, Sint, "Verifies the signature of a JSON Web Token with a key."),
-    converter("jwt_verify_cert", "string,string", Bin, Sint, "Verifies the signature of a JSON Web Token with a certificate."),
+    converter("jwt_verify", "string,string", Bin, Sint, "Verifies the signature of a JSON Web Token with a key. Deprecated."),
+    converter("jwt_verify_cert", "string,string", Bin, Sint, "Verifies the signature of a JSON Web Token with a certificate or a public key."),
+    converter("jwt_verify_secret", "string,string", Bin, Sint, "Verifies the HMAC signature of a JSON Web Token with a shared secret."),
     converter("mqtt_field_value", "string,string", Bin, Str, "Extracts a field from an MQTT packet."),
     converter("mqtt_is_valid", "", Bin, Bool, "True if the input is a valid MQTT packet."),
     converter("protobuf", "Protocol buffers field number[,string]", Bin, Bin, "Extracts a field from a Protocol Buffers message."),

@@ -49,7 +49,7 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("deviceatlas-properties-cookie", Missing, plain::word, "Name of the cookie that carries DeviceAtlas client properties.", "deviceatlas-properties-cookie c"),
     row("deviceatlas-separator", Missing, plain::word, "Separator between DeviceAtlas property values.", "deviceatlas-separator ,"),
     row("dns-accept-family", Full, http_client::dns_families, "Address families accepted in DNS responses.", "dns-accept-family ipv4"),
-    row("expose-deprecated-directives", Full, plain::flag, "Suppresses the warning about the deprecated `program` section.", "expose-deprecated-directives"),
+    row("expose-deprecated-directives", Full, plain::flag, "Suppresses the warnings about the deprecated `program` section and `jwt_verify`.", "expose-deprecated-directives"),
     // lb does not require an opt-in for directives that are experimental in HAProxy.
     row("expose-experimental-directives", Full, plain::flag, "Allows experimental keywords.", "expose-experimental-directives"),
     row("external-check", Full, process::external_check, "Allows health checks that run external commands.", "external-check").privileged(true),
@@ -122,6 +122,7 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("ocsp-update.maxdelay", Full, plain::tls_integer, "Maximum interval between OCSP updates.", "ocsp-update.maxdelay 3600"),
     row("ocsp-update.mindelay", Full, plain::tls_integer, "Minimum interval between OCSP updates.", "ocsp-update.mindelay 300"),
     row("ocsp-update.mode", Full, plain::tls_on_off, "Whether OCSP responses are updated automatically by default.", "ocsp-update.mode on"),
+    row(setting::OCSP_UPDATE_TIMEOUT.name, Full, runtime::ocsp_timeout, "Time limit for fetching an OCSP response.", "ocsp-update.timeout 10s"),
     row("pidfile", Full, process::pidfile, "File to which the process ID is written.", "pidfile /tmp/x.pid").privileged(true),
     row(setting::PP2_NEVER_SEND_LOCAL.name, Full, plain::flag, "Never sends the LOCAL command in PROXY protocol v2 headers.", "pp2-never-send-local"),
     row("prealloc-fd", Ignored, plain::flag, "Preallocates the file descriptor table at startup.", "prealloc-fd"),

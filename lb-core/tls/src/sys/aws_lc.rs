@@ -87,6 +87,12 @@ pub(crate) fn set_groups(session: &mut SslRef, groups: &[u16]) -> Result<(), Err
     if status == 1 { Ok(()) } else { Err(ErrorStack::get()) }
 }
 
+/// Limits the plaintext of each record that a session sends, including those of the handshake.
+pub(crate) fn set_max_record_len(session: &mut SslRef, length: usize) {
+    // SAFETY: the session is borrowed, and the call only stores a number in it.
+    unsafe { openssl_sys::SSL_set_max_send_fragment(session.as_ptr(), length) };
+}
+
 /// Sets the key exchange groups of a context.
 pub(crate) fn set_default_groups(context: &mut SslContextBuilder, groups: &[u16]) -> Result<(), ErrorStack> {
     // SAFETY: the context is borrowed, and the list outlives the call, which copies it.
@@ -100,6 +106,13 @@ pub(crate) fn set_default_groups(context: &mut SslContextBuilder, groups: &[u16]
 pub(crate) fn has_secure_renegotiation(session: &SslRef) -> bool {
     // SAFETY: the session is borrowed, and the call only reads a flag from it.
     unsafe { openssl_sys::SSL_get_secure_renegotiation_support(session.as_ptr()) == 1 }
+}
+
+/// Lets the server of a session renegotiate. The library requires that its certificate stays the same.
+pub(crate) fn allow_renegotiation(session: &mut SslRef) {
+    let mode = openssl_sys::ssl_renegotiate_mode_t_ssl_renegotiate_freely;
+    // SAFETY: the session is borrowed, and the call only stores a number in it.
+    unsafe { openssl_sys::SSL_set_renegotiate_mode(session.as_ptr(), mode) };
 }
 
 /// Sets the CA store used to verify peer certificates.
@@ -123,6 +136,13 @@ pub(crate) fn presented(store: &X509StoreContextRef) -> impl Iterator<Item = &X5
 pub(crate) fn has_extension(certificate: &X509Ref, nid: i32) -> bool {
     // SAFETY: the certificate is borrowed, and the call only reads it.
     unsafe { openssl_sys::X509_get_ext_by_NID(certificate.as_ptr(), nid, -1) >= 0 }
+}
+
+/// Returns the `EXFLAG_*` bits, which summarise a certificate's extensions.
+pub(crate) fn extension_flags(certificate: &X509Ref) -> i32 {
+    // SAFETY: the certificate is borrowed, and the library locks it to cache the flags.
+    let flags = unsafe { openssl_sys::X509_get_extension_flags(certificate.as_ptr()) };
+    flags.cast_signed()
 }
 
 /// Staples an OCSP response to the session's certificate.
