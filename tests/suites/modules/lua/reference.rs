@@ -42,6 +42,37 @@ fn each_map_has_its_own_entries() {
 }
 
 #[test]
+fn a_list_can_be_indexed_and_iterated() {
+    let script = r#"local function dump(list)
+          local words = {}
+          for key, value in pairs(list) do words[#words + 1] = key .. "=" .. tostring(value) end
+          return table.concat(words, ",")
+        end
+        core.register_action("read", { "http-req" }, function(txn)
+          local map, acl = core.get_patref("names.map"), core.get_patref("keys.acl")
+          map.b = "ignored"
+          local words = { map.a, map.b, tostring(map.c), dump(map), tostring(acl[600]), tostring(acl[601]) }
+          map:prepare()
+          map:add("c", "4")
+          words[#words + 1] = tostring(map.a) .. map.c .. dump(map) .. core.get_patref("names.map").a
+          txn:done({ status = 200, body = table.concat(words, " ") .. "\n" .. dump(acl) })
+        end)"#;
+    let keys = Vec::from_iter((1..=600).map(|number| number.to_string()));
+    on_both(|mut site| {
+        site.write("names.map", "b 1\na 2\nb 3\n");
+        site.write("keys.acl", keys.join("\n") + "\n");
+        let proxies = "\
+            frontend f
+                bind <0>
+                http-request deny if { path,map(names.map) -m found } { path -f keys.acl }
+                http-request lua.read";
+        start(&mut site, script, proxies);
+        let expected = format!("2 1 nil b=1,a=2,b=3 true nil nil4c=42\n{}=nil", keys.join("=nil,"));
+        assert_eq!(get(site.at[0], "/", &[]).text(), expected);
+    });
+}
+
+#[test]
 fn arguments_keep_their_type_and_identity_in_any_coroutine() {
     let script = r#"core.register_action("pass", { "http-req" }, function(txn)
           local function pass()

@@ -18,6 +18,9 @@ use std::sync::Arc;
 
 const MATCHERS: [&str; 9] = ["int", "ip", "str", "beg", "sub", "dir", "dom", "end", "reg"];
 
+/// Number of entries that `pairs` copies from a list at a time, which bounds how long it holds the list's lock.
+const PAGE_SIZE: usize = 256;
+
 struct Regex {
     pattern: Pattern,
     _charge: Charge,
@@ -107,10 +110,7 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
         Ok(Datum::list(groups.into_iter().map(|group| group.unwrap_or_default().into())))
     }),
     ("map_lookup", |environment, frame, args| {
-        // A script may keep a value that it looked up while loading, so the scripts must restart when maps change.
-        if frame.inputs.exchange().is_none() && !environment.shared.control.lock().is_loaded {
-            environment.shared.dependencies.require_restart();
-        }
+        record_read(environment, frame);
         let index = args.int::<usize>(0)?;
         let maps = environment.maps.0.lock();
         let map = maps.get(index).ok_or("unknown map")?;
@@ -132,8 +132,17 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
         environment.events.observe_list(&args.word(0)?, &*list(environment, args)?);
         Ok(Datum::Nil)
     }),
+    ("find_entry", find_entry),
+    ("list_entries", list_entries),
     ("edit_list", edit),
 ];
+
+/// Makes the scripts restart when lists change if they are still loading, because they may keep what they have read.
+fn record_read(environment: &Environment, frame: &Frame<'_>) {
+    if frame.inputs.exchange().is_none() && !environment.shared.control.lock().is_loaded {
+        environment.shared.dependencies.require_restart();
+    }
+}
 
 fn list(environment: &Environment, args: &Args) -> Result<Arc<Reference>, String> {
     let name = args.word(0)?;
@@ -144,6 +153,48 @@ fn list(environment: &Environment, args: &Args) -> Result<Arc<Reference>, String
         .references
         .find(&name)
         .ok_or_else(|| format!("unknown pattern list '{name}'"))
+}
+
+/// Returns the version that a script reads: the one that it has `prepared`, unless a commit has superseded that.
+fn visible_version(versions: &Versions, prepared: Option<u32>) -> u32 {
+    prepared.unwrap_or(0).max(versions.current())
+}
+
+/// Takes a list, a version and a key. Returns the first value of the key, `true` if it has none, or `nil`.
+fn find_entry(environment: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcome {
+    record_read(environment, frame);
+    let list = list(environment, args)?;
+    let prepared = args.optional(1, Args::int::<u32>)?;
+    let key = args.word(2)?;
+
+    let versions = list.versions();
+    let Some(entry) = versions.first_in(visible_version(&versions, prepared), &key) else {
+        return Ok(Datum::Nil);
+    };
+    Ok(entry.value.as_deref().map_or(Datum::Bool(true), Datum::from))
+}
+
+/// Takes a list, a version and an entry ID. Returns a page of `keys` and `values` from that ID on, and the ID at which
+/// the `next` page starts.
+fn list_entries(environment: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcome {
+    record_read(environment, frame);
+    let list = list(environment, args)?;
+    let prepared = args.optional(1, Args::int::<u32>)?;
+    let mut next = args.int::<u64>(2)?;
+
+    let mut keys = Vec::new();
+    let mut values = Vec::new();
+    let versions = list.versions();
+    for entry in versions.starting_at(visible_version(&versions, prepared), next).take(PAGE_SIZE) {
+        keys.push(Datum::from(&*entry.key));
+        values.push(Datum::from(entry.value.as_deref()));
+        next = entry.id + 1;
+    }
+    Ok(Datum::record([
+        ("keys", Datum::list(keys)),
+        ("values", Datum::list(values)),
+        ("next", Datum::int(next)),
+    ]))
 }
 
 /// Takes a list, an operation, a version and a list of keys and values. Returns a message if it fails.

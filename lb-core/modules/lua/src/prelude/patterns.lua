@@ -57,28 +57,44 @@ function core.set_map(name, key, value) add(name, "put", { key or false, value o
 function core.del_acl(name, key) host.edit_list(name, "delete", nil, { key or false, "" }) end
 core.del_map = core.del_acl
 
-local Patref = exports.class()
+-- Indexing a Patref searches its list, so the methods are not in the metatable, and the object's state is under the
+-- key 0: the list's `name`, and the prepared `version`, if any.
+local Patref, patref_metatable = {}, exports.class()
+patref_metatable.__newindex = exports.idle
+
+function patref_metatable:__index(key)
+  return Patref[key] or host.find_entry(self[0].name, self[0].version, key)
+end
+
+function patref_metatable:__pairs()
+  local state, page, index = self[0], { keys = {}, next = 0 }, 0
+  return function()
+    if index >= #page.keys then page, index = host.list_entries(state.name, state.version, page.next), 0 end
+    index = index + 1
+    return page.keys[index], page.values[index]
+  end
+end
 
 function core.get_patref(name)
   if host.is_map(name) == nil then raise("'get_patref' : unknown pattern list '" .. name .. "'") end
-  return setmetatable({ _name = name }, Patref)
+  return setmetatable({ [0] = { name = name } }, patref_metatable)
 end
 
 -- Edits the prepared version if there is one, and otherwise the current one.
 local function edit(list, operation, entries)
-  local result = host.edit_list(list._name, operation, list._version, entries)
+  local result = host.edit_list(list[0].name, operation, list[0].version, entries)
   if type(result) == "string" then return nil, result end
   return result
 end
 
-function Patref:get_name() return self._name end
-function Patref:is_map() return host.is_map(self._name) end
+function Patref:get_name() return self[0].name end
+function Patref:is_map() return host.is_map(self[0].name) end
 function Patref:add(key, value) return edit(self, "add", { key or false, value or "" }) end
 function Patref:del(key) return edit(self, "delete", { key or false, "" }) or false end
 
 function Patref:event_sub(names, handler)
-  local subscription = exports.subscribe(self._name, names, handler)
-  host.observe_list(self._name)
+  local subscription = exports.subscribe(self[0].name, names, handler)
+  host.observe_list(self[0].name)
   return subscription
 end
 
@@ -95,22 +111,22 @@ function Patref:add_bulk(entries)
 end
 
 function Patref:purge()
-  if self._version then edit(self, "clear") end
-  return host.edit_list(self._name, "clear") == true
+  if self[0].version then edit(self, "clear") end
+  return host.edit_list(self[0].name, "clear") == true
 end
 
 function Patref:giveup()
-  if self._version then edit(self, "clear") end
-  self._version = nil
+  if self[0].version then edit(self, "clear") end
+  self[0].version = nil
 end
 
 function Patref:prepare()
   self:giveup()
-  self._version = edit(self, "prepare")
+  self[0].version = edit(self, "prepare")
 end
 
 function Patref:commit()
   local succeeded, reason = edit(self, "commit")
-  self._version = nil
+  self[0].version = nil
   return succeeded, reason
 end

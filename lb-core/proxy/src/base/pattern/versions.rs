@@ -174,7 +174,14 @@ impl Versions {
 
     /// Returns the first entry of the current version that has the key.
     pub fn first_with_key(&self, key: &str) -> Option<&Entry> {
-        self.entry(self.nth(key, 0)?)
+        self.first_in(self.current, key)
+    }
+
+    /// Returns the first entry of `version` that has the key.
+    pub fn first_in(&self, version: u32, key: &str) -> Option<&Entry> {
+        let entries = self.entries.get(&version)?;
+        let id = entries.ids(key).next()?;
+        entries.get(id)
     }
 
     /// Returns the values of the entries of the current version that have the key.
