@@ -73,6 +73,39 @@ fn a_list_can_be_indexed_and_iterated() {
 }
 
 #[test]
+fn objects_name_their_class_and_lists_of_proxies_are_read_only() {
+    let script = r##"core.register_action("inspect", { "http-req" }, function(txn)
+          local pool = core.backends.pool
+          core.backends.pool, core.backends.other, pool.servers.one = 1, 2, 3
+          local words = {
+            tostring(core.backends.other), core.backends["#7"]:get_cap(),
+            pool.servers["#9"]:get_name(),
+          }
+          for _, object in ipairs({
+            txn, txn.f, txn.sc, txn.http, txn.req, core.proxies, core.backends.pool, pool.servers, pool.servers.one,
+            core.queue(), core.tcp(),
+          }) do
+            words[#words + 1] = tostring(object):match("^HAProxy class (.*)")
+          end
+          txn:done({ status = 200, body = table.concat(words, " ") })
+        end)"##;
+    on_both(|mut site| {
+        let proxies = "\
+            frontend f
+                bind <0>
+                http-request lua.inspect
+            backend pool
+                id 7
+                server one <1> id 9";
+        start(&mut site, script, proxies);
+        assert_eq!(
+            get(site.at[0], "/", &[]).text(),
+            "nil backend one TXN Fetches Converters HTTP Channel ProxyList Proxy ServerList Server Queue Socket"
+        );
+    });
+}
+
+#[test]
 fn arguments_keep_their_type_and_identity_in_any_coroutine() {
     let script = r#"core.register_action("pass", { "http-req" }, function(txn)
           local function pass()

@@ -11,10 +11,12 @@ local MIN_COLLECTION_STEP = 2 << 20
 
 function exports.idle() end
 
--- Returns a table for the methods of a class, which is also the metatable of its objects.
-function exports.class()
+-- Returns a table for the methods of a class, which is also the metatable of its objects. If the class has a `name`,
+-- `tostring` returns it in HAProxy's words.
+function exports.class(name)
   local class = {}
   class.__index = class
+  class.__tostring = name and function() return "HAProxy class " .. name end
   return class
 end
 

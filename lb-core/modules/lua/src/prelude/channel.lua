@@ -4,7 +4,7 @@ local pairs, setmetatable, type = pairs, setmetatable, type
 local check, raise = exports.check, exports.raise
 local find, sub, max, min = string.find, string.sub, math.max, math.min
 
-local Channel, Message = exports.class(), exports.class()
+local Channel, Message = exports.class("Channel"), exports.class("HTTPMessage")
 
 local function state(self) return host.channel_state(self.is_response) end
 

@@ -68,7 +68,7 @@ function Concat:add(text) self[#self + 1] = type(text) == "string" and text or c
 function Concat:dump() return concat(self) end
 Concat.__tostring = Concat.dump
 
-local Queue = exports.class()
+local Queue = exports.class("Queue")
 -- The queues for which each coroutine has called `alarm`.
 local alarms = setmetatable({}, { __mode = "k" })
 

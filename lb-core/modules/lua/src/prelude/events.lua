@@ -20,7 +20,7 @@ local ADMIN_FLAGS = {
 -- The subscriptions of each server or list. The global ones are under `true`.
 local subscriptions, is_dispatching = {}, false
 
-local Subscription = exports.class()
+local Subscription = exports.class("EventSub")
 
 function Subscription:unsub()
   (subscriptions[self._source] or {})[self], self._kinds = nil, {}

@@ -3,7 +3,7 @@ local host, exports = ...
 local pairs, setmetatable, type = pairs, setmetatable, type
 local check, map_lookup, raise = exports.check, host.map_lookup, exports.raise
 
-local Regex = exports.class()
+local Regex = exports.class("Regex")
 _G.Regex = Regex
 
 -- The compiled expressions that have not been collected yet. Many scripts compile the same ones in every call.
@@ -28,7 +28,7 @@ function Regex:match(text)
   return groups ~= nil, groups or {}
 end
 
-local Map = exports.class()
+local Map = exports.class("Map")
 _G.Map = Map
 
 -- The match methods by the value of their constant.
@@ -59,7 +59,7 @@ core.del_map = core.del_acl
 
 -- Indexing a Patref searches its list, so the methods are not in the metatable, and the object's state is under the
 -- key 0: the list's `name`, and the prepared `version`, if any.
-local Patref, patref_metatable = {}, exports.class()
+local Patref, patref_metatable = {}, exports.class("Patref")
 patref_metatable.__newindex = exports.idle
 
 function patref_metatable:__index(key)

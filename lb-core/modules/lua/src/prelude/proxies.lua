@@ -1,10 +1,28 @@
 -- The classes Proxy, Server, Listener, StickTable, CertCache and ACME.
 local host, exports = ...
 local ipairs, pairs, setmetatable, tonumber, type = ipairs, pairs, setmetatable, tonumber, type
-local check = exports.check
+local check, match = exports.check, string.match
 local core = core
 
-local Proxy, Server, Listener, StickTable = exports.class(), exports.class(), exports.class(), exports.class()
+local Proxy, Server = exports.class("Proxy"), exports.class("Server")
+local Listener, StickTable = exports.class("Listener"), exports.class("StickTable")
+
+-- Returns a list that ignores assignments. `find` looks up a name, and `iterate` returns the iterator for `pairs`.
+-- A key such as "#3" selects the object whose `id_field` has that number.
+local function new_list(class_name, id_field, find, iterate)
+  local class = exports.class(class_name)
+  class.__newindex, class.__pairs = exports.idle, iterate
+  function class.__index(_, key)
+    key = type(key) == "number" and key .. "" or key
+    local found = find(key)
+    local id = not found and type(key) == "string" and match(key, "^#(%d+)$")
+    if not id then return found end
+    for _, object in iterate() do
+      if tonumber(object[id_field]) == tonumber(id) then return object end
+    end
+  end
+  return setmetatable({}, class)
+end
 
 local function new_server(backend, name)
   local puid = host.server(backend, name, "puid")
@@ -56,7 +74,7 @@ local function server_list(backend)
       end
     end
   end
-  return setmetatable({}, { __index = function(_, name) return new_server(backend, name) end, __pairs = iterate })
+  return new_list("ServerList", "puid", function(name) return new_server(backend, name) end, iterate)
 end
 
 function Listener:get_stats() return host.statistics(self._frontend, self.name, "listener") end
@@ -80,22 +98,27 @@ function Proxy:shut_bcksess()
   end
 end
 
--- The names of the proxies in the order of the configuration, which is also the order of `pairs`.
-local proxy_names = {}
-
-local function iterate_proxies(list)
-  local index = 0
-  return function()
-    while index < #proxy_names do
+-- Returns a list of proxies, and a function that appends one.
+local function proxy_list()
+  local ordered, by_name = {}, {}
+  local function iterate()
+    local index = 0
+    return function()
       index = index + 1
-      local name = proxy_names[index]
-      if list[name] then return name, list[name] end
+      if ordered[index] then return ordered[index].name, ordered[index] end
     end
   end
+  local function append(proxy)
+    ordered[#ordered + 1] = proxy
+    -- A frontend hides a backend of the same name.
+    if proxy._facts.is_frontend or not by_name[proxy.name] then by_name[proxy.name] = proxy end
+  end
+  return new_list("ProxyList", "uuid", function(name) return by_name[name] end, iterate), append
 end
 
 -- The lists exist from the start, so that the body of a script can keep them in locals.
-for _, name in pairs({ "proxies", "frontends", "backends" }) do core[name] = setmetatable({}, { __pairs = iterate_proxies }) end
+local append = {}
+for _, name in pairs({ "proxies", "frontends", "backends" }) do core[name], append[name] = proxy_list() end
 
 function exports.list_proxies()
   for _, facts in ipairs(host.proxies()) do
@@ -106,10 +129,9 @@ function exports.list_proxies()
     for _, listener in ipairs(facts.listeners) do
       proxy.listeners[listener] = setmetatable({ name = listener, _frontend = name }, Listener)
     end
-    if not core.proxies[name] then proxy_names[#proxy_names + 1] = name end
-    core.proxies[name] = proxy
-    if facts.is_frontend then core.frontends[name] = proxy end
-    if facts.is_backend then core.backends[name] = proxy end
+    append.proxies(proxy)
+    if facts.is_frontend then append.frontends(proxy) end
+    if facts.is_backend then append.backends(proxy) end
   end
 end
 

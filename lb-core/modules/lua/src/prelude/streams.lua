@@ -27,7 +27,7 @@ end
 
 local function read_client() return host.read() end
 
-local TcpApplet = exports.derive()
+local TcpApplet = exports.derive("AppletTCP")
 function TcpApplet:getline() return (read(self, read_client, nil, true)) end
 
 local function now_ms()
@@ -51,7 +51,7 @@ function TcpApplet:send(data)
   return #(data .. "")
 end
 
-local HttpApplet = exports.derive(TcpApplet)
+local HttpApplet = exports.derive("AppletHTTP", TcpApplet)
 HttpApplet.try_receive = nil
 
 function HttpApplet:set_status(status, reason)
@@ -91,7 +91,7 @@ function exports.new_applet(mode)
   return setmetatable(applet, HttpApplet)
 end
 
-local Socket = exports.class()
+local Socket = exports.class("Socket")
 function core.tcp() return setmetatable({}, Socket) end
 
 local function connect(socket, address, port, uses_tls)
@@ -142,7 +142,7 @@ function Socket:receive(pattern, prefix)
   return prefix .. data
 end
 
-local HttpClient = exports.class()
+local HttpClient = exports.class("HTTPClient")
 function core.httpclient() return setmetatable({}, HttpClient) end
 
 for _, method in pairs({ "get", "head", "put", "post", "delete" }) do

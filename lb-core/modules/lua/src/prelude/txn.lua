@@ -9,16 +9,16 @@ local method_count = 0
 -- Returns a table that has a method for each keyword, created on first use.
 local function keywords(are_converters, as_string)
   local run = are_converters and host.convert or host.fetch
-  return setmetatable({}, {
-    __index = function(methods, name)
-      local keyword = type(name) == "string" and host.find_keyword(are_converters, name)
-      if not keyword then return nil end
-      method_count = method_count + 1
-      local run_keyword = method(run, keyword, method_count, as_string)
-      methods[name] = run_keyword
-      return run_keyword
-    end,
-  })
+  local class = exports.class(are_converters and "Converters" or "Fetches")
+  function class.__index(methods, name)
+    local keyword = type(name) == "string" and host.find_keyword(are_converters, name)
+    if not keyword then return nil end
+    method_count = method_count + 1
+    local run_keyword = method(run, keyword, method_count, as_string)
+    methods[name] = run_keyword
+    return run_keyword
+  end
+  return setmetatable({}, class)
 end
 
 -- The members that transactions and services have in common.
@@ -27,14 +27,13 @@ for _, name in ipairs({ "get_var", "set_var", "unset_var", "get_priv" }) do comm
 function common:set_priv(value) host.set_priv(value) end
 
 -- Returns a new class that has the members of `base`, or else the common ones.
-function exports.derive(base)
-  local class = {}
-  for name, member in pairs(base or common) do class[name] = member end
-  class.__index = class
+function exports.derive(name, base)
+  local class = exports.class(name)
+  for key, member in pairs(base or common) do class[key] = class[key] or member end
   return class
 end
 
-local http = {}
+local http = setmetatable({}, exports.class("HTTP"))
 for prefix, is_response in pairs({ req_ = false, res_ = true }) do
   http[prefix .. "get_headers"] = method(host.headers, is_response)
   http[prefix .. "add_header"] = method(host.add_header, is_response)
@@ -69,7 +68,7 @@ function Reply:add_header(name, value)
   return true
 end
 
-local Txn = exports.derive()
+local Txn = exports.derive("TXN")
 Txn.req, Txn.res = exports.channels[false], exports.channels[true]
 function Txn:log(level, message) host.log(level, message, true) end
 function Txn:deflog(message) host.log(exports.log_levels.Info, message, true) end
@@ -105,7 +104,7 @@ function Txn:done(reply)
   host.halt()
 end
 
-local HttpTxn = exports.derive(Txn)
+local HttpTxn = exports.derive("TXN", Txn)
 HttpTxn.http, HttpTxn.http_req, HttpTxn.http_res = http, exports.messages[false], exports.messages[true]
 
 -- The class of a transaction, by whether it is an HTTP one.
