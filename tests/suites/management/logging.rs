@@ -7,6 +7,7 @@ use lb_harness::host::Need;
 use lb_harness::wait;
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::os::unix::net::UnixDatagram;
 
 fn send_datagram(to: SocketAddr, message: &str) {
     UdpSocket::bind("127.0.0.1:0").unwrap().send_to(message.as_bytes(), to).unwrap();
@@ -254,6 +255,39 @@ fn descriptors_get_a_syslog_header_by_default() {
         wait::until("the line", || site.messages().contains("marker"));
         assert!(site.messages().lines().any(|line| line.starts_with("<134>") && line.ends_with("]: marker")));
     });
+}
+
+#[test]
+fn lines_wait_for_a_reader_that_pauses() {
+    // The kernel queues far fewer datagrams.
+    const COUNT: usize = 1500;
+    let mut site = Site::new();
+    let reader = UnixDatagram::bind(site.path("log.sock")).unwrap();
+    reader.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let config = "\
+        frontend f
+            bind <0>
+            log unix@log.sock format raw local0 info
+            log-format %HP
+            http-request return";
+    site.start(config);
+    for number in 0..COUNT {
+        if number == COUNT / 2 {
+            site.reload(&format!("{config} status 200"));
+        }
+        get(site.at[0], &format!("/{number}"), &[]);
+    }
+
+    let mut buffer = [0; 1024];
+    let mut number = 0;
+    while number < COUNT {
+        let length = reader.recv(&mut buffer).unwrap();
+        if buffer.starts_with(b"/") {
+            assert_eq!(String::from_utf8_lossy(&buffer[..length]), format!("/{number}\n"));
+            number += 1;
+        }
+    }
+    assert!(site.cli("show info").contains("DroppedLogs: 0\n"));
 }
 
 #[test]

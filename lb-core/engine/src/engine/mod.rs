@@ -208,7 +208,7 @@ impl Engine {
     }
 
     /// Writes the pending log lines, and makes modules send their buffered data, such as OpenTelemetry spans. Call this
-    /// before exiting while the traffic threads are still running. Blocks for up to about a second.
+    /// before exiting while the traffic threads are still running. Blocks for up to about two seconds.
     pub fn flush(&self) {
         log::stop_all_batching();
         self.control.flush();

@@ -4,9 +4,9 @@
 //! timer or for more traffic. A batch has one target at a time, because two descriptors may share a file, in which the
 //! lines must stay in order.
 
+use super::backlog;
 use super::logger::Destination;
 use super::target::Target;
-use nix::errno::Errno;
 use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -25,7 +25,8 @@ thread_local! {
     static BATCH: RefCell<Option<Arc<Mutex<Batch>>>> = const { RefCell::new(None) };
 }
 
-/// Makes the calling thread collect its lines. The thread must be running a single-threaded runtime.
+/// Makes the calling thread collect its lines, and retry those that a target has not taken. The thread must be running a
+/// single-threaded runtime.
 pub fn start_batching() {
     let batch = Arc::new(Mutex::new(Batch::default()));
     let mut batches = BATCHES.lock();
@@ -33,6 +34,7 @@ pub fn start_batching() {
     batches.push(Arc::downgrade(&batch));
     BATCH.set(Some(batch));
 
+    tokio::spawn(backlog::retry());
     tokio::spawn(poll_fn(|cx| {
         with_batch(|batch| {
             batch.write();
@@ -47,11 +49,13 @@ pub fn stop_batching() {
     with_batch(Batch::stop);
 }
 
-/// Like [`stop_batching`], for all threads, even those that are stuck. Call this before the process exits.
+/// Like [`stop_batching`], for all threads, even those that are stuck. Also waits briefly for readers that have fallen
+/// behind. Call this before the process exits.
 pub fn stop_all_batching() {
     for batch in BATCHES.lock().iter().filter_map(Weak::upgrade) {
         batch.lock().stop();
     }
+    backlog::wait_for_readers();
 }
 
 /// Adds `line` to the thread's batch. Returns `false` if the caller must send the line itself.
@@ -102,27 +106,9 @@ impl Batch {
         true
     }
 
-    /// Writes the lines. Those that the target does not take at once are dropped and counted.
     fn write(&mut self) {
         let Some(destination) = self.destination.take() else { return };
-        let Target::Stream(descriptor) = &*destination.target else { return };
-
-        let mut rest = self.lines.as_slice();
-        let error = loop {
-            match nix::unistd::write(descriptor, rest) {
-                Ok(count) if count >= rest.len() => break None,
-                Ok(0) => break Some(Errno::EAGAIN),
-                Ok(count) => rest = &rest[count..],
-                Err(error) => break Some(error),
-            }
-        };
-        match error {
-            None => destination.record_success(),
-            Some(error) => {
-                let dropped = rest.iter().filter(|byte| **byte == b'\n').count();
-                destination.record_drops(dropped, &error.into());
-            }
-        }
+        destination.send(&self.lines, &[]);
         self.lines.clear();
     }
 

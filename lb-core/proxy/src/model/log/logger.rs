@@ -1,5 +1,6 @@
 //! Loggers, which send a proxy's messages to its log targets.
 
+use super::backlog::{Backlog, Dropped};
 use super::batch;
 use super::framing;
 use super::step::Profile;
@@ -119,6 +120,7 @@ pub(super) struct Destination {
     /// Position among the logger's targets, starting at 1.
     number: usize,
     pub(super) target: Arc<Target>,
+    backlog: Arc<Backlog>,
     /// Whether sending to the target is currently failing.
     failing: AtomicBool,
     /// Address of the log target. Several proxies may log to the same address, but each has its own `Destination`.
@@ -178,12 +180,8 @@ impl Output {
             buffer.truncate(self.length.saturating_sub(1));
             buffer.push(b'\n');
 
-            if batch::try_add(&self.destination, buffer) {
-                return;
-            }
-            match self.destination.target.send(buffer, message) {
-                Ok(()) => self.destination.record_success(),
-                Err(error) => self.destination.record_drops(1, &error),
+            if !batch::try_add(&self.destination, buffer) {
+                self.destination.send(buffer, message);
             }
         });
     }
@@ -191,20 +189,37 @@ impl Output {
 
 impl Destination {
     pub(super) fn new(number: usize, target: Arc<Target>, address: Address) -> Arc<Self> {
-        Arc::new(Self { number, target, failing: AtomicBool::new(false), address })
+        let backlog = Backlog::of(&address);
+        Arc::new(Self { number, target, backlog, failing: AtomicBool::new(false), address })
     }
 
+    /// Sends one message, whose text without the header is `text`, or several lines if the target is a stream.
     #[inline]
-    pub(super) fn record_success(&self) {
-        if self.failing.load(Ordering::Relaxed) {
-            self.mark_recovered();
+    pub(super) fn send(&self, message: &[u8], text: &[u8]) {
+        let result = match &*self.target {
+            Target::Ring(ring) => {
+                ring.push(message);
+                Ok(())
+            }
+            Target::Backend(backend) => {
+                backend.send(message, text).map_err(|error| Dropped { count: 1, error })
+            }
+            Target::Stream(_) => self.backlog.send(&self.target, message),
+            Target::Udp(..) | Target::Unix(..) | Target::Datagrams(_) => {
+                self.backlog.send_datagram(&self.target, message)
+            }
+        };
+        match result {
+            Ok(()) if self.failing.load(Ordering::Relaxed) => self.mark_recovered(),
+            Ok(()) => {}
+            Err(Dropped { count, error }) => self.record_drops(count, &error),
         }
     }
 
     /// Counts dropped log messages. If the log target is unreachable, also reports an alert, only once
     /// even if several proxies use that target. A target that is merely slow causes no alert.
     #[cold]
-    pub(super) fn record_drops(&self, count: usize, error: &io::Error) {
+    fn record_drops(&self, count: usize, error: &io::Error) {
         process::live().dropped_logs.fetch_add(count as u64, Ordering::Relaxed);
         if error.kind() == io::ErrorKind::WouldBlock {
             return;
@@ -312,7 +327,7 @@ impl Logger {
     }
 
     /// Sends a message at `level` (0 = emerg to 7 = debug) to every target whose filters accept it.
-    /// A message that cannot be sent immediately is dropped and counted in
+    /// A message that can be neither sent nor queued is dropped and counted in
     /// [`process::Live::dropped_logs`].
     #[inline]
     pub fn send(&self, level: u8, message: &[u8]) {

@@ -2,10 +2,11 @@
 //!
 //! When an exchange ends, its frontend's [`Format`] renders a line from *aliases*, such as `%ci`, and sample
 //! expressions, such as `%[path]`. A [`Logger`] adds the syslog header and sends the line to each target. Logging never
-//! delays traffic: a line that a target cannot take immediately is dropped and counted.
+//! delays traffic: a line that a target cannot take immediately waits in a bounded queue, or is dropped and counted.
 
 pub(crate) mod alias;
 mod backend;
+mod backlog;
 mod batch;
 mod emit;
 mod format;

@@ -114,20 +114,17 @@ impl Target {
         }
     }
 
-    /// Sends one message, whose text without the header is `text`. On error, the message is dropped.
+    /// Writes to the target's socket or descriptor, and returns the number of bytes that it has taken. Fails for a ring
+    /// or a backend, which have none.
     #[inline]
-    pub(super) fn send(&self, message: &[u8], text: &[u8]) -> io::Result<()> {
+    pub(super) fn write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self {
-            Self::Backend(backend) => backend.send(message, text),
-            Self::Udp(socket, address) => socket.send_to(message, address).map(drop),
-            Self::Unix(socket, address) => socket.send_to_addr(message, address).map(drop),
-            Self::Ring(ring) => {
-                ring.push(message);
-                Ok(())
-            }
+            Self::Udp(socket, address) => socket.send_to(bytes, address),
+            Self::Unix(socket, address) => socket.send_to_addr(bytes, address),
             Self::Stream(descriptor) | Self::Datagrams(descriptor) => {
-                Ok(nix::unistd::write(descriptor, message).map(drop)?)
+                Ok(nix::unistd::write(descriptor, bytes)?)
             }
+            Self::Ring(_) | Self::Backend(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 }
