@@ -258,6 +258,30 @@ fn descriptors_get_a_syslog_header_by_default() {
 }
 
 #[test]
+fn the_default_length_applies_only_to_datagrams() {
+    let mut site = Site::new();
+    let collector = Collector::on(site.at[1]);
+    let server = TcpListener::bind(site.at[2]).unwrap();
+    site.start(
+        "frontend f
+             bind <0>
+             log <1> format raw local0
+             log tcp@<2> format raw local0
+             log stderr format raw local0
+             log stderr len 100 format raw local0
+             log-format %[var(txn.x)]
+             http-request set-var(txn.x) req.hdr(x)
+             http-request return",
+    );
+    let value = "x".repeat(5000);
+    get(site.at[0], "/", &[("x", value.as_str())]);
+
+    assert_eq!(collector.next().len(), 1023);
+    assert_eq!(read_until(&mut accept(&server), "\n"), format!("{value}\n"));
+    wait::until("the lines", || site.messages().contains(&format!("{value}\n{}\n", &value[..99])));
+}
+
+#[test]
 fn lines_wait_for_a_reader_that_pauses() {
     // The kernel queues far fewer datagrams.
     const COUNT: usize = 1500;

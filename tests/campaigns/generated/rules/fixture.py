@@ -11,7 +11,7 @@ global
  nbthread {threads}
  maxconn 200
  stats socket unix@haproxy.sock level admin
- log stdout format short local0
+ log stdout len 1024 format short local0
  httpclient.ssl.verify none  # This saves reading the system's CAs at each start.
  expose-experimental-directives
  setenv SITE blue

@@ -8,7 +8,7 @@ use super::target::Target;
 use crate::model::plan::{Context, Plan};
 use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::Severity;
-use haproxy_cfg_parser::model::{Address, Global, LogFraming, LogTarget, Proxy};
+use haproxy_cfg_parser::model::{Address, Config, Global, LogFraming, LogTarget, Proxy};
 use lb_wire::process;
 use parking_lot::Mutex;
 use std::cell::RefCell;
@@ -16,8 +16,10 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-/// Default maximum message length (`len`), including the trailing newline.
-const DEFAULT_LENGTH: usize = 1024;
+/// Default maximum length (`len`) of a datagram, including the trailing newline (RFC 3164 4.1).
+const DEFAULT_DATAGRAM_LENGTH: usize = 1024;
+/// Default maximum length of other messages, which is the highest `len`.
+const DEFAULT_STREAM_LENGTH: usize = 65_535;
 
 /// Sender fields of the syslog header.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,6 +79,21 @@ pub fn process_logger(plan: &Plan) -> Option<Logger> {
     context.directory = std::sync::Arc::clone(&plan.directory);
     let identity = Identity::of(None, &plan.config.global);
     Logger::compile(&plan.config.global.logs, identity, &mut context)
+}
+
+/// Returns the maximum length of a message for a `log` line without `len`.
+fn default_length(target: &Target, address: &Address, config: &Config) -> usize {
+    let is_stream = match (target, address) {
+        (Target::Stream(_) | Target::Ring(_), _) => true,
+        (Target::Backend(_), Address::Other(_, name)) => {
+            let mut backends = config.proxies.iter().filter(|proxy| proxy.name == *name);
+            backends.any(|proxy| {
+                !proxy.servers.is_empty() && proxy.servers.iter().all(|server| !server.is_datagram())
+            })
+        }
+        _ => false,
+    };
+    if is_stream { DEFAULT_STREAM_LENGTH } else { DEFAULT_DATAGRAM_LENGTH }
 }
 
 /// A set of open log targets, each with its format and filters.
@@ -305,6 +322,7 @@ impl Logger {
                 Target::Ring(ring) => ring.framing.or(log.format),
                 _ => log.format,
             };
+            let length = log.max_len.unwrap_or_else(|| default_length(&target, address, config));
             let sample = log.sample.as_ref().map(|(ranges, size)| Sampling {
                 ranges: ranges.clone().into(),
                 size: (*size).max(1),
@@ -319,7 +337,7 @@ impl Logger {
                 facility: log.facility,
                 level: log.level,
                 min_level: log.min_level,
-                length: log.max_len.unwrap_or(DEFAULT_LENGTH),
+                length,
                 sample,
             });
         }
