@@ -3,7 +3,7 @@
 //! A session binds a *flow* (a client's address and the local address) to one server, and has a socket that is
 //! connected to that server. A session's *key* is its index in the table, and also its socket's token in the epoll
 //! set. A periodic *sweep* closes the sessions that have timed out. Without an explicit `maxconn`, finished sessions are
-//! *evicted* before the table is full.
+//! *evicted* before the table is full, or else one-way sessions.
 
 use crate::section::{self, Outcome, Section};
 use crate::send_buffer::SendBuffer;
@@ -66,11 +66,15 @@ struct Session {
 
 impl Session {
     /// Returns the time from which the session counts as finished: it has been idle for as long as it had lasted, so a
-    /// single answered query is finished at once. A session that awaits a response is not, because its port could pass
-    /// to another client, who would then receive the response.
+    /// single answered query is finished at once. A session that awaits a response is not.
     fn finished_at(&self) -> Option<Instant> {
         let duration = self.last_activity.saturating_duration_since(self.started);
         (!self.awaits_response()).then_some(self.last_activity + duration)
+    }
+
+    /// Returns whether the server has never responded, and `proxy-responses` does not announce that it will.
+    fn is_one_way(&self) -> bool {
+        self.unanswered_since == Some(self.started) && self.outstanding_responses == 0
     }
 
     fn awaits_response(&self) -> bool {
@@ -94,7 +98,7 @@ pub(crate) struct Relay {
     shared_sockets: Vec<(usize, ServerAddress, Arc<Socket>)>,
     send_buffer: SendBuffer,
     next_sweep: Option<Instant>,
-    /// The time of the last eviction that found no finished session.
+    /// The time of the last eviction that found no session to end.
     fruitless_eviction: Option<Instant>,
 }
 
@@ -269,14 +273,13 @@ impl Relay {
     }
 
     fn open(&mut self, flow: Flow, epoll: &Epoll, now: Instant) -> Result<usize, Outcome> {
-        self.evict_finished(now);
+        self.evict(now);
         let state = self.admit(flow, None, now)?;
         self.connect(flow, state, epoll, now)
     }
 
-    /// Ends the sessions that finished first if the table is nearly full, unless the file or `set maxconn frontend` has
-    /// set the limit.
-    fn evict_finished(&mut self, now: Instant) {
+    /// Ends some sessions if the table is nearly full, unless the file or `set maxconn frontend` has set the limit.
+    fn evict(&mut self, now: Instant) {
         let limit = &self.frontend.connections;
         if self.section.default_maxconn != Some(u64::from(limit.max()))
             || limit.current() < limit.max() - limit.max() / EVICTION_DIVISOR
@@ -284,18 +287,30 @@ impl Relay {
         {
             return;
         }
-        let mut finished: Vec<(Instant, usize)> = self
-            .sessions
-            .iter()
-            .filter_map(|(key, session)| Some((session.finished_at().filter(|time| *time <= now)?, key)))
-            .collect();
-        finished.sort_unstable();
-        finished.truncate(self.sessions.len().div_ceil(EVICTION_DIVISOR as usize));
+        let mut evicted = self.sorted_by_time(|session| session.finished_at().filter(|time| *time <= now));
+        evicted.truncate(self.sessions.len().div_ceil(EVICTION_DIVISOR as usize));
+        if evicted.is_empty() {
+            // These come last, because a late response is lost, or reaches the client that gets the same port.
+            // Rounding down spares a socket that merely has a few queries in flight.
+            evicted = self.sorted_by_time(|session| session.is_one_way().then_some(session.last_activity));
+            evicted.truncate(evicted.len() / EVICTION_DIVISOR as usize);
+        }
 
-        self.fruitless_eviction = finished.is_empty().then_some(now);
-        for (_, key) in finished {
+        self.fruitless_eviction = evicted.is_empty().then_some(now);
+        for (_, key) in evicted {
+            if let Some(session) = self.sessions.get_mut(key) {
+                session.state.stop_waiting(false);
+            }
             self.close(key, Cause::Normal, now);
         }
+    }
+
+    /// Returns the keys of the sessions for which `time_of` returns a time, with the earliest first.
+    fn sorted_by_time(&self, time_of: impl Fn(&Session) -> Option<Instant>) -> Vec<(Instant, usize)> {
+        let mut found: Vec<(Instant, usize)> =
+            self.sessions.iter().filter_map(|(key, session)| Some((time_of(session)?, key))).collect();
+        found.sort_unstable();
+        found
     }
 
     /// Continues a session after a reload or a change of its server. If it keeps its destination, it also keeps its
@@ -513,7 +528,7 @@ impl Relay {
         for (key, cause) in ended {
             self.close(key, cause, now);
         }
-        self.evict_finished(now);
+        self.evict(now);
         self.renew_outdated(epoll, now);
         self.shared_sockets.clear();
 

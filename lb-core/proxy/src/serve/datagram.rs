@@ -373,7 +373,14 @@ impl DatagramSession {
 
     /// Counts a datagram that has had no response for too long. `is_response_due` is true with `proxy-responses`.
     pub fn check_silence(&mut self, is_response_due: bool, now: Instant) {
-        if self.silent_since.take_if(|since| now.saturating_duration_since(*since) >= MAX_SILENCE).is_none() {
+        if self.silent_since.is_some_and(|since| now.saturating_duration_since(since) >= MAX_SILENCE) {
+            self.stop_waiting(is_response_due);
+        }
+    }
+
+    /// Like [`Self::check_silence`], however short the silence has been.
+    pub fn stop_waiting(&mut self, is_response_due: bool) {
+        if self.silent_since.take().is_none() {
             return;
         }
         if is_response_due {

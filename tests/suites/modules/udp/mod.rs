@@ -281,18 +281,35 @@ fn new_clients_replace_finished_sessions_unless_a_limit_is_set() {
     wait::until("the refusal", || dropped(&site, "session_limit") > 0);
 }
 
-#[test]
-fn sessions_that_await_a_response_are_not_replaced() {
-    let echo = Echo::start("a");
-    let site = Site::running(&config(" timeout client 1h", &[&echo]));
-    let count = |column: &str| site.stat("u", "FRONTEND", column).parse::<u32>().unwrap();
-
+/// Sends one datagram that gets no response from each of 2,100 clients.
+fn send_unanswered(site: &Site) {
     for number in 0..2100 {
         Client::between(&format!("127.9.{}.{}", number / 200, number % 200 + 1), site.at[0]).send("silence");
         if number % 100 == 99 {
-            wait::until("the datagrams", || count("conn_tot") == number + 1);
+            wait::until("the datagrams", || frontend_count(site, "conn_tot") == number + 1);
         }
     }
+}
+
+fn frontend_count(site: &Site, column: &str) -> u32 {
+    site.stat("u", "FRONTEND", column).parse().unwrap()
+}
+
+#[test]
+fn new_clients_replace_one_way_sessions() {
+    let echo = Echo::start("a");
+    let site = Site::running(&config(" timeout client 1h", &[&echo]));
+    send_unanswered(&site);
+    assert_eq!(dropped(&site, "session_limit"), 0);
+    assert!(frontend_count(&site, "scur") <= 2000);
+}
+
+#[test]
+fn sessions_that_await_an_announced_response_are_not_replaced() {
+    let echo = Echo::start("a");
+    let site = Site::running(&config(" timeout client 1h\n proxy-responses 1", &[&echo]));
+    let count = |column: &str| frontend_count(&site, column);
+    send_unanswered(&site);
     assert_eq!((count("stot"), count("scur")), (2000, 2000));
     assert_eq!(dropped(&site, "session_limit"), 100);
 }
