@@ -221,6 +221,22 @@ fn log_headers() {
 }
 
 #[test]
+fn metrics_stay_utf8() {
+    let mut site = Site::new();
+    start(
+        &mut site,
+        "frontend web
+             bind <0>
+             metric counter hits_total label drink thé help café
+             http-request use-service prometheus-exporter",
+    );
+    let scrape = || get(site.at[0], "/metrics?metrics=hits_total", "");
+    lb_harness::wait::until("the series", || scrape().contains("hits_total{"));
+    let text = String::from_utf8(encode(&scrape())).unwrap();
+    assert_contains(&text, "# HELP hits_total caf\u{fffd}\n");
+}
+
+#[test]
 fn health_checks() {
     let mysql_greeting = "\x01\0\0\0\x0a";
     // Each case has the check's line, the server's options, its greeting, and a part of what it must receive.

@@ -1,6 +1,7 @@
 //! Validates the names and options of a `metric` line.
 
 use haproxy_cfg_parser::model::MetricLine;
+use haproxy_cfg_parser::raw;
 
 const DEFAULT_MAX_SERIES: usize = 1000;
 const MAX_SERIES: usize = 100_000;
@@ -48,7 +49,8 @@ impl Definition {
         };
 
         let help = line.help.as_deref().or(first.map(|first| first.help.as_str()));
-        let help = help.unwrap_or("Declared in lb's configuration").to_owned();
+        // Prometheus rejects a whole scrape that is not UTF-8.
+        let help = raw::shown(help.unwrap_or("Declared in lb's configuration")).into_owned();
         Ok(Self { name: line.name.clone(), help, labels: label_names(line)?, bounds, max_series })
     }
 
