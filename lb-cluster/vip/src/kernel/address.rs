@@ -156,13 +156,7 @@ pub(super) fn remove(socket: &mut Socket, vip: &InterfaceAddress, index: u32) ->
 pub fn static_addresses() -> io::Result<BTreeSet<IpAddr>> {
     let mut socket = Socket::open(SockProtocol::NetlinkRoute, 0)?;
     let dump = request(RouteNetlinkMessage::GetAddress(AddressMessage::default()), NLM_F_DUMP);
-    let mut found = BTreeSet::new();
-    socket.dump(&dump, |message| {
-        if let Some(ip) = static_address(message) {
-            found.insert(ip);
-        }
-    })?;
-    Ok(found)
+    Ok(socket.list(&dump, static_address)?.into_iter().collect())
 }
 
 fn static_address(message: &Message<'_>) -> Option<IpAddr> {

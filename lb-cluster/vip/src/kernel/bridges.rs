@@ -47,13 +47,8 @@ impl Link {
 pub fn internal_bridges() -> io::Result<Vec<String>> {
     let mut request = MessageBuffer::default();
     request.message(RTM_GETLINK, DUMP, |body| body.0.extend_from_slice(&[0; LINK_HEADER_SIZE]));
-    let mut links = Vec::new();
     let mut socket = Socket::open(SockProtocol::NetlinkRoute, 0)?;
-    socket.dump(&request.0, |message| {
-        if let Some(link) = Link::parse(message.body) {
-            links.push(link);
-        }
-    })?;
+    let links = socket.list(&request.0, |message| Link::parse(message.body))?;
     Ok(without_uplink(&links))
 }
 

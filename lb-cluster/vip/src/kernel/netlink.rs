@@ -23,6 +23,10 @@ const HEADER_SIZE: usize = 16;
 const ERROR: u16 = 2;
 /// `NLMSG_DONE`, the type of the last message of a dump.
 const DONE: u16 = 3;
+/// `NLM_F_DUMP_INTR`, the flag of a dump that may have skipped or repeated objects, because they changed meanwhile.
+const DUMP_INTERRUPTED: u16 = 0x10;
+/// Maximum number of times that an interrupted dump is started.
+const MAX_DUMP_ATTEMPTS: usize = 10;
 
 /// Non-blocking netlink socket.
 #[derive(Debug)]
@@ -137,10 +141,30 @@ impl Socket {
         Ok(())
     }
 
+    /// Sends a dump request, and returns what `parse` finds in each message. Repeats an interrupted dump.
+    ///
+    /// # Errors
+    /// As for [`Self::dump`].
+    pub(super) fn list<I: IntoIterator>(
+        &mut self,
+        request: &[u8],
+        mut parse: impl FnMut(&Message<'_>) -> I,
+    ) -> io::Result<Vec<I::Item>> {
+        for _ in 0..MAX_DUMP_ATTEMPTS {
+            let mut found = Vec::new();
+            match self.dump(request, |message| found.extend(parse(message))) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                result => return result.map(|()| found),
+            }
+        }
+        Err(io::Error::other("the kernel's list keeps changing while it is read"))
+    }
+
     /// Sends a dump request and calls `on_message` for each returned message.
     ///
     /// # Errors
-    /// As for [`Self::execute`].
+    /// As for [`Self::execute`], and `Interrupted` if the kernel has marked the dump as inconsistent. It never does so for
+    /// sockets or tracked connections.
     pub(super) fn dump(
         &mut self,
         request: &[u8],
@@ -148,11 +172,16 @@ impl Socket {
     ) -> io::Result<()> {
         sendto(self.fd.as_raw_fd(), request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
         let mut outcome = None;
+        let mut is_interrupted = false;
         while outcome.is_none() {
-            let has_datagram = self.read(|message| match (message.kind, message.error()) {
-                (DONE, _) => outcome = Some(Ok(())),
-                (_, Some(code)) => outcome = Some(Err(io::Error::from_raw_os_error(-code))),
-                _ => on_message(message),
+            let has_datagram = self.read(|message| {
+                is_interrupted |= message.flags() & DUMP_INTERRUPTED != 0;
+                match (message.kind, message.error()) {
+                    (DONE, _) if is_interrupted => outcome = Some(Err(io::ErrorKind::Interrupted.into())),
+                    (DONE, _) => outcome = Some(Ok(())),
+                    (_, Some(code)) => outcome = Some(Err(io::Error::from_raw_os_error(-code))),
+                    _ => on_message(message),
+                }
             })?;
             if !has_datagram {
                 return Err(io::ErrorKind::TimedOut.into());
@@ -230,6 +259,10 @@ impl<'a> Message<'a> {
             raw,
         };
         Some((message, bytes.get(aligned(length)..).unwrap_or_default()))
+    }
+
+    fn flags(&self) -> u16 {
+        self.raw.get(6..).and_then(<[u8]>::first_chunk).map_or(0, |flags| u16::from_ne_bytes(*flags))
     }
 
     /// Returns the code of an `NLMSG_ERROR` message, which is 0 for an acknowledgement.
@@ -338,6 +371,7 @@ mod tests {
         bytes.message(8, 1, |_| ());
         let (first, rest) = Message::split(&bytes.0).unwrap();
         let found: Vec<_> = attributes(first.body).collect();
+        assert_eq!(first.flags(), 1);
         assert_eq!(found[0], (1, &b"lb\0"[..]));
         assert_eq!(found[1].0, 2);
         assert_eq!(attributes(found[1].1).collect::<Vec<_>>(), [(3, &[0, 0, 0, 5][..])]);

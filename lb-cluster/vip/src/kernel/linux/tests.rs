@@ -8,6 +8,7 @@ use super::frames::{ARP, IPV6, announcements, parse_claim, probe};
 use super::{GuardKind, InterfaceAddress, Kernel, Linux, VipOptions};
 use crate::VipBackend;
 use crate::agent::{self, Service, VipUpdates};
+use crate::kernel::netlink::{MessageBuffer, Socket};
 use crate::kernel::{VipLocation, VirtualRoute};
 use lb_harness::host::Need;
 use lb_harness::{debian, eventually, skip, wait};
@@ -419,5 +420,29 @@ fn only_external_changes_are_reported() {
         sh("ip link del near");
         assert!(linux.take_events().link);
         assert!(linux.build().is_err() && !linux.carrier());
+    });
+}
+
+#[test]
+fn a_dump_that_a_change_interrupts_is_repeated() {
+    in_a_namespace(|| {
+        const RTM_GETADDR: u16 = 22;
+        const DUMP: u16 = 0x301;
+        // These addresses fill several datagrams.
+        sh("for a in $(seq 8); do seq -f \"address add 10.1.$a.%g/32 dev near\" 250; done | ip -batch -");
+        let mut request = MessageBuffer::default();
+        request.message(RTM_GETADDR, DUMP, |body| body.0.extend_from_slice(&[2, 0, 0, 0, 0, 0, 0, 0]));
+
+        let mut has_deleted = false;
+        let mut routes = Socket::open(SockProtocol::NetlinkRoute, 0).unwrap();
+        let found = routes.list(&request.0, |message| {
+            if !std::mem::replace(&mut has_deleted, true) {
+                sh("ip address del 10.1.1.1/32 dev near");
+            }
+            // The address is the first attribute after the `ifaddrmsg`.
+            message.body.get(12..16).filter(|ip| ip.starts_with(&[10, 1])).map(<[u8]>::to_vec)
+        });
+        let found = found.unwrap();
+        assert_eq!((found.len(), found.contains(&vec![10, 1, 1, 1])), (1999, false));
     });
 }

@@ -85,14 +85,14 @@ impl Table<'_> {
             body.text(nfta::SET_ELEM_LIST_TABLE, self.name).text(nfta::SET_ELEM_LIST_SET, set);
         });
 
-        let mut keys = Vec::new();
-        filter.dump(&query.0, |message| {
+        filter.list(&query.0, |message| {
             let body = message.body.get(4..).unwrap_or_default();
+            let mut keys = Vec::new();
             for (_, element) in attributes(attribute(body, nfta::SET_ELEM_LIST_ELEMENTS)) {
                 keys.push(attribute(attribute(element, nfta::SET_ELEM_KEY), nfta::DATA_VALUE).to_vec());
             }
-        })?;
-        Ok(keys)
+            keys
+        })
     }
 
     /// Appends a message that adds an element with `remaining` of its `timeout` left, both in milliseconds.
