@@ -6,6 +6,10 @@ use jiff::civil::DateTime;
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
+/// The number of fields before the date: after a traditional syslog header, after one with an ISO timestamp as in
+/// Debian's default, and without a header.
+const USUAL_DATE_FIELDS: [usize; 3] = [6, 4, 1];
+
 /// The reason why a line is skipped.
 pub(super) enum Unusable {
     /// The line is not a request log, or has too few timers.
@@ -53,6 +57,14 @@ pub(super) struct Line<'a> {
 }
 
 impl<'a> Line<'a> {
+    /// Parses a line that has one of the usual syslog headers, or none.
+    pub(super) fn detect(text: &'a [u8]) -> Result<Self, Unusable> {
+        USUAL_DATE_FIELDS
+            .into_iter()
+            .find_map(|field| Self::parse(text, field).ok())
+            .ok_or(Unusable::Malformed)
+    }
+
     /// `date_field` is the number of fields before the date.
     pub(super) fn parse(text: &'a [u8], date_field: usize) -> Result<Self, Unusable> {
         let mut from_source: &[u8] = &[];

@@ -122,7 +122,10 @@ fn process_line(
     report: &mut Report<'_>,
     printed: &mut Vec<u8>,
 ) -> Result<bool, Unusable> {
-    let line = Line::parse(text, options.date_field)?;
+    let line = match options.date_field {
+        Some(date_field) => Line::parse(text, date_field)?,
+        None => Line::detect(text)?,
+    };
     let is_selected = filter::matches_all(&options.filters, &line)? != options.is_inverted;
     if is_selected { report.add(&line, printed) } else { Ok(false) }
 }

@@ -25,7 +25,7 @@ Settings:
   -v                       select the lines that the filters reject
   -q                       print no warnings and no summary
   -m <lines>               print at most this many lines
-  -s <number>              number of fields before the client's address, minus 4 (default 1)
+  -s <number>              number of fields before the client's address, minus 4 (default: 1, -1 or -4, as fits)
   -query                   keep the query string in reports by URL
 
 Reports:
@@ -93,8 +93,8 @@ pub(super) struct Options {
     pub(super) is_quiet: bool,
     pub(super) keeps_query: bool,
     pub(super) max_lines: usize,
-    /// The number of fields before the date.
-    pub(super) date_field: usize,
+    /// The number of fields before the date, if `-s` sets it.
+    pub(super) date_field: Option<usize>,
     pub(super) burst: BurstThreshold,
     /// Arguments without an effect. They are no errors, because some versions of HAProxy's `halog` accept them.
     pub(super) warnings: Vec<String>,
@@ -109,7 +109,7 @@ impl Options {
             is_quiet: false,
             keeps_query: false,
             max_lines: usize::MAX,
-            date_field: DATE_FIELD.unsigned_abs() + 1,
+            date_field: None,
             burst: BurstThreshold::default(),
             warnings: Vec::new(),
         };
@@ -153,7 +153,7 @@ impl Options {
             "-s" => {
                 let field = DATE_FIELD.saturating_add(integer(value()?)?);
                 self.date_field =
-                    usize::try_from(field).map_err(|_| format!("must be at least -{DATE_FIELD}"))?;
+                    Some(usize::try_from(field).map_err(|_| format!("must be at least -{DATE_FIELD}"))?);
             }
             "-ad" => {
                 self.burst.min_pause = integer::<i64>(value()?)?.max(1);

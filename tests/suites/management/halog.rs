@@ -101,6 +101,18 @@ fn the_output_matches_haproxys_halog() {
 }
 
 #[test]
+fn the_usual_syslog_headers_need_no_option() {
+    let folder = tempfile::tempdir().unwrap();
+    let log = folder.path().join("log");
+    let iso = REQUEST.replace("Mar  7 10:00:00", "2026-03-07T10:00:00.123456+01:00");
+    let bare = REQUEST.replace("Mar  7 10:00:00 lb1 haproxy[1]: ", "");
+    std::fs::write(&log, format!("{REQUEST}{iso}{bare}")).unwrap();
+    for (arguments, output) in [("halog -st", "200 3\n"), ("halog -s -1 -st", "200 1\n")] {
+        assert_eq!(run(crate::lb().as_ref(), arguments, &log).1, output, "{arguments}");
+    }
+}
+
+#[test]
 fn unusual_input_is_read_as_meant() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("log");
