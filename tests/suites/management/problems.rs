@@ -496,6 +496,9 @@ fn dead_protections_are_reported_without_health_checks() {
     ] {
         status.wait(expected, |lines| lines.iter().any(|line| line.starts_with(expected)));
     }
+    wait::until("the effect of the full table", || {
+        site.cli("show problems json").contains("counters refuse them")
+    });
 }
 
 #[test]

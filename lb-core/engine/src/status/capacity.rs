@@ -14,7 +14,9 @@ pub(super) fn full_tables(plan: &Plan) -> Vec<Problem> {
     let mut found = Vec::new();
     for table in plan.tables.all().iter().filter(|table| table.is_overflowing()) {
         let name = &table.spec.name;
-        let text = format!("Stick table {name} is full, so new clients escape its limits and persistence.");
+        let text = format!(
+            "Stick table {name} is full, so new clients get no persistence, and rules that read their counters refuse them."
+        );
         found.push(Problem::warning(codes::TABLE_FULL, name, text));
     }
     found
