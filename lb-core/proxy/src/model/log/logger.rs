@@ -1,5 +1,6 @@
 //! Loggers, which send a proxy's messages to its log targets.
 
+use super::backlog::{Backlog, Dropped};
 use super::batch;
 use super::framing;
 use super::step::Profile;
@@ -7,7 +8,7 @@ use super::target::Target;
 use crate::model::plan::{Context, Plan};
 use haproxy_cfg_parser::ByteString;
 use haproxy_cfg_parser::Severity;
-use haproxy_cfg_parser::model::{Address, Global, LogFraming, LogTarget, Proxy};
+use haproxy_cfg_parser::model::{Address, Config, Global, LogFraming, LogTarget, Proxy};
 use lb_wire::process;
 use parking_lot::Mutex;
 use std::cell::RefCell;
@@ -15,8 +16,10 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-/// Default maximum message length (`len`), including the trailing newline.
-const DEFAULT_LENGTH: usize = 1024;
+/// Default maximum length (`len`) of a datagram, including the trailing newline (RFC 3164 4.1).
+const DEFAULT_DATAGRAM_LENGTH: usize = 1024;
+/// Default maximum length of other messages, which is the highest `len`.
+const DEFAULT_STREAM_LENGTH: usize = 65_535;
 
 /// Sender fields of the syslog header.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,6 +81,21 @@ pub fn process_logger(plan: &Plan) -> Option<Logger> {
     Logger::compile(&plan.config.global.logs, identity, &mut context)
 }
 
+/// Returns the maximum length of a message for a `log` line without `len`.
+fn default_length(target: &Target, address: &Address, config: &Config) -> usize {
+    let is_stream = match (target, address) {
+        (Target::Stream(_) | Target::Ring(_), _) => true,
+        (Target::Backend(_), Address::Other(_, name)) => {
+            let mut backends = config.proxies.iter().filter(|proxy| proxy.name == *name);
+            backends.any(|proxy| {
+                !proxy.servers.is_empty() && proxy.servers.iter().all(|server| !server.is_datagram())
+            })
+        }
+        _ => false,
+    };
+    if is_stream { DEFAULT_STREAM_LENGTH } else { DEFAULT_DATAGRAM_LENGTH }
+}
+
 /// A set of open log targets, each with its format and filters.
 #[derive(Debug)]
 pub struct Logger {
@@ -119,6 +137,7 @@ pub(super) struct Destination {
     /// Position among the logger's targets, starting at 1.
     number: usize,
     pub(super) target: Arc<Target>,
+    backlog: Arc<Backlog>,
     /// Whether sending to the target is currently failing.
     failing: AtomicBool,
     /// Address of the log target. Several proxies may log to the same address, but each has its own `Destination`.
@@ -178,12 +197,8 @@ impl Output {
             buffer.truncate(self.length.saturating_sub(1));
             buffer.push(b'\n');
 
-            if batch::try_add(&self.destination, buffer) {
-                return;
-            }
-            match self.destination.target.send(buffer, message) {
-                Ok(()) => self.destination.record_success(),
-                Err(error) => self.destination.record_drops(1, &error),
+            if !batch::try_add(&self.destination, buffer) {
+                self.destination.send(buffer, message);
             }
         });
     }
@@ -191,20 +206,37 @@ impl Output {
 
 impl Destination {
     pub(super) fn new(number: usize, target: Arc<Target>, address: Address) -> Arc<Self> {
-        Arc::new(Self { number, target, failing: AtomicBool::new(false), address })
+        let backlog = Backlog::of(&address);
+        Arc::new(Self { number, target, backlog, failing: AtomicBool::new(false), address })
     }
 
+    /// Sends one message, whose text without the header is `text`, or several lines if the target is a stream.
     #[inline]
-    pub(super) fn record_success(&self) {
-        if self.failing.load(Ordering::Relaxed) {
-            self.mark_recovered();
+    pub(super) fn send(&self, message: &[u8], text: &[u8]) {
+        let result = match &*self.target {
+            Target::Ring(ring) => {
+                ring.push(message);
+                Ok(())
+            }
+            Target::Backend(backend) => {
+                backend.send(message, text).map_err(|error| Dropped { count: 1, error })
+            }
+            Target::Stream(_) => self.backlog.send(&self.target, message),
+            Target::Udp(..) | Target::Unix(..) | Target::Datagrams(_) => {
+                self.backlog.send_datagram(&self.target, message)
+            }
+        };
+        match result {
+            Ok(()) if self.failing.load(Ordering::Relaxed) => self.mark_recovered(),
+            Ok(()) => {}
+            Err(Dropped { count, error }) => self.record_drops(count, &error),
         }
     }
 
     /// Counts dropped log messages. If the log target is unreachable, also reports an alert, only once
     /// even if several proxies use that target. A target that is merely slow causes no alert.
     #[cold]
-    pub(super) fn record_drops(&self, count: usize, error: &io::Error) {
+    fn record_drops(&self, count: usize, error: &io::Error) {
         process::live().dropped_logs.fetch_add(count as u64, Ordering::Relaxed);
         if error.kind() == io::ErrorKind::WouldBlock {
             return;
@@ -290,6 +322,7 @@ impl Logger {
                 Target::Ring(ring) => ring.framing.or(log.format),
                 _ => log.format,
             };
+            let length = log.max_len.unwrap_or_else(|| default_length(&target, address, config));
             let sample = log.sample.as_ref().map(|(ranges, size)| Sampling {
                 ranges: ranges.clone().into(),
                 size: (*size).max(1),
@@ -304,7 +337,7 @@ impl Logger {
                 facility: log.facility,
                 level: log.level,
                 min_level: log.min_level,
-                length: log.max_len.unwrap_or(DEFAULT_LENGTH),
+                length,
                 sample,
             });
         }
@@ -312,7 +345,7 @@ impl Logger {
     }
 
     /// Sends a message at `level` (0 = emerg to 7 = debug) to every target whose filters accept it.
-    /// A message that cannot be sent immediately is dropped and counted in
+    /// A message that can be neither sent nor queued is dropped and counted in
     /// [`process::Live::dropped_logs`].
     #[inline]
     pub fn send(&self, level: u8, message: &[u8]) {
