@@ -384,6 +384,8 @@ impl Endpoint {
         }
         if table.verifies {
             verify::record_errors(&mut session)?;
+        }
+        if table.verifies || self.line.settings.lifetime.is_some() {
             tickets::limit_lifetime(&mut session, self.line.settings.lifetime)?;
         }
         if table.accepts_early_data {

@@ -221,7 +221,8 @@ pub(crate) const DEFAULT_LIFETIME: i64 = 7200;
 /// resuming would never be verified again. The deadline is set at the full handshake and copied into each
 /// renewed ticket. It is stored in the last four bytes of the ticket's IV, which the MAC protects.
 struct Expiry {
-    lifetime: i64,
+    /// `tune.ssl.lifetime`. Without it, only a client with a certificate has a deadline.
+    lifetime: Option<i64>,
     /// Expiry time of the session ticket that the client presented, in seconds since 1970.
     presented_deadline: AtomicU32,
 }
@@ -243,14 +244,13 @@ impl Expiry {
     /// ticket's random IV.
     fn write_deadline(&self, session: &SslRef, key: &Key, iv: &mut [u8; 16]) {
         let deadline = match session.peer_certificate() {
-            None => u32::MAX,
-            Some(_) if session.session_reused() => self.presented_deadline.load(Ordering::Relaxed),
-            Some(certificate) => {
-                let now = unix_seconds();
+            None if self.lifetime.is_none() => u32::MAX,
+            _ if session.session_reused() => self.presented_deadline.load(Ordering::Relaxed),
+            certificate => {
+                let end = unix_seconds().saturating_add(self.lifetime.unwrap_or(DEFAULT_LIFETIME));
                 // Resumption must end when the client certificate expires.
-                let not_after = unix_time(certificate.not_after());
-                let deadline = now.saturating_add(self.lifetime).min(not_after.unwrap_or(i64::MAX));
-                u32::try_from(deadline).unwrap_or(u32::MAX)
+                let not_after = certificate.and_then(|certificate| unix_time(certificate.not_after()));
+                u32::try_from(end.min(not_after.unwrap_or(i64::MAX))).unwrap_or(u32::MAX)
             }
         };
         let masked = deadline ^ Self::mask(key, iv);
@@ -266,9 +266,10 @@ impl Expiry {
     }
 }
 
-/// Limits resumption to `lifetime` seconds after the full handshake, if the client presents a certificate.
+/// Limits resumption to `lifetime` seconds after the full handshake. Without `lifetime`, limits only a client that
+/// presents a certificate.
 pub(crate) fn limit_lifetime(session: &mut SslRef, lifetime: Option<i64>) -> Result<(), ErrorStack> {
-    let lifetime = lifetime.filter(|seconds| *seconds > 0).unwrap_or(DEFAULT_LIFETIME);
+    let lifetime = lifetime.filter(|seconds| *seconds > 0);
     session.set_ex_data(Expiry::index()?, Expiry { lifetime, presented_deadline: AtomicU32::new(0) });
     Ok(())
 }

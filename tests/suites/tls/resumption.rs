@@ -1,9 +1,10 @@
-//! A session whose verification had an error is never resumed, because the rules would not see that error again.
+//! Sessions that a client must not resume.
 
 use super::CLOSE_REQUEST;
 use crate::support::client::Tls;
 use crate::support::pki::Ca;
 use crate::support::site::Site;
+use lb_harness::wait;
 use openssl::ssl::SslVersion;
 use std::io::{Read, Write};
 
@@ -17,6 +18,7 @@ fn visit(site: &Site, client: &Tls, version: SslVersion) -> String {
     response.split_once("\r\n\r\n").unwrap().1.to_owned()
 }
 
+/// The rules would not see the error of the verification again.
 #[test]
 fn a_session_with_an_ignored_error_is_not_resumed() {
     let mut site = Site::new();
@@ -39,4 +41,28 @@ fn a_session_with_an_ignored_error_is_not_resumed() {
             assert_eq!([(); 2].map(|()| visit(&site, &client, version)), expected, "{version:?} {options}");
         }
     }
+}
+
+#[test]
+fn renewed_tickets_do_not_extend_the_lifetime() {
+    let mut site = Site::new();
+    Ca::new(site.directory(), "ca.crt").issue("site.test", 2);
+    let config = |lifetime: u32| {
+        format!(
+            "global
+                tune.ssl.lifetime {lifetime}
+            frontend f
+                bind <0> ssl crt site.test.pem
+                http-request return content-type text/plain lf-string %[ssl_fc_is_resumed]"
+        )
+    };
+
+    site.start(&config(600));
+    let client = Tls::new(None);
+    assert_eq!([(); 3].map(|()| visit(&site, &client, SslVersion::TLS1_3)), ["0", "1", "1"]);
+
+    site.start(&config(2));
+    let client = Tls::new(None);
+    assert_eq!(visit(&site, &client, SslVersion::TLS1_3), "0");
+    wait::until("another full handshake", || visit(&site, &client, SslVersion::TLS1_3) == "0");
 }
