@@ -198,7 +198,12 @@ impl Endpoint {
             settings.apply_keyword("alpn", OVER_QUIC)?;
         } else if speaks_http {
             if settings.alpn.is_none() {
-                settings.apply_keyword("alpn", "h2,http/1.1")?;
+                let protocols = match bind.options.get(setting::PROTO) {
+                    Some("h1") => "http/1.1",
+                    Some("h2") => "h2",
+                    _ => "h2,http/1.1",
+                };
+                settings.apply_keyword("alpn", protocols)?;
             }
             settings.retain_alpn(TO_CLIENTS);
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod acme;
 mod admission;
+mod alpn;
 pub(crate) mod ca;
 mod certificates;
 pub(crate) mod client;
