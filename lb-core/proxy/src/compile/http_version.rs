@@ -72,9 +72,10 @@ pub(super) fn http_version(line: &ServerLine, context: &Context<'_>) -> Result<H
         _ => protocol,
     };
     // A WebSocket request offers only its own version in ALPN.
-    let offered = match (alpn_list, websockets) {
-        (Some(_), Some(true)) => Some("h2"),
-        (Some(_), Some(false)) => Some("http/1.1"),
+    let overrides_alpn = line.ssl && line.get(setting::ALPN).is_some() && websockets != protocol;
+    let offered = match websockets {
+        Some(true) if overrides_alpn => Some("h2"),
+        Some(false) if overrides_alpn => Some("http/1.1"),
         _ => None,
     };
     let offered = offered.map(|name| Protocols::read(name, false)).transpose();
