@@ -81,7 +81,8 @@ fn write_target(request: &Request, tunnel: &Tunnel, out: &mut Vec<u8>) -> bool {
     let mut authority = None;
     if let Some(colon) = memchr::memmem::find(origin, b"://") {
         scheme = &origin[..colon];
-        authority = origin.get(colon + 3..).filter(|name| !name.is_empty());
+        // The authority must not include user information.
+        authority = origin[colon + 3..].rsplit(|byte| *byte == b'@').next().filter(|name| !name.is_empty());
     }
     if *tunnel != Tunnel::None {
         authority = request.headers.first_of(HeaderId::Host).or(authority);
@@ -185,6 +186,10 @@ mod tests {
             (
                 sent("POST", "https://h", Framing::Chunked, &[("transfer-encoding", "chunked"), ("x", "y")]),
                 ":method=POST :scheme=https :authority=h :path=/ x=y ",
+            ),
+            (
+                sent("GET", "http://u:p@v@h/a@b", none, &[]),
+                ":method=GET :scheme=http :authority=h :path=/a@b ",
             ),
             (sent("OPTIONS", "*", none, &[]), ":method=OPTIONS :scheme=https :path=* "),
             (sent("OPTIONS", "http://h", none, &[]), ":method=OPTIONS :scheme=http :authority=h :path=* "),
