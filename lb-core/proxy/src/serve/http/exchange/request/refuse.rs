@@ -19,6 +19,7 @@ impl Run<'_> {
             return;
         }
 
+        let adjusts_case = self.exchange.frontend.cases.is_some();
         match self.exchange.frontend.replies.custom(status, &self.exchange) {
             Some(page) if page.silent => {}
             Some(page) => {
@@ -30,7 +31,10 @@ impl Run<'_> {
                 response.clear();
                 response.status = status;
             }
-            None => write_refusal(&Replies::builtin(status), &mut self.work.out),
+            None => write_refusal(&Replies::builtin(status), adjusts_case, &mut self.work.out),
+        }
+        if let Some(cases) = &self.exchange.frontend.cases {
+            cases.apply(&mut self.work.out);
         }
 
         // Ignore write errors: the connection closes anyway.
@@ -59,17 +63,20 @@ impl Run<'_> {
 }
 
 /// Writes the built-in response to an invalid request, in the format of HAProxy's HTTP/1
-/// multiplexer.
-fn write_refusal(message: &Message, out: &mut Vec<u8>) {
+/// multiplexer. With `adjusts_case`, the header names are in lower case, which `h1-case-adjust` requires.
+fn write_refusal(message: &Message, adjusts_case: bool, out: &mut Vec<u8>) {
     out.extend_from_slice(format!("HTTP/1.1 {} ", message.status).as_bytes());
     out.extend_from_slice(&message.reason);
     // HAProxy sends `Connection: close` only in its 400 and 408 pages, although it closes the connection
     // after every invalid request.
     let close = if matches!(message.status, 400 | 408) { "Connection: close\r\n" } else { "" };
-    let head = format!(
+    let mut head = format!(
         "\r\nContent-length: {}\r\nCache-Control: no-cache\r\n{close}Content-Type: text/html\r\n\r\n",
         message.body.len()
     );
+    if adjusts_case {
+        head.make_ascii_lowercase();
+    }
     out.extend_from_slice(head.as_bytes());
     out.extend_from_slice(&message.body);
 }
