@@ -50,7 +50,17 @@ impl ResponseReader {
         response: &mut Response,
         body: &mut Vec<u8>,
     ) -> Result<bool, ReadError> {
-        let mut buffer = Buffer::new(self.limits.head);
+        self.read_rest(link, Buffer::new(self.limits.head), response, body).await
+    }
+
+    /// Like [`Self::read`], for a response whose first bytes may already be in `buffer`.
+    pub(super) async fn read_rest(
+        &self,
+        link: &mut Link,
+        mut buffer: Buffer,
+        response: &mut Response,
+        body: &mut Vec<u8>,
+    ) -> Result<bool, ReadError> {
         let connection = self.read_head(link, response, &mut buffer).await?;
         let framing = link.read_framing(response.framing);
         let mut decoder = Body::new(framing);

@@ -1,8 +1,10 @@
 //! The bytes that `core.httpclient` sends and accepts.
 
 use super::start;
-use crate::support::compare::on_both;
+use crate::support::compare::{on_both, read_until};
 use crate::support::{client::get, origin::Origin, site::Site};
+use std::io::Write;
+use std::net::TcpListener;
 
 /// Returns a Lua expression's value. In it, `send(request)` returns a response, and `url` is a server that echoes the
 /// target and the header `x` in hexadecimal. That server also listens on local sockets called `name`.
@@ -82,4 +84,20 @@ fn a_script_cannot_split_a_request() {
         let seen = evaluate(&mut site, expression);
         assert!(seen.contains(expected), "{expression}: {seen}");
     }
+}
+
+#[test]
+fn a_refusal_ends_an_upload_that_the_server_does_not_read() {
+    let mut site = Site::new();
+    let listener = TcpListener::bind(site.at[2]).unwrap();
+    // The thread returns its connection, which therefore stays open.
+    let server = std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        read_until(&mut stream, "\r\n\r\n");
+        stream.write_all(b"HTTP/1.1 413 Content Too Large\r\ncontent-length: 0\r\n\r\n").unwrap();
+        stream
+    });
+    let request = format!("{{ url = 'http://{}/', body = string.rep('a', 12000000) }}", site.at[2]);
+    assert_eq!(evaluate(&mut site, &format!("core.httpclient():post({request}).status")), "413");
+    server.join().unwrap();
 }

@@ -7,8 +7,10 @@ use super::connect::{self, Destination};
 use super::url::Url;
 use crate::upstream::response_reader::{Limits, ReadError, ResponseReader};
 use lb_wire::http::header::is_token;
-use lb_wire::http::{Link, Method, Response};
-use lb_wire::net::Deadline;
+use lb_wire::http::{End, Link, Method, Response};
+use lb_wire::net::Buffer;
+use std::future::poll_fn;
+use std::task::Poll;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -58,11 +60,16 @@ impl<'a> VerbatimRequest<'a> {
         let limit = idle.unwrap_or(Duration::MAX);
         let mut link = timeout(limit, self.connect()).await.ok().flatten().ok_or(UNAVAILABLE)?;
 
-        let mut no_deadline = Deadline::default();
+        let mut received = Buffer::new(MAX_RESPONSE_HEAD);
         let request_body = self.body.as_deref().unwrap_or_default();
         for part in head.chunks(WRITE_SIZE).chain(request_body.chunks(WRITE_SIZE)) {
-            let written = timeout(limit, link.write_all(part, &mut no_deadline)).await;
-            written.map_err(|_| GATEWAY_TIMEOUT)?.map_err(|_| BAD_GATEWAY)?;
+            let written = timeout(limit, write_part(&mut link, part, &mut received)).await;
+            match written {
+                Ok(true) => {}
+                Err(_) if received.is_empty() => return Err(GATEWAY_TIMEOUT),
+                // The server may have responded without reading the whole body.
+                Ok(false) | Err(_) => break,
+            }
         }
 
         let limits = Limits {
@@ -75,7 +82,7 @@ impl<'a> VerbatimRequest<'a> {
             ResponseReader { method: Method::of(self.method), limits, accepts_violations: false, idle };
         let mut response = Response::default();
         let mut body = Vec::new();
-        match reader.read(&mut link, &mut response, &mut body).await {
+        match reader.read_rest(&mut link, received, &mut response, &mut body).await {
             Ok(_) => Ok((response, body)),
             Err(ReadError::Inactive) => Err(GATEWAY_TIMEOUT),
             Err(ReadError::Closed | ReadError::Invalid) => Err(BAD_GATEWAY),
@@ -124,4 +131,29 @@ impl<'a> VerbatimRequest<'a> {
         let destination = self.destination.as_ref().unwrap_or(&origin);
         connect::open_at(&super::settings(), &url, destination, None).await.ok().map(Link::Own)
     }
+}
+
+/// Writes `part` of a request, and appends the bytes that arrive meanwhile to `received`. Returns `false` if the write
+/// fails or the server refuses the request.
+async fn write_part(link: &mut Link, mut part: &[u8], received: &mut Buffer) -> bool {
+    let mut has_ended = false;
+    poll_fn(|cx| {
+        while !part.is_empty() {
+            match link.poll_write(cx, part) {
+                Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(false),
+                Poll::Ready(Ok(length)) => part = &part[length..],
+                Poll::Pending => {
+                    link.watch_peer(cx, received, &mut has_ended);
+                    return if is_refusal(received.filled()) { Poll::Ready(false) } else { Poll::Pending };
+                }
+            }
+        }
+        Poll::Ready(true)
+    })
+    .await
+}
+
+/// Returns whether `received` starts with a status of 300 or above. After a lower one, a server may still need the body.
+fn is_refusal(received: &[u8]) -> bool {
+    matches!(received.get("HTTP/1.1 ".len()), Some(b'3'..=b'5'))
 }
