@@ -194,3 +194,24 @@ fn a_body_that_nothing_waits_for_causes_a_warning() {
     assert!(!site.check(&config).unwrap().contains(option));
     assert!(site.check(&config.replace(option, "")).unwrap().contains(option));
 }
+
+#[test]
+fn a_computed_name_does_not_select_a_backend_of_agents() {
+    let agent = Origin::start(|_| response(200, "", "agent"));
+    let origin = Origin::start(|_| response(200, "", "site"));
+    let site = Site::running(&format!(
+        "frontend f
+            mode tcp
+            bind <0>
+            use_backend %[str(agents)]
+            default_backend site
+        backend agents
+            mode spop
+            server s {}
+        backend site
+            mode tcp
+            server s {}",
+        agent.address, origin.address
+    ));
+    assert_eq!(get(site.at[0], "/", &[]).text(), "site");
+}

@@ -4,6 +4,7 @@ use super::{Backend, Frontend, SwitchTarget, UseServer};
 use crate::model::acl::selector::{self, Walk};
 use crate::model::exchange::Exchange;
 use crate::model::server::Server;
+use haproxy_cfg_parser::model::Mode;
 use std::sync::Arc;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -47,6 +48,8 @@ impl Frontend {
                     let name = String::from_utf8_lossy(&name);
                     let Some(backends) = self.backends.get() else { break };
                     match backends.find(&name) {
+                        // The name may come from the client, which must not reach an SPOE agent.
+                        Some(backend) if backend.mode == Mode::Other("spop") => break,
                         Some(backend) if self.may_select(&backend, exchange) => return Some(backend),
                         Some(_) => continue,
                         None if backends.is_disabled(&name) => continue,
