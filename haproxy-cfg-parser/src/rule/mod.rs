@@ -99,6 +99,11 @@ pub(crate) fn rule(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, context: RuleCon
     let site = ExprContext::new(stages.iter().fold(0, |mask, stage| mask | stage.bit()));
     let mut reader = Reader::new(cx, *args, at + 1, site, paren, word);
     let result = (row.parse)(&mut reader);
+    // HAProxy reports access rules that other spellings can evade, unless they have `no-warn`. lb has no such report.
+    let is_access_rule = matches!(row.name, "auth" | "deny" | "reject" | "silent-drop" | "tarpit");
+    if is_access_rule && context.ruleset == Kind::HttpRequest {
+        reader.eat("no-warn");
+    }
     let next = reader.position();
 
     let parsed = result.and_then(|arguments| check_capability(row.name, arguments, context));

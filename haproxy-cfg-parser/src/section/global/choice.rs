@@ -31,6 +31,13 @@ pub(crate) fn profiling(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
+/// Validates `on-unreliable-rules notice|warn|ignore`.
+pub(crate) fn on_unreliable_rules(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
+    if !cx.reject_extra_args(args, 1) && !matches!(args.get(1), "notice" | "warn" | "ignore") {
+        cx.error(args, 1, "'on-unreliable-rules' expects 'notice', 'warn' or 'ignore'.");
+    }
+}
+
 /// Validates `reload-state runtime|file`.
 pub(crate) fn reload_state(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !cx.reject_extra_args(args, 1) && !matches!(args.get(1), "runtime" | "file") {

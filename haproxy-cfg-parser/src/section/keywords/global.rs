@@ -122,6 +122,7 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("ocsp-update.maxdelay", Full, plain::tls_integer, "Maximum interval between OCSP updates.", "ocsp-update.maxdelay 3600"),
     row("ocsp-update.mindelay", Full, plain::tls_integer, "Minimum interval between OCSP updates.", "ocsp-update.mindelay 300"),
     row("ocsp-update.mode", Full, plain::tls_on_off, "Whether OCSP responses are updated automatically by default.", "ocsp-update.mode on"),
+    row("on-unreliable-rules", Full, choice::on_unreliable_rules, "Has no effect, because access rules also test other spellings of a path.", "on-unreliable-rules ignore"),
     row("pidfile", Full, process::pidfile, "File to which the process ID is written.", "pidfile /tmp/x.pid").privileged(true),
     row(setting::PP2_NEVER_SEND_LOCAL.name, Full, plain::flag, "Never sends the LOCAL command in PROXY protocol v2 headers.", "pp2-never-send-local"),
     row("prealloc-fd", Ignored, plain::flag, "Preallocates the file descriptor table at startup.", "prealloc-fd"),

@@ -194,6 +194,26 @@ fn npn_and_internal_fetches_are_notices() {
 }
 
 #[test]
+fn access_rules_accept_no_warn() {
+    let site = Site::running(
+        "global
+             on-unreliable-rules warn
+         frontend web
+             bind <0>
+             http-request deny deny_status 404 no-warn if { path /deny }
+             http-request auth realm staff no-warn if { path /auth }
+             http-request tarpit no-warn if { path /tarpit }
+             http-request reject no-warn if { path /reject }
+             http-request silent-drop no-warn if { path /drop }
+             http-request return status 200",
+    );
+    for (path, status) in [("/deny", 404), ("/auth", 401), ("/", 200)] {
+        assert_eq!(get(site.at[0], path, &[]).status, status, "{path}");
+    }
+    assert!(Site::new().check("global\n on-unreliable-rules maybe").is_err());
+}
+
+#[test]
 fn refused_forms_appear_in_the_report() {
     let messages = Site::new()
         .check(
