@@ -13,6 +13,7 @@ mod discover;
 mod error_page;
 mod expr;
 mod global;
+mod hardening;
 mod metric;
 mod module_settings;
 mod otel;
@@ -45,6 +46,7 @@ pub use discover::*;
 pub use error_page::*;
 pub use expr::*;
 pub use global::*;
+pub use hardening::{ClientHardening, Hardening, HardeningCheck, HardeningProfiles};
 pub use metric::MetricLine;
 pub use module_settings::{BandwidthFilter, BandwidthScope, CompressionLimits, LuaScript, ModuleSettings};
 pub use otel::*;
@@ -102,6 +104,8 @@ pub struct Config {
     pub resolvers: Vec<Resolvers>,
     /// `http-errors` sections.
     pub http_errors: Vec<HttpErrors>,
+    /// `http-hardening` sections.
+    pub hardening: HardeningProfiles,
     /// `mailers` sections.
     pub mailers: Vec<Mailers>,
     /// The `cluster` section.

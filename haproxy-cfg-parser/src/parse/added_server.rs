@@ -3,7 +3,7 @@
 use crate::context::{Args, Cx};
 use crate::environment::Environment;
 use crate::lex::{MAX_WORDS, Word};
-use crate::model::{Mode, Place, ServerLine};
+use crate::model::{HardeningProfiles, Mode, Place, ServerLine};
 use crate::{Config, Diagnostic, World, check, section};
 
 /// A server that has no line in any file, and the settings on which its meaning depends.
@@ -19,6 +19,8 @@ pub struct AddedServer<'a> {
     pub skips_verification: bool,
     /// The settings that the `from` option names, which the caller has looked up.
     pub origin: Option<ServerLine>,
+    /// The profiles that the `http-hardening` option can name.
+    pub hardening: HardeningProfiles,
 }
 
 /// Returns a configuration that consists of one backend with `server`, and its diagnostics.
@@ -30,6 +32,7 @@ pub fn parse_added_server(server: AddedServer<'_>, world: &dyn World) -> (Config
     cx.place = Place { file: "CLI".into(), line: 1 };
     cx.server_verify_off = server.skips_verification;
     cx.runtime_origin = server.origin;
+    cx.config.hardening = server.hardening;
 
     let texts = ["server", server.name].into_iter().chain(server.words.iter().map(String::as_str));
     let words: Vec<Word<'_>> = texts.map(|text| Word { text: text.into(), span: (0, 0) }).collect();
@@ -54,7 +57,14 @@ mod tests {
 
     fn is_accepted(mode: Mode, skips_verification: bool, words: &[&str]) -> bool {
         let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
-        let server = AddedServer { name: "s", words: &words, mode, skips_verification, origin: None };
+        let server = AddedServer {
+            name: "s",
+            words: &words,
+            mode,
+            skips_verification,
+            origin: None,
+            hardening: HardeningProfiles::default(),
+        };
         let (_, diagnostics) = parse_added_server(server, &SystemWorld::default());
         diagnostics.iter().all(|diagnostic| diagnostic.severity != Severity::Alert)
     }

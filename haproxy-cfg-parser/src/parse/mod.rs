@@ -352,6 +352,7 @@ fn starts_section(keyword: &str) -> bool {
         "listen",
         "userlist",
         "http-errors",
+        "http-hardening",
         "mailers",
         "resolvers",
         "cluster",

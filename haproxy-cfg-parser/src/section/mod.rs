@@ -9,6 +9,7 @@ pub(crate) mod defaults;
 pub(crate) mod draft;
 pub(crate) mod fcgi_app;
 pub(crate) mod global;
+mod hardening;
 mod healthcheck;
 mod http_errors;
 mod inherit;
@@ -50,6 +51,7 @@ enum Current {
     Udp(Box<Draft>),
     Userlist,
     HttpErrors,
+    Hardening,
     Cluster(Box<cluster::Draft>),
     Mailers,
     Resolvers,
@@ -86,6 +88,7 @@ impl Sections {
             Current::Udp(draft) => udp::line(cx, draft, &args, modifier),
             Current::Userlist => userlist::line(cx, &args),
             Current::HttpErrors => http_errors::line(cx, &args),
+            Current::Hardening => hardening::line(cx, &args),
             Current::Cluster(draft) => cluster::line(cx, draft, &args),
             Current::Mailers => mailers::line(cx, &args),
             Current::Resolvers => resolvers::line(cx, &args),
@@ -131,6 +134,12 @@ impl Sections {
                 cx.section = "http-errors";
                 cx.record_use(Class::Section, "http-errors");
                 self.current = if http_errors::open(cx, args) { Current::HttpErrors } else { Current::None };
+            }
+            "http-hardening" => {
+                self.close(cx);
+                cx.section = "http-hardening";
+                cx.record_use(Class::Section, "http-hardening");
+                self.current = if hardening::open(cx, args) { Current::Hardening } else { Current::None };
             }
             "mailers" => {
                 self.close(cx);

@@ -216,6 +216,7 @@ keys! { Line in Line;
     HASH_KEY: HashKey, Replaces = "hash-key",
     HEALTHCHECK: Text, Replaces = "healthcheck",
     HEALTHCHECK_HASH: Text, Replaces = "healthcheck-hash",
+    HTTP_HARDENING: Text, Replaces = "http-hardening",
     IDLE_PING: Time, Replaces = "idle-ping",
     INHERITED_COOKIE_KEY: Bytes, Replaces = "dynamic-cookie-key",
     LOG_BUFSIZE: Size, Replaces = "log-bufsize",

@@ -6,6 +6,7 @@ mod engines;
 mod field_values;
 mod filters;
 mod grpc;
+mod hardening;
 pub(crate) mod http2;
 mod idle;
 mod message_path;

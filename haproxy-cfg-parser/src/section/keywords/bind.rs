@@ -3,6 +3,7 @@
 use super::CoreSupport::{self, Full, Ignored, Missing};
 use crate::context::Cx;
 use crate::section::bind::set;
+use crate::section::hardening;
 use crate::setting;
 
 /// Table entry for an option of a `bind` line.
@@ -103,6 +104,7 @@ pub(crate) const OPTIONS: &[BindOption] = &[
     one("group", Full, set::group, "Group of a Unix socket.", "root"),
     // `guid-prefix` names a listener's counters in the stats file. It only has an effect with `option socket-stats`.
     one(setting::GUID_PREFIX.name, Full, store_verbatim, "Prefix of the listeners' globally unique IDs, which are stable across reloads.", "a"),
+    one(setting::HTTP_HARDENING.name, Full, hardening::bind_option, "Profile of checks for the requests of clients.", "untrusted"),
     one("id", Full, set::id, "Numeric ID of the socket.", "1"),
     one(setting::IDLE_PING.name, Full, store_verbatim, "Interval between pings on idle connections.", "10s"),
     one("interface", Full, set::interface, "Network interface to listen on.", "lo"),

@@ -162,6 +162,9 @@ fn entries() -> Vec<(Row, CoreSupport)> {
     for &(section, name, support, doc, example) in KEYWORDS {
         rows.push((Row::keyword(section, name, doc, example), support));
     }
+    for (name, doc) in super::hardening::keywords() {
+        rows.push((Row::keyword("http-hardening", name, doc, format!("{name} on")), Full));
+    }
 
     let example_line = |name: &str, example: &str| format!("{name} {example}").trim_end().to_owned();
     for row in bind::OPTIONS {
@@ -207,6 +210,7 @@ const SECTIONS: &[(&str, CoreSupport, &str)] = &[
         "A health check that servers select by name: `type`, with `http-check` or `tcp-check` lines.",
     ),
     ("http-errors", Full, "A named set of error pages."),
+    ("http-hardening", Full, "A named set of checks for the HTTP messages of clients or servers."),
     ("mailers", Full, "SMTP servers for email alerts."),
     ("resolvers", Full, "DNS name servers and resolution settings."),
     ("udp-lb", Missing, "A load balancer for UDP: listeners, servers and health checks."),

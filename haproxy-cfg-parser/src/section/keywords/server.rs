@@ -1,6 +1,7 @@
 //! Options of `server`, `server-template` and `default-server` lines (manual 5.2).
 
 use super::CoreSupport::{self, Full, Ignored, Missing};
+use crate::section::hardening;
 use crate::section::server::protocol;
 use crate::section::server::set::{self, checks, dns};
 use crate::section::tiers;
@@ -87,6 +88,7 @@ pub(crate) const OPTIONS: &[ServerOption] = &[
     one(setting::GUID.name, Full, store_verbatim, "Globally unique ID of the server, which is stable across reloads.", "a"),
     one(setting::HASH_KEY.name, Full, set::hash_key, "Server property that determines its position in consistent hashing.", "id"),
     one(setting::HEALTHCHECK.name, Full, store_verbatim, "Name of the health check definition to use.", "a"),
+    one(setting::HTTP_HARDENING.name, Full, hardening::server_option, "Profile of checks for the server's responses.", "untrusted"),
     one("id", Full, set::id, "Numeric ID of the server.", "10"),
     one(setting::IDLE_PING.name, Full, store_verbatim, "Interval between pings on idle connections.", "10s"),
     one("init-addr", Full, dns::init_addr, "Methods for resolving the server's address at startup.", "last,libc,none"),

@@ -44,6 +44,7 @@ pub(super) fn binds(
             vips,
             stats_threads: has_socket_stats.then_some(options.threads),
             tls: tls::endpoint(line, proxy, options, context),
+            hardening: context.config.hardening.of_bind(line.options.get(setting::HTTP_HARDENING)),
             peers: None,
         };
         append_listeners(line, bind_context, &mut ids, &mut specs);
@@ -148,6 +149,7 @@ pub(super) fn stats_sockets(config: &model::Config, previous: Option<&Plan>) -> 
             vips: None,
             stats_threads: None,
             tls: None,
+            hardening: None,
             peers: None,
         };
         append_listeners(&line.bind, bind_context, &mut ids, &mut specs);
@@ -172,6 +174,7 @@ pub(super) fn peers_listeners(
         stats_threads: None,
         // The listener itself has no TLS, because the `peers` section's task performs the handshake.
         tls: None,
+        hardening: None,
         peers: Some(Arc::clone(section)),
     };
     append_listeners(line, bind_context, &mut IdAllocator::new(line.options.id.into_iter(), 1), &mut specs);
@@ -287,6 +290,7 @@ struct BindContext<'a> {
     stats_threads: Option<usize>,
     /// The TLS endpoint, if the line has `ssl`.
     tls: Option<Arc<Endpoint>>,
+    hardening: Option<model::ClientHardening>,
     /// The `peers` section, if this listener accepts peers rather than clients.
     peers: Option<Arc<Section>>,
 }
@@ -370,6 +374,7 @@ fn append_listeners(
                 idle_ping: line.options.get(setting::IDLE_PING).filter(|time| !time.is_zero()),
                 reverse_http: reverse_settings,
                 tls: section.tls.clone(),
+                hardening: section.hardening,
                 level: section.level,
                 peers: section.peers.clone(),
                 exposes: line.options.expose_fd,

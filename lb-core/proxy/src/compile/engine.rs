@@ -85,6 +85,7 @@ pub(super) fn check_server(line: &ServerLine, context: &Context<'_>) -> Result<(
     if context.proxy.filter(|proxy| proxy.mode == Mode::Http).and_then(application).is_none() {
         return Ok(());
     }
+    let hardening = context.config.hardening.of_server(line.get(setting::HTTP_HARDENING));
     let features = [
         (line.get(setting::PROTO) == Some("fcgi"), "'proto fcgi'"),
         (line.is_quic(), "a QUIC address"),
@@ -92,6 +93,7 @@ pub(super) fn check_server(line: &ServerLine, context: &Context<'_>) -> Result<(
         (line.tfo, "'tfo'"),
         (line.has(setting::ALLOW_0RTT), "'allow-0rtt'"),
         (line.has(setting::CHECK_REUSE_POOL), "'check-reuse-pool'"),
+        (!hardening.is_empty(), "a server's 'http-hardening' profile"),
     ];
     match features.into_iter().find(|(is_used, _)| *is_used) {
         Some((_, feature)) => Err(format!("'engine pingora' : {}.", conflict(feature))),

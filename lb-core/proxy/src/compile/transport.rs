@@ -7,7 +7,7 @@ use crate::model::connect::{Source, TransportOptions};
 use crate::model::log::{Format, Style};
 use crate::model::plan::{Context, server_address};
 use crate::model::sample::Expr;
-use haproxy_cfg_parser::model::{Global, Refusal, ServerLine};
+use haproxy_cfg_parser::model::{Global, Hardening, Refusal, ServerLine};
 use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{Rebased, World};
 use lb_tls::{HttpUse, SniSources};
@@ -64,6 +64,12 @@ pub(super) fn transport_options(
     let versions = http_version(line, context)?;
     // An idle FastCGI connection occupies a process of the application, just as an active one does.
     let has_strict_maxconn = line.has(setting::STRICT_MAXCONN) || versions.gateway.is_some();
+    // As in HAProxy, no profile applies to FastCGI.
+    let hardening = if versions.gateway.is_some() {
+        Hardening::default()
+    } else {
+        context.config.hardening.of_server(line.get(setting::HTTP_HARDENING))
+    };
     Ok(TransportOptions {
         http_versions: versions,
         source,
@@ -77,6 +83,7 @@ pub(super) fn transport_options(
         socket: (socket != lb_wire::net::SocketOptions::default()).then(|| Box::new(socket)),
         idle_ping: line.get(setting::IDLE_PING).filter(|time| !time.is_zero()),
         has_strict_maxconn,
+        hardening,
     })
 }
 

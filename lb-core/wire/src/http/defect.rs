@@ -1,5 +1,7 @@
 //! The reasons for which the codecs reject a message.
 
+use haproxy_cfg_parser::model::HardeningCheck;
+
 /// The reason why a message is invalid. It holds none of the message's bytes, which could be credentials.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Defect {
@@ -45,6 +47,8 @@ pub enum Defect {
     /// An HTTP/2 or HTTP/3 message has a connection-specific header (RFC 9113 8.2.2).
     ConnectionSpecificHeader,
     TooManyStreams,
+    /// The message fails this check of an `http-hardening` profile.
+    Hardening(HardeningCheck),
 }
 
 impl Defect {

@@ -14,6 +14,7 @@ pub use packed::PackedHeaders;
 
 use super::scan;
 use arena::Arena;
+use haproxy_cfg_parser::model::HardeningCheck;
 pub(crate) use line::Lines;
 use line::{OUTPUT_LEN, SEPARATORS_LEN};
 use std::ops::Range;
@@ -115,6 +116,8 @@ pub struct Headers {
     has_padded_value: bool,
     /// Whether an edit was lost because the arena was full.
     has_overflowed: bool,
+    /// The bits of the hardening checks whose evidence the codec has normalised away.
+    irregularities: u8,
 }
 
 /// Returns whether `name` is a valid header name (RFC 9110 5.6.2).
@@ -150,6 +153,18 @@ impl Headers {
         self.received_arena_len = 0;
         self.has_padded_value = false;
         self.has_overflowed = false;
+        self.irregularities = 0;
+    }
+
+    /// Records that the received head would fail `check`, which must be one of the first eight.
+    #[cold]
+    pub(super) fn record_irregularity(&mut self, check: HardeningCheck) {
+        self.irregularities |= check.bit() as u8;
+    }
+
+    /// Returns whether [`Self::record_irregularity`] was called for `check`.
+    pub(super) fn has_irregularity(&self, check: HardeningCheck) -> bool {
+        u32::from(self.irregularities) & check.bit() != 0
     }
 
     /// Returns whether an edit was lost because of [`Self::MAX_ARENA`]. Such a message must not be sent.

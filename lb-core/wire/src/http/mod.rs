@@ -5,6 +5,7 @@ pub mod defect;
 pub mod h1;
 pub mod h2;
 pub mod h3;
+pub mod hardening;
 pub mod header;
 pub mod link;
 pub mod message;

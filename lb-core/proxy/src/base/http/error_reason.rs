@@ -134,5 +134,6 @@ fn describe(defect: Defect) -> &'static str {
         Defect::InvalidPseudoHeader => "a pseudo-header is missing, repeated, misplaced or invalid",
         Defect::ConnectionSpecificHeader => "it has a header that only HTTP/1 allows, such as Connection",
         Defect::TooManyStreams => "the connection has reached its limit of concurrent streams",
+        Defect::Hardening(check) => check.name(),
     }
 }

@@ -178,6 +178,11 @@ pub(in crate::compile) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
                             && !existing.config.has(setting::HEALTHCHECK)
                             && !existing.transport.http_versions.may_share
                             && registry::is_self_contained(&existing.config)
+                            && existing.transport.hardening
+                                == plan
+                                    .config
+                                    .hardening
+                                    .of_server(existing.config.get(setting::HTTP_HARDENING))
                             && has_same_socket_options(existing, &plan.config)
                             && backend.servers.find(&entry.name).is_none()
                             && backend.servers.find_by_id(existing.id).is_none() =>

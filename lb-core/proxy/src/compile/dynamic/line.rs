@@ -73,8 +73,14 @@ pub(super) fn parse_server_line(
 
     let verify = running.global.tls.iter().rfind(|(keyword, _)| keyword == "ssl-server-verify");
     let skips_verification = verify.and_then(|(_, args)| args.first()).is_some_and(|value| value == "none");
-    let server =
-        AddedServer { name, words: &words, mode: backend.mode, skips_verification, origin: inherited };
+    let server = AddedServer {
+        name,
+        words: &words,
+        mode: backend.mode,
+        skips_verification,
+        origin: inherited,
+        hardening: running.hardening.clone(),
+    };
     let (config, diagnostics) = parse_added_server(server, &SystemWorld::default());
     if let Some(used) = config.uses.first(|word| STATIC_ONLY_KEYWORDS.contains(&word.name)) {
         return Err(format!("'{}' option is not accepted for dynamic server", used.word.name));

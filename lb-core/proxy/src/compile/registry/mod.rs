@@ -283,7 +283,11 @@ pub(super) fn has_same_transport(
         }
         (old, new) => old.is_none() && new.is_none(),
     };
-    old.socket == transport.socket && old.socks == transport.socks && has_same_protocol && has_same_tls
+    old.socket == transport.socket
+        && old.hardening == transport.hardening
+        && old.socks == transport.socks
+        && has_same_protocol
+        && has_same_tls
 }
 
 /// Returns whether the expressions on `line` are certain to use no map, table, script or proxy. A server with other

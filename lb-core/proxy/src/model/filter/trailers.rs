@@ -1,7 +1,10 @@
-//! Removes request trailers in which a client could repeat a header that a rule has tested, set or removed.
+//! Removes request trailers in which a client could repeat a header that a rule has tested, set or removed. Also
+//! applies `http-hardening` profiles to trailers.
 
 use crate::model::exchange::{Exchange, HeaderGuard};
+use haproxy_cfg_parser::model::Hardening;
 use lb_wire::http::HeaderKey;
+use lb_wire::http::hardening::{check_trailers, checks_for_client, deletes_trailer};
 use lb_wire::http::header::is_same_for_cgi;
 use lb_wire::http::message::Framing;
 use std::fmt;
@@ -15,6 +18,8 @@ pub(crate) struct TrailerFilter {
     /// The names that are forbidden in any spelling.
     keys: Vec<HeaderKey>,
     tests: Vec<NameTest>,
+    /// The profile of the side that sends the trailers.
+    hardening: Hardening,
 }
 
 impl fmt::Debug for TrailerFilter {
@@ -24,12 +29,23 @@ impl fmt::Debug for TrailerFilter {
 }
 
 impl TrailerFilter {
+    /// Creates a filter that only applies a profile.
+    pub(crate) fn of_profile(hardening: Hardening) -> Self {
+        Self { hardening, ..Self::default() }
+    }
+
+    /// Returns whether the profile rejects a message with these trailers, which are HTTP/1 lines as received.
+    pub(crate) fn rejects(&self, trailers: &[u8]) -> bool {
+        check_trailers(self.hardening, trailers).is_err()
+    }
+
     /// Returns the `trailers` that are allowed. They are HTTP/1 lines with lower-case names and without folding.
     pub(crate) fn apply(&self, trailers: &[u8]) -> Vec<u8> {
         let is_allowed = |line: &&[u8]| {
             let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
             !self.keys.iter().any(|key| is_same_for_cgi(name, key.name()))
                 && !self.tests.iter().any(|is_forbidden| is_forbidden(name))
+                && !deletes_trailer(self.hardening, name)
         };
         trailers.split_inclusive(|byte| *byte == b'\n').filter(is_allowed).flatten().copied().collect()
     }
@@ -73,6 +89,9 @@ impl Exchange {
                 HeaderGuard { frontend: frontend.as_deref(), backend: backend.as_deref() }.covers(name)
             };
             filter.get_or_insert_default().tests.push(Arc::new(is_guarded));
+        }
+        if let Some(profiles) = self.session.listener.hardening {
+            filter.get_or_insert_default().hardening = checks_for_client(profiles, self.session.ends.0);
         }
         filter
     }

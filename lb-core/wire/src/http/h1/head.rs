@@ -4,9 +4,11 @@
 use super::lenient::Lenience;
 use super::parse::{default_framing, is_bodiless};
 use crate::http::defect::Defect;
+use crate::http::hardening::is_padded_length;
 use crate::http::header::{HeaderId, HeaderKey, Headers, list_elements};
 use crate::http::message::{Framing, Method, Request, Response, Version};
 use crate::http::scan;
+use haproxy_cfg_parser::model::HardeningCheck;
 use wide::u8x16;
 
 /// Connection options derived from a message head.
@@ -125,7 +127,7 @@ impl HeadScan {
 
         let mut length = self.length;
         let mut is_repeated = self.length.is_some();
-        let has_leading_zero = value.len() > 1 && value.starts_with(b"0");
+        let has_leading_zero = is_padded_length(value);
         for part in value.split(|byte| *byte == b',') {
             let number = parse_decimal(part.trim_ascii()).ok_or(Defect::InvalidContentLength)?;
             match length {
@@ -133,6 +135,13 @@ impl HeadScan {
                 Some(_) => is_repeated = true,
                 None => length = Some(number),
             }
+        }
+
+        if is_repeated {
+            headers.record_irregularity(HardeningCheck::DuplicateLength);
+        }
+        if has_leading_zero {
+            headers.record_irregularity(HardeningCheck::PaddedLength);
         }
 
         // Drop a duplicate header. If this is the first one, replace it with a single plain number.
@@ -273,6 +282,7 @@ impl HeadScan {
             if !first.eq_ignore_ascii_case(headers.last_value()) {
                 return Err(Defect::ConflictingHost);
             }
+            headers.record_irregularity(HardeningCheck::DuplicateHost);
             headers.pop();
         }
         Ok(())
@@ -302,6 +312,7 @@ impl HeadScan {
                 // If a chunked request also has `Content-Length`, RFC 9112 6.1 requires using the transfer
                 // coding, dropping the length and closing the connection.
                 if self.length.is_some() {
+                    request.headers.record_irregularity(HardeningCheck::LengthWithCoding);
                     request.headers.remove_of(HeaderId::ContentLength);
                 }
                 close |= (self.length.is_some() && !crate::tuning::current().h1_keeps_insecure) || is_http10;
@@ -358,10 +369,18 @@ impl HeadScan {
             && self.has_connection_upgrade
             && (self.has_websocket_handshake || !self.is_websocket || self.lenience.tolerate(0));
         let has_both_framings = self.coding == TransferCoding::Chunked && self.length.is_some();
+        if has_both_framings {
+            response.headers.record_irregularity(HardeningCheck::LengthWithCoding);
+        }
 
         // Framing headers do not apply to a tunnel (RFC 9110 9.3.6, 7.8).
         let tunnel = status == 101 || (method == Method::Connect && (200..300).contains(&status));
         if tunnel || status < 200 || status == 204 {
+            if !tunnel
+                && (self.coding == TransferCoding::Chunked || self.length.is_some_and(|length| length > 0))
+            {
+                response.headers.record_irregularity(HardeningCheck::ForbiddenPayload);
+            }
             remove_and_adjust_size(response, HeaderId::ContentLength, "content-length");
             remove_and_adjust_size(response, HeaderId::TransferEncoding, "transfer-encoding");
         } else if has_both_framings {
@@ -397,7 +416,7 @@ fn remove_and_adjust_size(response: &mut Response, id: HeaderId, name: &str) {
 
 /// Removes the `upgrade` token from `Connection`.
 #[cold]
-fn remove_upgrade_token(headers: &mut Headers) {
+pub(in crate::http) fn remove_upgrade_token(headers: &mut Headers) {
     let others = |value: &[u8]| {
         let tokens: Vec<&[u8]> =
             list_elements(value).filter(|token| !token.eq_ignore_ascii_case(b"upgrade")).collect();

@@ -21,6 +21,7 @@ pub use body::{Body, BodyError, Progress};
 pub use frame::FramingHeader;
 pub(super) use frame::digits;
 pub use head::Connection;
+pub(super) use head::remove_upgrade_token;
 pub use lenient::Lenience;
 pub(super) use parse::TOKEN;
 pub use parse::{

@@ -10,6 +10,7 @@ use crate::http::defect::Defect;
 use crate::http::header::{HeaderId, Headers, Lines, Span};
 use crate::http::message::{Framing, Method, Request, Response, START_LINE_OVERHEAD, Version};
 use crate::http::scan;
+use haproxy_cfg_parser::model::HardeningCheck;
 use memchr::{memchr2, memchr3};
 
 /// Result of parsing a message head.
@@ -387,6 +388,9 @@ fn parse_headers(
                 Err(offset) => return Err((Defect::InvalidHeaderValue, value_at + offset)),
             };
 
+        if folded {
+            headers.record_irregularity(HardeningCheck::Folding);
+        }
         let name = headers.store(&rest[..name_len]);
         let stored = store_value(headers, &input[value_at..value_at + length], folded);
         if name.is_empty() {

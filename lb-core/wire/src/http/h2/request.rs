@@ -4,9 +4,11 @@
 
 use crate::http::defect::Defect;
 use crate::http::h1::{Connection, Lenience, TOKEN, is_authority, normalise_target};
+use crate::http::hardening::is_padded_length;
 use crate::http::header::{HeaderId, Headers, Part, Span};
 use crate::http::message::{Framing, Method, Request, Version};
 use crate::http::scan::{is_eq, is_within};
+use haproxy_cfg_parser::model::HardeningCheck;
 use wide::u8x16;
 
 /// Result of converting a header block to a request. Unless it is valid, the request stores its defect.
@@ -51,6 +53,8 @@ pub(crate) struct RequestBuilder {
     /// Whether a regular header was seen, after which pseudo-headers are invalid.
     seen_regular_header: bool,
     has_host: bool,
+    /// Whether a `host` field was seen, as opposed to `:authority`.
+    has_host_field: bool,
     length: Option<u64>,
     cookie: Option<Span>,
     more_cookies: Vec<Span>,
@@ -111,8 +115,14 @@ impl RequestBuilder {
             | HeaderId::TransferEncoding => return Err(Defect::ConnectionSpecificHeader),
             HeaderId::Te if value_bytes != b"trailers" => return Err(Defect::ConnectionSpecificHeader),
             // A further `Host` is dropped.
-            HeaderId::Host if self.has_host => return Ok(()),
+            HeaderId::Host if self.has_host => {
+                if std::mem::replace(&mut self.has_host_field, true) {
+                    headers.record_irregularity(HardeningCheck::DuplicateHost);
+                }
+                return Ok(());
+            }
             HeaderId::Host => {
+                self.has_host_field = true;
                 self.has_host = true;
                 Defect::InvalidHost.unless(is_authority(value_bytes))?;
             }
@@ -120,11 +130,13 @@ impl RequestBuilder {
                 let length = parse_content_length(value_bytes).ok_or(Defect::InvalidContentLength)?;
                 let previous = self.length.replace(length);
                 if let Some(previous) = previous {
+                    record_unusual_length(headers, value, true);
                     return Defect::InvalidContentLength.unless(previous == length);
                 }
                 let is_plain = value_bytes.iter().all(u8::is_ascii_digit)
                     && (value_bytes.len() == 1 || value_bytes[0] != b'0');
                 if !is_plain {
+                    record_unusual_length(headers, value, false);
                     // Rewrite a `content-length` that is a list or has leading zeros as one plain number,
                     // for rules and servers.
                     let value = headers.store(length.to_string().as_bytes());
@@ -353,6 +365,17 @@ fn is_allowed_protocol(name: &[u8]) -> bool {
 fn is_scheme(name: &[u8]) -> bool {
     name.first().is_some_and(u8::is_ascii_alphabetic)
         && name.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.'))
+}
+
+/// Records how a `content-length` field that is about to be dropped or rewritten differs from one plain number.
+#[cold]
+pub(super) fn record_unusual_length(headers: &mut Headers, value: Span, is_repeated: bool) {
+    if is_repeated || headers.bytes(value).contains(&b',') {
+        headers.record_irregularity(HardeningCheck::DuplicateLength);
+    }
+    if is_padded_length(headers.bytes(value)) {
+        headers.record_irregularity(HardeningCheck::PaddedLength);
+    }
 }
 
 /// Parses a `content-length` value: one number, or a list of identical ones.

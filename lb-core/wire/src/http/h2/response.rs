@@ -2,7 +2,7 @@
 //! HAProxy.
 
 use super::encode_request::Tunnel;
-use super::request::{is_name, is_value, parse_content_length};
+use super::request::{is_name, is_value, parse_content_length, record_unusual_length};
 use crate::http::defect::Defect;
 use crate::http::header::{HeaderId, Headers, Span};
 use crate::http::message::{Framing, Response, Version};
@@ -59,6 +59,7 @@ impl ResponseBuilder {
             HeaderId::ContentLength => {
                 let length = parse_content_length(value_bytes).ok_or(Defect::InvalidContentLength)?;
                 if let Some(previous) = self.length.replace(length) {
+                    record_unusual_length(headers, value, true);
                     return Defect::InvalidContentLength.unless(previous == length);
                 }
             }

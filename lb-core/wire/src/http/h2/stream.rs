@@ -402,6 +402,19 @@ impl Stream {
         }
     }
 
+    /// Resets the stream of an HTTP/2 client because its request is malformed. Does nothing for another protocol.
+    pub fn reset_as_malformed(&self) {
+        if self.carrier().is_some() {
+            return;
+        }
+        let mut connection = self.connection.lock();
+        let id = connection.streams.get(self.slot).filter(|state| !state.is_aborted()).map(|state| state.id);
+        if let Some(id) = id {
+            connection.reset(id, Code::Protocol);
+            connection.wake_task();
+        }
+    }
+
     /// Closes the whole connection because its client was rejected.
     pub(crate) fn reject_connection(&self) {
         match self.carrier() {

@@ -22,7 +22,7 @@ pub struct Head {
     pub is_tunnel: bool,
 }
 
-pub(super) fn has_control_character(value: &[u8]) -> bool {
+pub(in crate::http) fn has_control_character(value: &[u8]) -> bool {
     // Without an early exit, the compiler can vectorise the loop.
     value.iter().fold(false, |found, byte| found | (byte.is_ascii_control() & (*byte != b'\t')))
 }

@@ -16,6 +16,7 @@ mod tests;
 pub use client::{decode_response, write_request};
 pub use control::{PeerStreams, UniStream, write_goaway, write_settings};
 pub use frame::write_data_header;
+pub(super) use message::has_control_character;
 pub use message::{Head, decode_request, decode_trailers, write_response, write_trailers};
 pub use request_stream::{RequestStream, Step};
 

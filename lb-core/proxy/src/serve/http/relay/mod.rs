@@ -322,6 +322,9 @@ impl Pump {
                 Poll::Ready(Ok(0)) if self.body.ends_at_close() => {
                     let trailers = from.take_trailers();
                     if !trailers.is_empty() {
+                        if self.trailers.rejects(&trailers) {
+                            return Poll::Ready(Err(PumpError::Malformed));
+                        }
                         self.counted_size += stream_trailers_size(&trailers);
                         self.receive_trailers(trailers);
                     }
@@ -476,6 +479,9 @@ impl Pump {
                     self.counted_size +=
                         write_trailers(block, &mut trailers).map_err(|_| PumpError::Malformed)? + 1;
                     if !trailers.is_empty() {
+                        if self.trailers.rejects(block) {
+                            return Err(PumpError::Malformed);
+                        }
                         self.receive_trailers(trailers);
                     }
                     offset += trailers_len + blank_line_len;

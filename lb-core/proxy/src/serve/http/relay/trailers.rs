@@ -19,6 +19,12 @@ impl Trailers {
         self.0.get_or_insert_default().filter = Some(filter);
     }
 
+    /// Returns whether the filter rejects a message with the `received` trailers.
+    pub(super) fn rejects(&self, received: &[u8]) -> bool {
+        let filter = self.0.as_ref().and_then(|state| state.filter.as_ref());
+        filter.is_some_and(|filter| filter.rejects(received))
+    }
+
     pub(super) fn store(&mut self, lines: Vec<u8>) {
         let state = self.0.get_or_insert_default();
         state.lines = match &state.filter {

@@ -33,6 +33,7 @@ use lb_wire::http::Link;
 use lb_wire::http::defect::Defect;
 use lb_wire::http::h1::{Body, Connection, Lenience, Parsed, add_accept, is_accepted, parse_response_with};
 use lb_wire::http::h2::Unanswered;
+use lb_wire::http::hardening::harden_response;
 use lb_wire::http::message::{Framing, Response};
 use lb_wire::net::{Buffer, Io};
 use lb_wire::sessions::Stage;
@@ -422,6 +423,7 @@ impl Run<'_> {
                 stream_head => stream_head,
             };
             if let Some(connection) = parsed {
+                self.apply_server_profile()?;
                 self.check_upgrade(connection, &upstream.io, sent_at.is_some())?;
                 if self.exchange.response.status >= 200 || connection.upgrade {
                     return Ok(connection);
@@ -526,6 +528,21 @@ impl Run<'_> {
             })
             .await?;
         }
+    }
+
+    /// Applies the server's `http-hardening` profile to the response head.
+    #[inline(always)]
+    fn apply_server_profile(&mut self) -> Result<(), NoResponse> {
+        let Exchange { server, response, .. } = &mut self.exchange;
+        if let Some(server) = server
+            && !server.transport.hardening.is_empty()
+            && let Err(defect) =
+                harden_response(server.transport.hardening, response, self.work.server.filled())
+        {
+            response.clear();
+            return Err(NoResponse::invalid(defect));
+        }
+        Ok(())
     }
 
     /// Completes and validates the response head if it switches protocols.

@@ -7,6 +7,7 @@ mod headers;
 mod receive;
 mod refuse;
 mod route;
+mod screen;
 
 pub(super) use body::FilteredUpload;
 pub(super) use fork::Resumption;

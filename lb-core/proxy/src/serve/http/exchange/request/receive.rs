@@ -6,6 +6,7 @@ use crate::model::exchange::{Cause, Phase};
 use crate::serve::http::exchange::buffering::scan_body;
 use crate::serve::http::exchange::{Run, Wake};
 use crate::serve::trace;
+use haproxy_cfg_parser::model::HardeningCheck;
 use lb_wire::clock;
 use lb_wire::http::End;
 use lb_wire::http::defect::Defect;
@@ -61,22 +62,38 @@ impl Run<'_> {
         let request = &mut self.exchange.request;
         self.original_method = request.method();
         self.exchange.bytes_in = request.counted_size();
-        let Some(connection) = connection else {
+        let Some(mut connection) = connection else {
             let failure = Failure::invalid(400, request.defect.unwrap_or_default());
             self.receive_failed(failure).await;
             return false;
         };
-        if request.has_miscased_method() && self.frontend.refuses_miscased_methods {
-            self.receive_failed(Failure::invalid(400, Defect::MiscasedMethod)).await;
-            return false;
+        if self.needs_screening() {
+            match self.screen_head(connection, 0) {
+                Ok(screened) => connection = screened,
+                Err(defect) => {
+                    self.reset_if_hardened(defect);
+                    self.receive_failed(Failure::invalid(400, defect)).await;
+                    return false;
+                }
+            }
         }
         if connection.upgrade {
             // HTTP/1 servers require `Sec-WebSocket-Key`, which HTTP/2 clients do not send.
-            add_key(request);
+            add_key(&mut self.exchange.request);
         }
         self.connection = connection;
         self.exchange.times.request = Some(self.exchange.times.first_byte);
         true
+    }
+
+    /// Resets the stream if a profile has rejected its request, as HAProxy does for all checks but the method's case.
+    #[cold]
+    fn reset_if_hardened(&self, defect: Defect) {
+        if matches!(defect, Defect::Hardening(check) if check != HardeningCheck::LowerCaseMethod)
+            && let Some(stream) = self.client.link.stream()
+        {
+            stream.reset_as_malformed();
+        }
     }
 
     async fn receive_head(&mut self) -> Result<(), Failure> {
@@ -170,17 +187,14 @@ impl Run<'_> {
                 self.capture_invalid_request(n);
                 Err(Failure::invalid(431, Defect::HeadTooLarge))
             }
-            Parsed::Complete(_)
-                if request.has_miscased_method() && self.frontend.refuses_miscased_methods =>
-            {
-                request.clear();
-                self.capture_invalid_request(0);
-                Err(Failure::invalid(400, Defect::MiscasedMethod))
-            }
             Parsed::Complete(n) => {
+                if self.needs_screening() {
+                    let screened = self.screen_head(self.connection, n);
+                    self.connection = screened.map_err(|defect| self.reject_screened_head(defect))?;
+                }
                 // The parser has tolerated a protocol violation at this offset.
                 if let Some(at) = lenience.seen() {
-                    add_key(request);
+                    add_key(&mut self.exchange.request);
                     self.capture_invalid_request(at);
                     self.count_glitch()?;
                 }
@@ -211,6 +225,15 @@ impl Run<'_> {
                 Err(Failure::Refused(if is_preface { 405 } else { status }, reason))
             }
         }
+    }
+
+    /// Discards an HTTP/1 head that has failed its screening.
+    #[cold]
+    fn reject_screened_head(&mut self, defect: Defect) -> Failure {
+        self.exchange.request.clear();
+        self.capture_invalid_request(0);
+        let is_unknown_method = defect == Defect::Hardening(HardeningCheck::AdvancedMethod);
+        Failure::invalid(if is_unknown_method { 405 } else { 400 }, defect)
     }
 
     /// Counts a tolerated protocol violation against `tune.h1.fe.glitches-threshold`. The connection closes after

@@ -5,7 +5,7 @@
 //! are blocked, and which side is blamed if the transfer ends early.
 
 use crate::model::exchange::{Cause, Phase};
-use crate::model::filter::Side;
+use crate::model::filter::{Side, TrailerFilter};
 use crate::model::proxy::deliveries::Delivery;
 use crate::model::server::RequestKey;
 use crate::serve::delivery::MIN_WAIT;
@@ -121,6 +121,12 @@ impl Run<'_> {
             Pump::new(framing, self.client.link.needs_chunks(client_framing), head, clock::now());
         download.drops_trailers =
             self.exchange.frontend.extras.as_ref().is_some_and(|extras| extras.drops_trailers);
+        if matches!(framing, Framing::Chunked | Framing::UntilClose)
+            && let Some(server) = &self.exchange.server
+            && !server.transport.hardening.is_empty()
+        {
+            download.trailers.set_filter(TrailerFilter::of_profile(server.transport.hardening));
+        }
         // The client expects no body if rules changed the request method or the response status.
         if client_framing == Framing::None && framing != Framing::None {
             download.skip_data();

@@ -1,0 +1,195 @@
+//! `http-hardening` profiles (manual 12.10): optional checks of the messages that a client or a server sends.
+
+/// Declares [`HardeningCheck`] from the variant, the keyword and the description of each check.
+macro_rules! checks {
+    ($($variant:ident: $name:literal, $doc:literal;)*) => {
+        /// A check that a profile can enable. The first six concern syntax that the codecs normalise, and must stay
+        /// first, because a message records them in one byte.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum HardeningCheck {
+            $(#[doc = $doc] $variant,)*
+        }
+
+        impl HardeningCheck {
+            /// Every check with its description.
+            pub(crate) const ALL: &[(Self, &str)] = &[$((Self::$variant, $doc)),*];
+
+            /// Returns the check's keyword.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+    };
+}
+
+checks! {
+    DuplicateHost: "reject-duplicate-host-header",
+        "Rejects a request that repeats `Host`.";
+    Folding: "reject-header-trailer-folding",
+        "Rejects a message with a field that spans several lines.";
+    LengthWithCoding: "reject-content-length-with-te",
+        "Rejects a message with both `Content-Length` and `Transfer-Encoding`.";
+    PaddedLength: "reject-content-length-leading-zero",
+        "Rejects a message whose `Content-Length` has a leading zero.";
+    DuplicateLength: "reject-duplicate-content-length",
+        "Rejects a message that repeats `Content-Length`.";
+    ForbiddenPayload: "reject-forbidden-payload",
+        "Rejects a 1xx or 204 response that announces a body.";
+    LowerCaseMethod: "reject-lowercase-method",
+        "Rejects a request whose method has a lower-case letter.";
+    ControlCharacter: "reject-ctl-in-header-trailer",
+        "Rejects a message with a control character in a field's value.";
+    UnderscoreInHeader: "reject-underscore-in-header-name",
+        "Rejects a message with `_` in a header's name.";
+    UnderscoreInTrailer: "reject-underscore-in-trailer-name",
+        "Rejects a message with `_` in a trailer's name.";
+    StatusOutOfRange: "reject-out-of-range-status",
+        "Rejects a response whose status is below 100 or above 599.";
+    AdvancedMethod: "reject-advanced-methods",
+        "Rejects methods other than GET, HEAD, POST, PUT, DELETE, OPTIONS, PATCH and QUERY.";
+    UnexpectedPayload: "reject-unexpected-request-payload",
+        "Rejects a chunked request, and a body with a method such as GET.";
+    UnexpectedUpgrade: "reject-unexpected-request-upgrade",
+        "Prevents upgrades to protocols other than WebSocket and WebTransport.";
+    DeleteUnderscoreHeaders: "delete-underscore-in-header-name",
+        "Deletes the headers with `_` in their name.";
+    DeleteUnderscoreTrailers: "delete-underscore-in-trailer-name",
+        "Deletes the trailers with `_` in their name.";
+    DeleteUnregisteredHeaders: "delete-unregistered-header-fields",
+        "Deletes the headers whose name starts with `x-`.";
+    DeleteUnregisteredTrailers: "delete-unregistered-trailer-fields",
+        "Deletes the trailers whose name starts with `x-`.";
+    DeleteTrailers: "delete-all-trailer-fields",
+        "Deletes all trailers.";
+}
+
+impl HardeningCheck {
+    /// Returns the check's bit in a set.
+    #[inline]
+    pub const fn bit(self) -> u32 {
+        1 << (self as u32)
+    }
+}
+
+/// A set of checks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Hardening(u32);
+
+impl Hardening {
+    /// The keywords that stand for several checks: name, common prefix of the checks, and description.
+    pub(crate) const GROUPS: [(&str, &str, &str); 3] = [
+        ("all", "", "Switches all checks."),
+        ("all-delete", "delete-", "Switches all checks that delete a field."),
+        ("all-reject", "reject-", "Switches all checks that reject a message."),
+    ];
+
+    /// Returns whether no check is enabled.
+    #[inline]
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    /// Returns whether `check` is enabled.
+    #[inline]
+    pub fn has(self, check: HardeningCheck) -> bool {
+        self.0 & check.bit() != 0
+    }
+
+    /// Returns the keyword `word` of a profile as a static string, with the checks that it switches.
+    pub(crate) fn of_keyword(word: &str) -> Option<(&'static str, Self)> {
+        let mut checks = HardeningCheck::ALL.iter().map(|(check, _)| *check);
+        match Self::GROUPS.into_iter().find(|(name, ..)| *name == word) {
+            Some((name, prefix, _)) => {
+                Some((name, Self::of(checks.filter(|check| check.name().starts_with(prefix)))))
+            }
+            None => checks.find(|check| check.name() == word).map(|check| (check.name(), Self(check.bit()))),
+        }
+    }
+
+    pub(crate) fn switch(&mut self, checks: Self, is_on: bool) {
+        self.0 = if is_on { self.0 | checks.0 } else { self.0 & !checks.0 };
+    }
+
+    fn of(checks: impl IntoIterator<Item = HardeningCheck>) -> Self {
+        Self(checks.into_iter().fold(0, |bits, check| bits | check.bit()))
+    }
+
+    /// Returns the checks of a profile that exists without a section.
+    fn built_in(name: &str) -> Option<Self> {
+        use HardeningCheck::*;
+        let untrusted = [
+            Folding,
+            LengthWithCoding,
+            PaddedLength,
+            DuplicateLength,
+            ForbiddenPayload,
+            LowerCaseMethod,
+            ControlCharacter,
+            StatusOutOfRange,
+            DeleteUnderscoreHeaders,
+            DeleteUnderscoreTrailers,
+        ];
+        let only_basic_web = [
+            AdvancedMethod,
+            UnexpectedPayload,
+            UnexpectedUpgrade,
+            DeleteUnregisteredHeaders,
+            DeleteUnregisteredTrailers,
+            DeleteTrailers,
+        ];
+        match name {
+            "trusted" => Some(Self::default()),
+            "untrusted" => Some(Self::of(untrusted)),
+            "basic-web" => Some(Self::of(untrusted.into_iter().chain(only_basic_web))),
+            _ => None,
+        }
+    }
+}
+
+/// The checks for the clients of a listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientHardening {
+    /// The checks for loopback, private and link-local addresses, and for Unix sockets.
+    pub local: Hardening,
+    /// The checks for all other addresses.
+    pub public: Hardening,
+}
+
+/// The `http-hardening` sections, as names and checks.
+#[derive(Clone, Debug, Default)]
+pub struct HardeningProfiles(pub(crate) Vec<(String, Hardening)>);
+
+impl HardeningProfiles {
+    /// Returns the checks of the declared or built-in profile `name`.
+    pub(crate) fn find(&self, name: &str) -> Option<Hardening> {
+        self.declared(name).or_else(|| Hardening::built_in(name))
+    }
+
+    fn declared(&self, name: &str) -> Option<Hardening> {
+        self.0.iter().find(|(known, _)| known == name).map(|(_, checks)| *checks)
+    }
+
+    /// Returns the checks for a server whose `http-hardening` option is `name`.
+    pub fn of_server(&self, name: Option<&str>) -> Hardening {
+        self.find(name.filter(|name| *name != "auto").unwrap_or("trusted")).unwrap_or_default()
+    }
+
+    /// Returns the checks for a `bind` line whose `http-hardening` option is `name`, or `None` if there are none.
+    ///
+    /// Unlike HAProxy, lb selects a profile by address only on request: with `auto`, or with a section for `trusted` or
+    /// `untrusted`. By default it would break the clients that send a header such as `api_key`.
+    pub fn of_bind(&self, name: Option<&str>) -> Option<ClientHardening> {
+        let checks = match name {
+            None if self.declared("trusted").is_none() && self.declared("untrusted").is_none() => {
+                return None;
+            }
+            None | Some("auto") => {
+                ClientHardening { local: self.find("trusted")?, public: self.find("untrusted")? }
+            }
+            Some(name) => ClientHardening { local: self.find(name)?, public: self.find(name)? },
+        };
+        (!checks.local.is_empty() || !checks.public.is_empty()).then_some(checks)
+    }
+}

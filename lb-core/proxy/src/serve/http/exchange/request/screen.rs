@@ -1,0 +1,36 @@
+//! The checks of a valid request head that depend on the frontend or the listener.
+
+use crate::serve::http::exchange::Run;
+use lb_wire::http::defect::Defect;
+use lb_wire::http::h1::Connection;
+use lb_wire::http::hardening::{checks_for_client, harden_request};
+use lb_wire::http::message::Method;
+
+impl Run<'_> {
+    /// Returns whether [`Self::screen_head`] can have an effect.
+    #[inline]
+    pub(super) fn needs_screening(&self) -> bool {
+        self.exchange.request.method() == Method::Other || self.exchange.session.listener.hardening.is_some()
+    }
+
+    /// Checks the request, and returns its remaining connection options. Its head occupies the first `head_size` bytes
+    /// of the client's buffer.
+    #[inline(never)]
+    pub(super) fn screen_head(
+        &mut self,
+        mut connection: Connection,
+        head_size: usize,
+    ) -> Result<Connection, Defect> {
+        if let Some(profiles) = self.exchange.session.listener.hardening {
+            let checks = checks_for_client(profiles, self.exchange.session.ends.0);
+            let body = self.work.client.filled().get(head_size..).unwrap_or_default();
+            harden_request(checks, &mut self.exchange.request, &mut connection, body)?;
+        }
+
+        let request = &self.exchange.request;
+        if self.frontend.refuses_miscased_methods && request.has_miscased_method() {
+            return Err(Defect::MiscasedMethod);
+        }
+        Ok(connection)
+    }
+}

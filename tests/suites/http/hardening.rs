@@ -1,0 +1,162 @@
+//! `http-hardening` profiles, and the requests that are refused without one.
+
+use crate::support::client::{Connection, get};
+use crate::support::compare::{connect, exchange, on_newer, read_until};
+use crate::support::origin::Origin;
+use crate::support::site::{NATIVE, Site};
+use std::io::Write;
+use std::net::{SocketAddr, TcpListener};
+
+const CHUNKED: &str = "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n";
+
+/// Returns the status of the response to `request`.
+fn status(to: SocketAddr, request: &str) -> String {
+    exchange(&mut connect(to), request).split(' ').nth(1).unwrap_or_default().to_owned()
+}
+
+#[test]
+fn each_check_rejects_only_its_request() {
+    let post = |rest: &str| format!("POST / HTTP/1.1\r\nhost: a\r\n{rest}");
+    let cases = [
+        ("reject-duplicate-host-header", post("host: a\r\n\r\n"), "400"),
+        ("reject-lowercase-method", "Purge / HTTP/1.1\r\nhost: a\r\n\r\n".to_owned(), "400"),
+        ("reject-underscore-in-header-name", post("a_b: c\r\n\r\n"), "400"),
+        ("reject-underscore-in-trailer-name", format!("{CHUNKED}0\r\na_b: c\r\n\r\n"), "400"),
+        ("reject-header-trailer-folding", post("a: b\r\n c\r\n\r\n"), "400"),
+        ("reject-ctl-in-header-trailer", post("a: b\x7fc\r\n\r\n"), "400"),
+        (
+            "reject-content-length-with-te",
+            post("content-length: 5\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n"),
+            "400",
+        ),
+        ("reject-content-length-leading-zero", post("content-length: 01\r\n\r\nx"), "400"),
+        ("reject-duplicate-content-length", post("content-length: 1, 1\r\n\r\nx"), "400"),
+        ("reject-advanced-methods", "PURGE / HTTP/1.1\r\nhost: a\r\n\r\n".to_owned(), "405"),
+        (
+            "reject-unexpected-request-payload",
+            "GET / HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx".to_owned(),
+            "400",
+        ),
+    ];
+    for (check, request, expected) in &cases {
+        on_newer(|mut site| {
+            site.start(&format!(
+                "http-hardening one
+                     {check} on
+                 http-hardening every
+                     all on
+                 frontend web
+                     bind <0> http-hardening one
+                     bind <1>
+                     bind <2> http-hardening every
+                     http-request return status 200"
+            ));
+            assert_eq!(status(site.at[0], request), *expected, "{check}");
+            assert_eq!(status(site.at[1], request), "200", "{check}");
+            assert_eq!(status(site.at[2], &post("content-length: 1\r\n\r\nx")), "200");
+        });
+    }
+}
+
+#[test]
+fn rules_do_not_see_deleted_headers() {
+    on_newer(|mut site| {
+        site.start(
+            "http-hardening own from basic-web
+                 delete-underscore-in-header-name off
+             frontend web
+                 bind <0> http-hardening untrusted
+                 bind <1> http-hardening own
+                 bind <2> http-hardening auto
+                 http-request return status 200 hdr seen %[req.hdr(a_b)]/%[req.hdr(x-a)]/%[req.hdr(upgrade)]/",
+        );
+        for is_http2 in [false, true] {
+            for (index, seen) in [(0, "/2//"), (1, "1///"), (2, "1/2//")] {
+                let mut client = Connection::open(site.at[index], is_http2, None).unwrap();
+                let reply = client.get("/", &[("a_b", "1"), ("x-a", "2")]).unwrap();
+                assert_eq!(reply.header("seen"), Some(seen), "{index} {is_http2}");
+            }
+        }
+        let upgrade = "GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: irc\r\n\r\n";
+        assert!(exchange(&mut connect(site.at[0]), upgrade).contains("seen: //irc/\r\n"));
+        assert!(exchange(&mut connect(site.at[1]), upgrade).contains("seen: ///\r\n"));
+    });
+}
+
+#[test]
+fn a_section_changes_the_default_profile() {
+    on_newer(|mut site| {
+        site.start(
+            "http-hardening trusted
+                 reject-underscore-in-header-name on
+             frontend web
+                 bind <0>
+                 http-request return status 200",
+        );
+        assert_eq!(get(site.at[0], "/", &[("a_b", "1")]).status, 400);
+        let mut client = Connection::open(site.at[0], true, None).unwrap();
+        assert!(client.get("/", &[("a_b", "1")]).is_none(), "the stream was not reset");
+        assert_eq!(client.get("/", &[]).unwrap().status, 200);
+    });
+}
+
+#[test]
+fn a_server_profile_checks_responses() {
+    let origin = Origin::start(|request| {
+        let head = match request.target.as_str() {
+            "/status" => "600 Odd\r\ncontent-length: 0",
+            "/payload" => "204 No Content\r\ncontent-length: 3",
+            "/padded" => "200 OK\r\ncontent-length: 00",
+            _ => "200 OK\r\na_b: 1\r\ncontent-length: 0",
+        };
+        format!("HTTP/1.1 {head}\r\n\r\n").into_bytes()
+    });
+    on_newer(|mut site| {
+        let address = origin.address;
+        site.start(&format!(
+            "listen web\n bind <0>\n {NATIVE} server app {address} http-hardening untrusted"
+        ));
+        for path in ["/status", "/payload", "/padded"] {
+            assert_eq!(get(site.at[0], path, &[]).status, 502, "{path}");
+        }
+        let reply = get(site.at[0], "/", &[]);
+        assert!(reply.status == 200 && reply.header("a_b").is_none(), "{reply:?}");
+    });
+}
+
+#[test]
+fn trailers_are_deleted_in_both_directions() {
+    const BODY: &str = "1\r\nx\r\n0\r\na_b: 1\r\nlast: 2\r\n\r\n";
+    on_newer(|mut site| {
+        let listener = TcpListener::bind(site.at[1]).unwrap();
+        site.start(&format!(
+            "listen web
+                 bind <0> http-hardening untrusted
+                 {NATIVE}
+                 server app <1> http-hardening untrusted"
+        ));
+        let mut client = connect(site.at[0]);
+        client.write_all(format!("{CHUNKED}{BODY}").as_bytes()).unwrap();
+        let (mut server, _) = listener.accept().unwrap();
+        assert!(read_until(&mut server, "last: 2\r\n\r\n").ends_with("\r\n0\r\nlast: 2\r\n\r\n"));
+
+        let reply = format!("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n{BODY}");
+        server.write_all(reply.as_bytes()).unwrap();
+        assert!(read_until(&mut client, "last: 2\r\n\r\n").ends_with("\r\n0\r\nlast: 2\r\n\r\n"));
+    });
+}
+
+#[test]
+fn invalid_profiles_are_refused() {
+    for (config, message) in [
+        ("http-hardening auto", "is reserved"),
+        ("http-hardening a from b", "cannot inherit from 'b'"),
+        ("http-hardening a\nhttp-hardening a", "has same name"),
+        ("http-hardening a\n all maybe", "expects 'on' or 'off'"),
+        ("http-hardening a\n reject-everything on", "unknown keyword"),
+        ("frontend web\n bind <0> http-hardening a\nhttp-hardening a", "must be declared before"),
+    ] {
+        let messages = Site::new().check(config).unwrap_err();
+        assert!(messages.contains(message), "{messages}");
+    }
+}
