@@ -160,3 +160,23 @@ fn invalid_profiles_are_refused() {
         assert!(messages.contains(message), "{messages}");
     }
 }
+
+/// Checks that `request` gets 400, unless the frontend accepts violations.
+fn assert_is_violation(request: &str) {
+    let site = Site::running(
+        "frontend strict
+             bind <0>
+             http-request return status 200
+         frontend lenient
+             bind <1>
+             option accept-unsafe-violations-in-http-request
+             http-request return status 200",
+    );
+    assert_eq!(status(site.at[0], request), "400");
+    assert_eq!(status(site.at[1], request), "200");
+}
+
+#[test]
+fn a_request_with_an_unknown_version_is_refused() {
+    assert_is_violation("GET / HTTP/1.2\r\nhost: a\r\n\r\n");
+}

@@ -107,8 +107,8 @@ impl Peeked {
         }
         request.clear();
         if self.request.filled().starts_with(PREFACE) {
-            // Treat the HTTP/2 preface as an HTTP request, because its first line (`PRI * HTTP/2.0`) is a
-            // valid HTTP/1 request line.
+            // Treat the HTTP/2 preface as an HTTP request, because its first line (`PRI * HTTP/2.0`) has
+            // the form of a request line.
             request.set_method(b"PRI");
             request.set_target(b"*");
             self.http = Http::Request;

@@ -207,7 +207,7 @@ fn request_line_defect(text: &[u8]) -> Defect {
         return Defect::InvalidTarget;
     }
     match (words.next(), words.next()) {
-        (Some(version), None) if http_version(version).is_none() => Defect::InvalidVersion,
+        (Some(version), None) if request_version(version).is_none() => Defect::InvalidVersion,
         _ => Defect::InvalidRequestLine,
     }
 }
@@ -269,14 +269,22 @@ fn split_any_request_line(text: &[u8]) -> Option<RequestLine> {
     let gap =
         text[target_start + target_len..].iter().position(|byte| !is_blank(byte)).filter(|gap| *gap > 0)?;
     let version_at = target_start + target_len + gap;
-    let version = http_version(&text[version_at..])?;
+    let version = request_version(&text[version_at..])?;
     (target_len > 0).then_some(RequestLine { method_len, target_start, target_len, version_at, version })
 }
 
-/// Parses `HTTP/d.d`. Versions above 1.1 are treated as 1.1, and 0.9 is rejected.
-fn http_version(text: &[u8]) -> Option<Version> {
+/// Parses the version of a request, which must be 1.0 or 1.1.
+fn request_version(text: &[u8]) -> Option<Version> {
     match text {
         b"HTTP/1.1" => Some(Version::Http11),
+        b"HTTP/1.0" => Some(Version::Http10),
+        _ => None,
+    }
+}
+
+/// Parses the `HTTP/d.d` of a response. Versions above 1.1 are treated as 1.1, and 0.9 is rejected.
+fn response_version(text: &[u8]) -> Option<Version> {
+    match text {
         b"HTTP/1.0" => Some(Version::Http10),
         [b'H', b'T', b'T', b'P', b'/', major @ b'1'..=b'9', b'.', minor @ b'0'..=b'9'] => {
             (*major > b'1' || *minor > b'0').then_some(Version::Http11)
@@ -661,7 +669,7 @@ fn store_status_line(text: &[u8], response: &mut Response) -> Result<usize, usiz
         return Ok(3);
     }
 
-    let version = text.get(..VERSION_LEN).and_then(http_version).ok_or(0_usize)?;
+    let version = text.get(..VERSION_LEN).and_then(response_version).ok_or(0_usize)?;
     let from = VERSION_LEN + text[VERSION_LEN..].iter().take_while(|byte| is_blank(byte)).count();
     let digits = text[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
     if from == VERSION_LEN || digits != 3 || text[from] == b'0' {
