@@ -1,5 +1,6 @@
 //! Zero-copy body decoder that separates payload from framing and detects the end of the body.
 
+use super::parse::TOKEN;
 use crate::http::message::Framing;
 use memchr::memchr;
 
@@ -150,9 +151,8 @@ impl Body {
             [b';', ..] => match memchr(b'\n', &input[at..]) {
                 None => return self.incomplete_size_line(input),
                 Some(offset) => {
-                    let extension = &input[at..at + offset];
-                    // The only carriage return must be the one before the line feed.
-                    if memchr(b'\r', extension) != Some(offset - 1) {
+                    let extensions = input[at..at + offset].strip_suffix(b"\r");
+                    if !extensions.is_some_and(are_valid_extensions) {
                         return Err(BodyError);
                     }
                     at + offset + 1
@@ -195,6 +195,46 @@ impl Body {
             }
         }
     }
+}
+
+/// Returns whether `text` is a sequence of `;name` and `;name=value` (RFC 9112 7.1.1). Parsers disagree about where
+/// a line with other text ends, such as one with an open quote.
+#[cold]
+fn are_valid_extensions(mut text: &[u8]) -> bool {
+    while !text.is_empty() {
+        let Some(rest) = skip_extension(text) else { return false };
+        text = rest;
+    }
+    true
+}
+
+/// Returns the text after one extension and the blanks that follow it.
+fn skip_extension(text: &[u8]) -> Option<&[u8]> {
+    let name = skip_blanks(text.strip_prefix(b";")?);
+    let rest = skip_blanks(skip_token(name)?);
+    let Some(value) = rest.strip_prefix(b"=").map(skip_blanks) else { return Some(rest) };
+    let Some(quoted) = value.strip_prefix(b"\"") else { return skip_token(value).map(skip_blanks) };
+
+    let mut is_escaped = false;
+    for (at, byte) in quoted.iter().enumerate() {
+        if byte.is_ascii_control() && *byte != b'\t' {
+            return None;
+        }
+        if *byte == b'"' && !is_escaped {
+            return Some(skip_blanks(&quoted[at + 1..]));
+        }
+        is_escaped = *byte == b'\\' && !is_escaped;
+    }
+    None
+}
+
+fn skip_token(text: &[u8]) -> Option<&[u8]> {
+    let length = text.iter().take_while(|byte| TOKEN[usize::from(**byte)] != 0).count();
+    (length > 0).then_some(&text[length..])
+}
+
+fn skip_blanks(text: &[u8]) -> &[u8] {
+    &text[text.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count()..]
 }
 
 fn payload_len(remaining: u64, available: usize) -> usize {
@@ -247,6 +287,17 @@ mod tests {
             b"3 x\r\n",
         ] {
             assert_eq!(data(Framing::Chunked, bad), Err(BodyError), "{bad:?}");
+        }
+    }
+
+    #[test]
+    fn extensions_must_follow_the_grammar() {
+        let is_valid = |text: &str| data(Framing::Chunked, format!("1{text}\r\nx").as_bytes()).is_ok();
+        for text in [";a", " ; a = b", ";a=b;c", ";a=\"b;\\\"c\";d", ";a=\"\"", " "] {
+            assert!(is_valid(text), "{text:?}");
+        }
+        for text in [";", ";=b", ";a=", ";a b", ";a=\"b", ";a=\"b\\\"", ";a=\"b\"c", ";a\0", ";a=\"\r\""] {
+            assert!(!is_valid(text), "{text:?}");
         }
     }
 
