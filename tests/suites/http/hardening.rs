@@ -180,3 +180,8 @@ fn assert_is_violation(request: &str) {
 fn a_request_with_an_unknown_version_is_refused() {
     assert_is_violation("GET / HTTP/1.2\r\nhost: a\r\n\r\n");
 }
+
+#[test]
+fn trace_with_a_body_is_refused() {
+    assert_is_violation("TRACE / HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx");
+}

@@ -35,6 +35,8 @@ pub enum Defect {
     UnsupportedCoding,
     /// An HTTP/1.0 GET, HEAD or DELETE request has a body.
     BodyInHttp10,
+    /// A TRACE request has a body (RFC 9110 9.3.8).
+    BodyInTrace,
     MissingWebSocketKey,
     /// The framing of the body is invalid.
     InvalidBody,

@@ -4,13 +4,14 @@ use crate::serve::http::exchange::Run;
 use lb_wire::http::defect::Defect;
 use lb_wire::http::h1::Connection;
 use lb_wire::http::hardening::{checks_for_client, harden_request};
-use lb_wire::http::message::Method;
+use lb_wire::http::message::{Framing, Method};
 
 impl Run<'_> {
     /// Returns whether [`Self::screen_head`] can have an effect.
     #[inline]
     pub(super) fn needs_screening(&self) -> bool {
-        self.exchange.request.method() == Method::Other || self.exchange.session.listener.hardening.is_some()
+        matches!(self.exchange.request.method(), Method::Trace | Method::Other)
+            || self.exchange.session.listener.hardening.is_some()
     }
 
     /// Checks the request, and returns its remaining connection options. Its head occupies the first `head_size` bytes
@@ -30,6 +31,10 @@ impl Run<'_> {
         let request = &self.exchange.request;
         if self.frontend.refuses_miscased_methods && request.has_miscased_method() {
             return Err(Defect::MiscasedMethod);
+        }
+        let has_body = !matches!(request.framing, Framing::None | Framing::Length(0));
+        if request.method() == Method::Trace && has_body && !self.frontend.options.accept_invalid_request {
+            return Err(Defect::BodyInTrace);
         }
         Ok(connection)
     }
