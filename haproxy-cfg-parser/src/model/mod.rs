@@ -31,6 +31,7 @@ mod status;
 mod table;
 pub(crate) mod thread_groups;
 mod uses;
+mod violations;
 
 use crate::ByteString;
 use std::net::IpAddr;
@@ -63,6 +64,7 @@ pub use status::*;
 pub use table::*;
 pub use thread_groups::ThreadGroups;
 pub use uses::*;
+pub use violations::Violations;
 
 pub use crate::source::Place;
 

@@ -1,13 +1,22 @@
 //! Properties of a configuration that are derived from one or more settings.
 
 use crate::ByteString;
-use crate::model::{Address, BindOptions, Config, Global, Place, Proxy, ServerLine};
-use crate::setting::{self, Kind};
+use crate::model::{Address, BindOptions, Config, Global, Place, Proxy, ServerLine, Violations};
+use crate::setting::{self, Adds, Key, Kind, Text};
 
 impl Global {
     /// Returns whether `no-quic` or `tune.quic.listen off` disables the QUIC listeners.
     pub fn disables_quic(&self) -> bool {
         self.has(setting::NO_QUIC) || self.get(setting::QUIC_LISTEN) == Some(false)
+    }
+
+    /// Returns the set that the lines of `acceptable-http-request-violations` or its counterpart leave.
+    pub fn acceptable_violations(&self, key: Key<Self, Text, Adds>) -> Violations {
+        let lists = self.all(key).flatten();
+        // The parser has reported an invalid list.
+        lists.fold(Violations::ALL, |set, list| {
+            set.edited(key.name, list.display()).unwrap_or(Violations::NONE)
+        })
     }
 
     /// Returns whether a `setcap` line lists the capability `name`.

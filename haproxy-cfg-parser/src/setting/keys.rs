@@ -32,6 +32,8 @@ pub(super) trait Keywords {
 pub(super) const NOT_INHERITED: [&str; 1] = [SERVER_STATE_FILE_NAME.name];
 
 keys! { Global in Global;
+    ACCEPTABLE_HTTP_REQUEST_VIOLATIONS: Text, Adds = "acceptable-http-request-violations",
+    ACCEPTABLE_HTTP_RESPONSE_VIOLATIONS: Text, Adds = "acceptable-http-response-violations",
     ACME_SCHEDULER: Switch, Replaces = "acme.scheduler",
     CLOSE_SPREAD_TIME: Time, Replaces = "close-spread-time",
     CLUSTER_SECRET: Bytes, Replaces = "cluster-secret",

@@ -3,12 +3,17 @@
 //! Each plan owns a [`Tuning`], which a thread installs when it starts to work for that plan. Engines in one process
 //! therefore do not share their settings.
 
+use haproxy_cfg_parser::model::Violations;
 use std::cell::Cell;
 use std::time::Duration;
 
 /// The values of `global` keywords. `None` selects the default.
 #[derive(Clone, Copy, Debug)]
 pub struct Tuning {
+    /// `acceptable-http-request-violations`.
+    pub request_violations: Violations,
+    /// `acceptable-http-response-violations`.
+    pub response_violations: Violations,
     /// `close-spread-time`, with [`Duration::MAX`] for `infinite`.
     pub close_spread: Option<Duration>,
     /// `h1-accept-payload-with-any-method`.
@@ -55,6 +60,8 @@ thread_local! {
 
 impl Tuning {
     const DEFAULT: Self = Self {
+        request_violations: Violations::ALL,
+        response_violations: Violations::ALL,
         close_spread: None,
         h1_accepts_any_payload: false,
         h1_keeps_insecure: false,

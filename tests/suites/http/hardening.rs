@@ -185,3 +185,38 @@ fn a_request_with_an_unknown_version_is_refused() {
 fn trace_with_a_body_is_refused() {
     assert_is_violation("TRACE / HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx");
 }
+
+#[test]
+fn only_the_listed_violations_are_accepted() {
+    let origin = Origin::start(|request| {
+        let head = if request.target == "/name" { "200 OK\r\na/b: c" } else { "0200 OK" };
+        format!("HTTP/1.1 {head}\r\ncontent-length: 0\r\n\r\n").into_bytes()
+    });
+    on_newer(|mut site| {
+        site.start(&format!(
+            "global
+                 acceptable-http-request-violations none
+                 acceptable-http-request-violations +non-ascii-in-url,invalid-version-string
+                 acceptable-http-response-violations all,-non-token-in-header-name
+             listen web
+                 bind <0>
+                 option accept-unsafe-violations-in-http-request
+                 option accept-unsafe-violations-in-http-response
+                 {NATIVE}
+                 http-request return status 200 unless {{ path /name /status }}
+                 server app {}",
+            origin.address
+        ));
+        for (start, expected) in [
+            ("GET /\u{e9} HTTP/1.2", "200"),
+            ("GET /\u{e9}#a HTTP/1.1", "400"),
+            ("GET http://b/ HTTP/1.1", "400"),
+            ("GET / HTTP/1.1\r\na/b: c", "400"),
+            ("TRACE / HTTP/1.1\r\ncontent-length: 1", "400"),
+            ("GET /name HTTP/1.1", "502"),
+        ] {
+            assert_eq!(status(site.at[0], &format!("{start}\r\nhost: a\r\n\r\n")), expected, "{start}");
+        }
+        assert!(status(site.at[0], "GET /status HTTP/1.1\r\nhost: a\r\n\r\n").ends_with("200"));
+    });
+}

@@ -2,6 +2,7 @@
 
 use super::plain::store_tls_setting;
 use crate::context::{Args, Cx};
+use crate::model::Violations;
 use crate::setting::{Kind, RollbackLevel};
 use crate::value;
 
@@ -28,6 +29,18 @@ pub(crate) fn profiling(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let value = args.get(1);
     if !matches!(value, "on" | "off" | "auto" | "lock" | "no-lock" | "memory" | "no-memory") {
         cx.error(args, 1, format!("'{word}' expects either 'on', 'auto', or 'off' but got '{value}'."));
+    }
+}
+
+/// Validates `acceptable-http-request-violations LIST` and its counterpart for responses.
+pub(crate) fn violations(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
+    let keyword = args.get(0);
+    if args.get(1).is_empty() {
+        cx.error(args, 0, format!("Missing violation names for '{keyword}'."));
+    } else if !cx.reject_extra_args(args, 1)
+        && let Err(text) = Violations::ALL.edited(keyword, args.get(1))
+    {
+        cx.error(args, 1, text);
     }
 }
 

@@ -28,6 +28,8 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("51degrees-data-file", Missing, plain::word, "Data file for 51Degrees device detection.", "51degrees-data-file f"),
     row("51degrees-property-name-list", Missing, plain::words, "51Degrees properties to load.", "51degrees-property-name-list a b"),
     row("51degrees-property-separator", Missing, plain::word, "Separator between 51Degrees property values.", "51degrees-property-separator ,"),
+    row(setting::ACCEPTABLE_HTTP_REQUEST_VIOLATIONS.name, Full, choice::violations, "Limits `option accept-unsafe-violations-in-http-request` to the listed violations.", "acceptable-http-request-violations non-ascii-in-url"),
+    row(setting::ACCEPTABLE_HTTP_RESPONSE_VIOLATIONS.name, Full, choice::violations, "Limits `option accept-unsafe-violations-in-http-response` to the listed violations.", "acceptable-http-response-violations long-status-code"),
     row(setting::ACME_SCHEDULER.name, Missing, runtime::acme_scheduler, "Whether ACME certificates are renewed automatically.", "acme.scheduler auto"),
     row("anonkey", Ignored, plain::anonkey, "Key used to anonymise names in dumps.", "anonkey 5"),
     row("busy-polling", Ignored, plain::flag, "Polls for events continuously instead of sleeping.", "busy-polling"),

@@ -20,6 +20,8 @@ pub(super) fn compile(global: &Global) -> Tuning {
         message: global.nonzero(setting::VARS_REQRES_MAX_SIZE),
     };
     Tuning {
+        request_violations: global.acceptable_violations(setting::ACCEPTABLE_HTTP_REQUEST_VIOLATIONS),
+        response_violations: global.acceptable_violations(setting::ACCEPTABLE_HTTP_RESPONSE_VIOLATIONS),
         close_spread: global.get(setting::CLOSE_SPREAD_TIME).filter(|time| !time.is_zero()),
         h1_accepts_any_payload: global.has(setting::H1_ACCEPT_PAYLOAD_WITH_ANY_METHOD),
         h1_keeps_insecure: global.has(setting::H1_DO_NOT_CLOSE_ON_INSECURE_TRANSFER_ENCODING),

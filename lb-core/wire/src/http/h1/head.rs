@@ -8,7 +8,7 @@ use crate::http::hardening::is_padded_length;
 use crate::http::header::{HeaderId, HeaderKey, Headers, list_elements};
 use crate::http::message::{Framing, Method, Request, Response, Version};
 use crate::http::scan;
-use haproxy_cfg_parser::model::HardeningCheck;
+use haproxy_cfg_parser::model::{HardeningCheck, Violations};
 use wide::u8x16;
 
 /// Connection options derived from a message head.
@@ -29,8 +29,6 @@ pub struct Connection {
 /// body framing and the connection options are derived from it.
 #[derive(Debug, Default)]
 pub(super) struct HeadScan {
-    /// Whether the head is a response.
-    is_response: bool,
     /// Total length of the header names and values so far.
     pub(super) counted_size: u64,
     /// The value of `Content-Length`.
@@ -50,7 +48,7 @@ pub(super) struct HeadScan {
     /// Whether `Sec-WebSocket-Key` (request) or `Sec-WebSocket-Accept` (response) is present, as a
     /// WebSocket handshake requires (RFC 6455 4.1, 4.2.2).
     has_websocket_handshake: bool,
-    /// Policy for protocol violations. `tolerate(offset)` returns whether a violation is accepted, and records it.
+    /// Policy for protocol violations. `tolerate` returns whether a violation is accepted, and records it.
     /// The checks in this file have no exact offset, so they pass 0, the start of the headers.
     pub(super) lenience: Lenience,
 }
@@ -79,14 +77,9 @@ enum TransferCoding {
 }
 
 impl HeadScan {
-    /// Creates the header validation state for parsing a request head.
-    pub(super) fn for_request(lenience: Lenience) -> Self {
+    /// Creates the header validation state for parsing a head.
+    pub(super) fn new(lenience: Lenience) -> Self {
         Self { lenience, ..Self::default() }
-    }
-
-    /// Creates the header validation state for parsing a response head.
-    pub(super) fn for_response(lenience: Lenience) -> Self {
-        Self { is_response: true, lenience, ..Self::default() }
     }
 
     /// Validates and processes the most recently added header.
@@ -95,10 +88,11 @@ impl HeadScan {
         match id {
             // A valid key is 16 bytes, which is 24 characters in base64.
             HeaderId::SecWebsocketKey => {
-                self.has_websocket_handshake |= !self.is_response && headers.last_value().len() == 24;
+                self.has_websocket_handshake |=
+                    !self.lenience.is_response && headers.last_value().len() == 24;
             }
             HeaderId::SecWebsocketAccept => {
-                self.has_websocket_handshake |= self.is_response;
+                self.has_websocket_handshake |= self.lenience.is_response;
             }
             HeaderId::ContentLength => self.on_content_length(headers)?,
             HeaderId::TransferEncoding => self.on_transfer_encoding(headers)?,
@@ -167,7 +161,7 @@ impl HeadScan {
             if coding.is_empty() || (chunked && self.coding == TransferCoding::Chunked) {
                 // Ignore an empty item or a repeated `chunked` in a response, if
                 // `option accept-unsafe-violations-in-http-response` is set.
-                if self.is_response && self.lenience.tolerate(0) {
+                if self.lenience.is_response && self.lenience.tolerate(Violations::TRANSFER_ENCODING, 0) {
                     continue;
                 }
                 return Err(Defect::InvalidTransferEncoding);
@@ -335,7 +329,11 @@ impl HeadScan {
         super::target::normalise_target(request, &mut self.lenience)?;
 
         let upgrade = self.has_upgrade_header && self.has_connection_upgrade;
-        if upgrade && self.is_websocket && !self.has_websocket_handshake && !self.lenience.tolerate(0) {
+        if upgrade
+            && self.is_websocket
+            && !self.has_websocket_handshake
+            && !self.lenience.tolerate(Violations::WEBSOCKET_KEY, 0)
+        {
             return Err(Defect::MissingWebSocketKey);
         }
         // `Upgrade` and `Connection: upgrade` are only valid together. Remove a lone one so that
@@ -367,7 +365,9 @@ impl HeadScan {
         // A protocol switch needs both upgrade headers and, for WebSocket, `Sec-WebSocket-Accept`.
         let is_valid_switch = self.has_upgrade_header
             && self.has_connection_upgrade
-            && (self.has_websocket_handshake || !self.is_websocket || self.lenience.tolerate(0));
+            && (self.has_websocket_handshake
+                || !self.is_websocket
+                || self.lenience.tolerate(Violations::WEBSOCKET_KEY, 0));
         let has_both_framings = self.coding == TransferCoding::Chunked && self.length.is_some();
         if has_both_framings {
             response.headers.record_irregularity(HardeningCheck::LengthWithCoding);

@@ -5,8 +5,9 @@
 //! cases. It rejects a message with a bare carriage return, or with invalid bytes in the name of a
 //! `Content-Length` or `Transfer-Encoding` header. HAProxy only drops the header.
 
-use super::parse::{Line, TOKEN, find_line_end};
+use super::parse::{Line, TOKEN, find_line_end, request_version, response_version};
 use crate::http::message::{Request, Response, Version};
+use haproxy_cfg_parser::model::Violations;
 
 /// Whether protocol violations are accepted, and the offset of the first one.
 #[derive(Clone, Copy, Debug, Default)]
@@ -14,6 +15,8 @@ pub struct Lenience {
     allowed: bool,
     /// Whether a `Host` that differs from an absolute target stays.
     pub(super) keeps_host: bool,
+    /// Whether the message is a response.
+    pub(super) is_response: bool,
     first_violation: Option<usize>,
     /// Offset in the message head of the text being parsed. Violations are reported relative to that text, so
     /// this is added to their offsets.
@@ -43,14 +46,47 @@ impl Lenience {
         self.allowed
     }
 
-    /// Returns whether violations of HTTP syntax are accepted, and if so records one at offset `at`.
+    /// Returns whether all of `violations` are accepted. The global lists do not limit a configured request.
     #[cold]
-    pub(super) fn tolerate(&mut self, at: usize) -> bool {
-        if self.allowed {
+    pub(super) fn accepts(&self, violations: Violations) -> bool {
+        let tuning = crate::tuning::current();
+        let acceptable =
+            if self.is_response { tuning.response_violations } else { tuning.request_violations };
+        self.allowed && (self.keeps_host || acceptable.contains(violations))
+    }
+
+    /// Returns whether all of `violations` are accepted, and if so records one at offset `at`.
+    #[cold]
+    pub(super) fn tolerate(&mut self, violations: Violations, at: usize) -> bool {
+        let is_accepted = self.accepts(violations);
+        if is_accepted {
             self.first_violation.get_or_insert(self.base + at);
         }
-        self.allowed
+        is_accepted
     }
+}
+
+/// Returns the violations that [`parse_request_line`] would have to accept in `text`.
+#[cold]
+pub(super) fn request_line_violations(text: &[u8]) -> Violations {
+    let mut words = text.split(|byte| is_blank(*byte)).filter(|word| !word.is_empty());
+    let target = words.nth(1).unwrap_or_default();
+    Violations::NONE
+        .with_if(Violations::FRAGMENT, target.contains(&b'#'))
+        .with_if(Violations::NON_ASCII_TARGET, !target.is_ascii())
+        .with_if(Violations::VERSION, words.next().and_then(request_version).is_none())
+}
+
+/// Returns the violations that [`parse_status_line`] would have to accept in `text`.
+#[cold]
+pub(super) fn status_line_violations(text: &[u8]) -> Violations {
+    let mut words = text.split(|byte| is_blank(*byte)).filter(|word| !word.is_empty());
+    let version = words.next().and_then(response_version);
+    let digits = words.next().map_or(0, <[u8]>::len);
+    Violations::NONE
+        .with_if(Violations::VERSION, version.is_none())
+        .with_if(Violations::LONG_STATUS, digits > 3)
+        .with_if(Violations::SHORT_STATUS, digits < 3)
 }
 
 /// Parses the protocol field of a start line, such as `HTTP/1.1`. Returns the version and whether the

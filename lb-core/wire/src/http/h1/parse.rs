@@ -10,7 +10,7 @@ use crate::http::defect::Defect;
 use crate::http::header::{HeaderId, Headers, Lines, Span};
 use crate::http::message::{Framing, Method, Request, Response, START_LINE_OVERHEAD, Version};
 use crate::http::scan;
-use haproxy_cfg_parser::model::HardeningCheck;
+use haproxy_cfg_parser::model::{HardeningCheck, Violations};
 use memchr::{memchr2, memchr3};
 
 /// Result of parsing a message head.
@@ -143,7 +143,7 @@ pub fn parse_request_with(
         store_request_line(text, &parts, request);
     } else {
         let offset = skipped + first_bad_byte(text);
-        if !lenience.tolerate(offset) {
+        if !lenience.tolerate(lenient::request_line_violations(text), offset) {
             return reject_request(request, request_line_defect(text), offset);
         }
         match lenient::parse_request_line(text, request) {
@@ -153,7 +153,7 @@ pub fn parse_request_with(
     }
 
     lenience.base = skipped + line_len;
-    let mut scan = HeadScan::for_request(*lenience);
+    let mut scan = HeadScan::new(*lenience);
     // An HTTP/0.9 request ends with its request line, so parse an empty header section and consume no input for it.
     let headers = if is_http09 { &b"\n"[..] } else { &rest[line_len..] };
     let headers_len = match parse_headers(headers, max_headers, &mut request.headers, &mut scan) {
@@ -274,7 +274,7 @@ fn split_any_request_line(text: &[u8]) -> Option<RequestLine> {
 }
 
 /// Parses the version of a request, which must be 1.0 or 1.1.
-fn request_version(text: &[u8]) -> Option<Version> {
+pub(super) fn request_version(text: &[u8]) -> Option<Version> {
     match text {
         b"HTTP/1.1" => Some(Version::Http11),
         b"HTTP/1.0" => Some(Version::Http10),
@@ -283,7 +283,7 @@ fn request_version(text: &[u8]) -> Option<Version> {
 }
 
 /// Parses the `HTTP/d.d` of a response. Versions above 1.1 are treated as 1.1, and 0.9 is rejected.
-fn response_version(text: &[u8]) -> Option<Version> {
+pub(super) fn response_version(text: &[u8]) -> Option<Version> {
     match text {
         b"HTTP/1.0" => Some(Version::Http10),
         [b'H', b'T', b'T', b'P', b'/', major @ b'1'..=b'9', b'.', minor @ b'0'..=b'9'] => {
@@ -367,7 +367,7 @@ fn parse_headers(
         // The fast path has stopped at an unusual or incomplete line.
         let name_len = match rest.iter().position(|byte| TOKEN[usize::from(*byte)] == 0) {
             Some(length) if length > 0 && rest[length] == b':' => length,
-            Some(length) if !scan.lenience.allows() => {
+            Some(length) if !scan.lenience.accepts(Violations::HEADER_NAME) => {
                 return Err((header_name_defect(rest[length]), at + length));
             }
             Some(length) => match skip_invalid_header(&input[at..], &mut scan.lenience, at + length) {
@@ -493,7 +493,7 @@ fn skip_invalid_header(
 ) -> Result<Option<usize>, usize> {
     match lenient::classify_invalid_name(text) {
         InvalidName::Dropped(name_len) => {
-            lenience.tolerate(invalid_byte_offset);
+            lenience.tolerate(Violations::HEADER_NAME, invalid_byte_offset);
             let value_start = name_len + 1;
             // Only the first violation is recorded, so the value's exact offset does not matter.
             match find_value_end(text.get(value_start..).unwrap_or_default(), invalid_byte_offset, lenience) {
@@ -539,7 +539,7 @@ fn find_value_end(
             Line::BareCr(at) => return Err(from + at),
         };
         if let Some(nul) = nul
-            && !lenience.tolerate(value_at + nul)
+            && !lenience.tolerate(Violations::NUL_IN_VALUE, value_at + nul)
         {
             return Err(nul);
         }
@@ -591,6 +591,7 @@ pub fn parse_response_with(
 ) -> Parsed {
     let skipped = blank_prefix_len(input);
     lenience.base = skipped;
+    lenience.is_response = true;
     match parse_response_head(&input[skipped..], max_headers, method, response, connection, lenience) {
         Parsed::Complete(length) => Parsed::Complete(skipped + length),
         Parsed::Invalid(status, at) => Parsed::Invalid(status, skipped + at),
@@ -620,7 +621,7 @@ fn parse_response_head(
     let status_len = match store_status_line(text, response) {
         Ok(status_len) => status_len,
         Err(at) => {
-            if !lenience.tolerate(at) {
+            if !lenience.tolerate(lenient::status_line_violations(text), at) {
                 return reject_response(response, Defect::InvalidStatusLine, at);
             }
             let Some(status_len) = lenient::parse_status_line(text, response) else {
@@ -631,7 +632,7 @@ fn parse_response_head(
     };
 
     lenience.base += line_len;
-    let mut scan = HeadScan::for_response(*lenience);
+    let mut scan = HeadScan::new(*lenience);
     let length = match parse_headers(&input[line_len..], max_headers, &mut response.headers, &mut scan) {
         Ok(Some(length)) => length,
         Ok(None) => return Parsed::Partial,

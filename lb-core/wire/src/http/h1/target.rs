@@ -4,6 +4,7 @@ use super::lenient::Lenience;
 use crate::http::defect::Defect;
 use crate::http::header::{HeaderId, HeaderKey};
 use crate::http::message::{Method, Request};
+use haproxy_cfg_parser::model::Violations;
 use std::sync::LazyLock;
 
 static HOST: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"host"));
@@ -32,7 +33,8 @@ fn normalise_authority_form(request: &mut Request, lenience: &mut Lenience) -> R
     if host.is_empty() || port.is_empty() || !port.iter().all(u8::is_ascii_digit) || !is_authority(host) {
         let is_other_form =
             matches!(target.first(), Some(b'/' | b'*')) || memchr::memmem::find(target, b"://").is_some();
-        return Defect::InvalidTargetForm.unless(!is_other_form && lenience.tolerate(0));
+        let violations = Violations::CONNECT_AUTHORITY.with_if(Violations::AUTHORITY, !is_authority(host));
+        return Defect::InvalidTargetForm.unless(!is_other_form && lenience.tolerate(violations, 0));
     }
 
     let is_default = matches!(port, b"80" | b"443");
@@ -41,7 +43,7 @@ fn normalise_authority_form(request: &mut Request, lenience: &mut Lenience) -> R
         let same_port = header_port == port || (header_port.is_empty() && is_default);
         !header_host.eq_ignore_ascii_case(host) || !same_port
     });
-    if is_conflicting && !lenience.tolerate(0) {
+    if is_conflicting && !lenience.tolerate(Violations::CONFLICTING_HOST, 0) {
         return Err(Defect::ConflictingHost);
     }
 
@@ -71,8 +73,12 @@ fn normalise_absolute_form(request: &mut Request, lenience: &mut Lenience) -> Re
     // URL parsers take the first segment of the path for a missing host, and end the userinfo at a backslash.
     let host_and_port = strip_userinfo(authority);
     let lacks_host = split_port(host_and_port).0.is_empty();
-    if lacks_host || authority.contains(&b'\\') || !is_authority(host_and_port) {
-        return Defect::InvalidHost.unless(lenience.tolerate(0));
+    let is_unparsable = authority.contains(&b'\\') || !is_authority(host_and_port);
+    if lacks_host || is_unparsable {
+        let violations = Violations::NONE
+            .with_if(Violations::EMPTY_HOST, lacks_host)
+            .with_if(Violations::AUTHORITY, is_unparsable);
+        return Defect::InvalidHost.unless(lenience.tolerate(violations, 0));
     }
 
     let default_port: &[u8] = match scheme {
@@ -89,7 +95,7 @@ fn normalise_absolute_form(request: &mut Request, lenience: &mut Lenience) -> Re
     let header = request.headers.first_of(HeaderId::Host);
     let is_conflicting =
         header.is_some_and(|header| !host.eq_ignore_ascii_case(without_port(header, default_port)));
-    if is_conflicting && !lenience.tolerate(0) {
+    if is_conflicting && !lenience.tolerate(Violations::CONFLICTING_HOST, 0) {
         return Err(Defect::ConflictingHost);
     }
 

@@ -1,6 +1,7 @@
 //! The checks of a valid request head that depend on the frontend or the listener.
 
 use crate::serve::http::exchange::Run;
+use haproxy_cfg_parser::model::Violations;
 use lb_wire::http::defect::Defect;
 use lb_wire::http::h1::Connection;
 use lb_wire::http::hardening::{checks_for_client, harden_request};
@@ -33,7 +34,9 @@ impl Run<'_> {
             return Err(Defect::MiscasedMethod);
         }
         let has_body = !matches!(request.framing, Framing::None | Framing::Length(0));
-        if request.method() == Method::Trace && has_body && !self.frontend.options.accept_invalid_request {
+        let is_tolerated = self.frontend.options.accept_invalid_request
+            && lb_wire::tuning::current().request_violations.contains(Violations::BODY_IN_TRACE);
+        if request.method() == Method::Trace && has_body && !is_tolerated {
             return Err(Defect::BodyInTrace);
         }
         Ok(connection)
