@@ -124,7 +124,7 @@ pub(crate) fn otel_group(reader: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(vec![ActionArg::Str(filter.into()), ActionArg::Str(group.into())])
 }
 
-/// Parses `wait-for-body time T [at-least SIZE]`.
+/// Parses `wait-for-body time T [at-least SIZE] [no-fail]`.
 pub(crate) fn wait_for_body(reader: &mut Reader<'_, '_, '_>) -> Parsed {
     let error = "expects time <time> [ at-least <bytes> ]";
     let mut args = Vec::new();
@@ -134,6 +134,8 @@ pub(crate) fn wait_for_body(reader: &mut Reader<'_, '_, '_>) -> Parsed {
             args.push(ActionArg::Keyed("time", Some(Box::new(time(text)?))));
         } else if reader.eat("use-large-buffer") {
             reader.cx.refuse(Refusal::LargeBuffer);
+        } else if reader.eat("no-fail") {
+            args.push(ActionArg::Keyed("no-fail", None));
         } else if reader.eat("at-least") {
             let text = reader.word().ok_or("missing argument for 'at-least'")?;
             let bytes = value::size(text).map_err(|c| format!("unexpected character '{c}'"))?;

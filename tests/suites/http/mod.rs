@@ -1,5 +1,6 @@
 //! HTTP/1 and HTTP/2, and the path of a message through rules and filters.
 
+mod body_wait;
 mod closing_rule;
 mod edge_cases;
 mod engines;

@@ -2,7 +2,7 @@
 
 use super::REQUEST_RESPONSE;
 use crate::model::rule::action::{ActionBuilder, ActionSpec, BuildResult, Error, act, action};
-use crate::model::rule::{Verdict, Wait};
+use crate::model::rule::{BodyWait, Verdict, Wait};
 use crate::model::sample::Expr;
 use haproxy_cfg_parser::model::ActionArg;
 use std::time::Duration;
@@ -30,12 +30,13 @@ fn pause(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     }
 }
 
-/// Compiles `wait-for-body time TIME [at-least BYTES]`.
+/// Compiles `wait-for-body time TIME [at-least BYTES] [no-fail]`.
 fn wait_for_body(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let time = build.number("time").and_then(|millis| u64::try_from(millis).ok());
     let time = Duration::from_millis(time.ok_or("missing argument for 'time'")?);
-    let at_least = build.number("at-least").and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(0);
-    act((time, at_least), |(time, at_least), _| {
-        Verdict::Wait(Wait::Body { time: *time, at_least: *at_least })
-    })
+    let options = BodyWait {
+        at_least: build.number("at-least").and_then(|bytes| u32::try_from(bytes).ok()).unwrap_or(0),
+        survives_timeout: build.has("no-fail"),
+    };
+    act(Wait::Body { time, options }, |wait, _| Verdict::Wait(*wait))
 }

@@ -12,7 +12,7 @@ pub use room::Room;
 #[doc(hidden)]
 pub use ruleset::refuse;
 pub(crate) use ruleset::reply_phase;
-pub use ruleset::{Reply, Ruleset, Verdict, Wait};
+pub use ruleset::{BodyWait, Reply, Ruleset, Verdict, Wait};
 
 /// Returns whether an action, qualified by its ruleset (`http-request set-header`), is implemented.
 pub fn supports(full_name: &str) -> bool {

@@ -79,13 +79,22 @@ pub enum Wait {
     Lookup,
     /// `pause` waits for this delay to elapse.
     Pause(Duration),
-    /// `wait-for-body` waits for the whole body, or for `at_least` bytes of it.
+    /// `wait-for-body` waits for the whole body, or for a part of it.
     Body {
         /// Maximum time to wait.
         time: Duration,
-        /// Number of bytes that ends the wait; 0 waits for the whole body.
-        at_least: usize,
+        /// The rule's other arguments.
+        options: BodyWait,
     },
+}
+
+/// The optional arguments of `wait-for-body`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BodyWait {
+    /// Number of bytes that ends the wait; 0 waits for the whole body. Its width keeps a [`Verdict`] small.
+    pub(crate) at_least: u32,
+    /// `no-fail`: after the timeout, the rules continue with the part that has arrived.
+    pub(crate) survives_timeout: bool,
 }
 
 /// A response produced by a rule, and how to report it in logs and statistics.

@@ -11,7 +11,7 @@ use super::{RequestBody, Run, Stop};
 use crate::base::http::error_reason::ErrorReason;
 use crate::base::table::Event;
 use crate::model::exchange::{Cause, Exchange, Phase};
-use crate::model::rule::Room;
+use crate::model::rule::{BodyWait, Room};
 use lb_wire::clock;
 use lb_wire::http::End;
 use lb_wire::http::defect::Defect;
@@ -171,12 +171,13 @@ impl Run<'_> {
     async fn buffer_for_rules(
         &mut self,
         timeout: Option<Duration>,
-        at_least: usize,
+        options: BodyWait,
     ) -> Result<Buffered, NoRoom> {
         if self.exchange.inspection.document.is_some() {
             return Ok(Buffered::Partial);
         }
         let needs_document = |exchange: &Exchange| exchange.tests_documents() && exchange.is_document();
+        let at_least = options.at_least as usize;
         let at_least = if at_least > 0 && needs_document(&self.exchange) { 0 } else { at_least };
         let mut buffered = self.buffer_request(timeout, at_least).await;
 
@@ -190,7 +191,8 @@ impl Run<'_> {
             buffered = Box::pin(self.read_document(timeout)).await?;
             is_cut = buffered == Buffered::Partial;
         }
-        self.exchange.inspection.is_body_cut = is_cut;
+        // With `no-fail`, a client must not be able to hide a field by sending it late.
+        self.exchange.inspection.is_body_cut = is_cut || buffered == Buffered::TimedOut;
         Ok(buffered)
     }
 
@@ -198,15 +200,16 @@ impl Run<'_> {
     pub(super) async fn wait_for_request_body(
         &mut self,
         timeout: Option<Duration>,
-        at_least: usize,
+        options: BodyWait,
     ) -> Result<(), Stop> {
-        let Ok(buffered) = self.buffer_for_rules(timeout, at_least).await else {
+        let Ok(buffered) = self.buffer_for_rules(timeout, options).await else {
             self.close = true;
             // Do not drain the body, because the request would hold its memory meanwhile.
             self.body = RequestBody::Read;
             return Err(self.fail(Cause::Resource, Phase::Request, 503));
         };
         match buffered {
+            Buffered::TimedOut if options.survives_timeout && !self.was_killed() => {}
             Buffered::TimedOut => {
                 self.exchange.times.request = None;
                 if self.was_killed() {
@@ -260,12 +263,13 @@ impl Run<'_> {
     pub(super) async fn wait_for_response_body(
         &mut self,
         timeout: Duration,
-        at_least: usize,
+        options: BodyWait,
         source: &mut Source,
     ) -> Result<(), Stop> {
         self.set_stage(Stage::Data);
-        match self.wait_for_view(Some(timeout), at_least, Some(source)).await {
+        match self.wait_for_view(Some(timeout), options.at_least as usize, Some(source)).await {
             Buffered::TimedOut if self.was_killed() => return Err(self.finish_killed()),
+            Buffered::TimedOut if options.survives_timeout => {}
             Buffered::TimedOut => {
                 self.exchange.count_late_failure();
                 return Err(self.fail(Cause::ServerTimeout, Phase::Headers, 504));

@@ -158,11 +158,11 @@ impl Run<'_> {
                         self.wait_until(source, |_, _, _| Poll::Pending).await?;
                     }
                 }
-                (Wait::Body { time, at_least }, None) => {
-                    self.wait_for_request_body(Some(time), at_least).await?
+                (Wait::Body { time, options }, None) => {
+                    self.wait_for_request_body(Some(time), options).await?
                 }
-                (Wait::Body { time, at_least }, Some(source)) => {
-                    self.wait_for_response_body(time, at_least, source).await?
+                (Wait::Body { time, options }, Some(source)) => {
+                    self.wait_for_response_body(time, options, source).await?
                 }
             }
             match verdict {

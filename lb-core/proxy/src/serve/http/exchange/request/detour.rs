@@ -3,7 +3,7 @@
 use super::Target;
 use crate::model::guard::Detour;
 use crate::model::proxy::Backend;
-use crate::model::rule::Verdict;
+use crate::model::rule::{BodyWait, Verdict};
 use crate::serve::http::exchange::{Run, Stop};
 use lb_wire::http::HeaderId;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl Run<'_> {
     /// Returns the verdict with which the request rules of `backend` respond, or else [`Verdict::Continue`].
     async fn request_verdict(&mut self, backend: &Backend) -> Result<Verdict, Stop> {
         if backend.options.http_buffer_request || self.exchange.is_document_cut() {
-            self.wait_for_request_body(None, 0).await?;
+            self.wait_for_request_body(None, BodyWait::default()).await?;
         }
         let rules = backend.rules_for(self.frontend);
         for ruleset in [&rules.tcp_request_content, &rules.http_request] {

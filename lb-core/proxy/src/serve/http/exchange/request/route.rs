@@ -15,7 +15,7 @@ use crate::model::filter::{Checkpoint, FilterId, Routing};
 use crate::model::guard::Detour;
 use crate::model::proxy::deliveries::Delivery;
 use crate::model::proxy::{Backend, Frontend, InBackend, Page, Rules};
-use crate::model::rule::{Kind, Reply, Ruleset, Verdict, error_reply};
+use crate::model::rule::{BodyWait, Kind, Reply, Ruleset, Verdict, error_reply};
 use crate::model::service::Choice;
 use crate::serve::delivery;
 use crate::serve::http::exchange::stage::Stage;
@@ -103,7 +103,7 @@ impl Run<'_> {
         if (backend.options.http_buffer_request && !frontend.options.http_buffer_request)
             || (self.exchange.is_document_cut() && self.exchange.tests_documents())
         {
-            self.wait_for_request_body(None, 0).await?;
+            self.wait_for_request_body(None, BodyWait::default()).await?;
         }
         // The page of a `listen` section has already been checked with the frontend's rules.
         let page = if backend.id == frontend.id { None } else { backend.page.as_ref() };
@@ -204,7 +204,7 @@ impl Run<'_> {
                 return Err(self.reply_to_monitor().into());
             }
             if self.frontend.options.http_buffer_request {
-                self.wait_for_request_body(None, 0).await?;
+                self.wait_for_request_body(None, BodyWait::default()).await?;
             }
         }
 
