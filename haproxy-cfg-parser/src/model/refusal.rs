@@ -48,7 +48,7 @@ refusals! {
         "use one of those";
     IndependentHttpStreams: "HTTP", "'option independent-streams' in 'mode http'",
         "remove it";
-    LargeBuffer: "HTTP", "'wait-for-body' with 'use-large-buffer'",
+    LargeBuffer: "HTTP", "'http-response wait-for-body' with 'use-large-buffer'",
         "raise 'tune.bufsize'";
     RunQueueLoad: "HTTP", "'tune.h2.fe.max-concurrent-streams' with 'rq-load'",
         "set a fixed limit";

@@ -3,7 +3,7 @@
 use super::Reader;
 use super::reader::Parsed;
 use crate::extension::{self, Word};
-use crate::model::{ActionArg, Refusal, VarName};
+use crate::model::{ActionArg, VarName};
 use crate::value;
 
 fn keyed(name: &'static str, text: &str) -> ActionArg {
@@ -124,7 +124,7 @@ pub(crate) fn otel_group(reader: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(vec![ActionArg::Str(filter.into()), ActionArg::Str(group.into())])
 }
 
-/// Parses `wait-for-body time T [at-least SIZE] [no-fail]`.
+/// Parses `wait-for-body time T [at-least SIZE] [use-large-buffer] [no-fail]`.
 pub(crate) fn wait_for_body(reader: &mut Reader<'_, '_, '_>) -> Parsed {
     let error = "expects time <time> [ at-least <bytes> ]";
     let mut args = Vec::new();
@@ -133,7 +133,7 @@ pub(crate) fn wait_for_body(reader: &mut Reader<'_, '_, '_>) -> Parsed {
             let text = reader.word().ok_or("missing argument for 'time'")?;
             args.push(ActionArg::Keyed("time", Some(Box::new(time(text)?))));
         } else if reader.eat("use-large-buffer") {
-            reader.cx.refuse(Refusal::LargeBuffer);
+            args.push(ActionArg::Keyed("use-large-buffer", None));
         } else if reader.eat("no-fail") {
             args.push(ActionArg::Keyed("no-fail", None));
         } else if reader.eat("at-least") {

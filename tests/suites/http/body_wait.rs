@@ -1,6 +1,9 @@
 //! The options of `wait-for-body`.
 
+use crate::support::client::Connection;
 use crate::support::compare::{connect, exchange, on_newer, read_until};
+use crate::support::message::response;
+use crate::support::origin::Origin;
 use crate::support::site::Site;
 use std::io::Write;
 use std::net::TcpListener;
@@ -42,4 +45,34 @@ fn no_fail_does_not_hide_a_late_field_from_an_access_rule() {
              http-request return status 200",
     );
     assert!(exchange(&mut connect(site.at[0]), HALF_A_FORM).starts_with("HTTP/1.1 413"));
+}
+
+#[test]
+fn a_large_buffer_shows_rules_more_of_the_body() {
+    let origin = Origin::start(|request| {
+        let seen = format!("seen: {}\n", request.header("seen").unwrap_or_default());
+        response(200, &seen, &request.text())
+    });
+    on_newer(|mut site| {
+        site.start(&format!(
+            "global
+                 tune.bufsize.large 100k
+             listen web
+                 bind <0>
+                 http-request wait-for-body time 60s use-large-buffer
+                 http-request set-header seen %[req.body_len]
+                 server app {}",
+            origin.address
+        ));
+        for is_http2 in [false, true] {
+            let mut client = Connection::open(site.at[0], is_http2, None).unwrap();
+            for (size, visible) in [(10, 10..=10), (60_000, 60_000..=60_000), (300_000, 90_000..=102_400)] {
+                let body = "0123456789".repeat(size / 10);
+                let reply = client.send("PUT", "/", &[("content-type", "text/plain")], &body).unwrap();
+                assert!(reply.text() == body, "the body of {size} bytes has changed");
+                let seen: usize = reply.header("seen").unwrap().parse().unwrap();
+                assert!(visible.contains(&seen), "{seen} of {size} bytes");
+            }
+        }
+    });
 }

@@ -40,6 +40,6 @@ pub(super) const ACTION_SPECS: &[ActionSpec] = &[
     action("set-uri", REQUEST, "FORMAT", format, "Replaces the URI.", "set-uri /x"),
     action("strict-mode", HTTP, "on|off", strict_mode, "Sets whether a failed rewrite in the following rules is an error.", "strict-mode on"),
     action("tarpit", REQUEST, "[status N] [REPLY]", deny, "Holds the request for `timeout tarpit`, then rejects it.", "tarpit"),
-    action("wait-for-body", REQUEST | RESPONSE, "time TIME [at-least SIZE] [no-fail]", wait_for_body, "Waits for the message body, up to a time limit.", "wait-for-body time 1s"),
+    action("wait-for-body", REQUEST | RESPONSE, "time TIME [at-least SIZE] [use-large-buffer] [no-fail]", wait_for_body, "Waits for the message body, up to a time limit.", "wait-for-body time 1s"),
     action("wait-for-handshake", REQUEST, "", none, "Waits until the TLS handshake completes.", "wait-for-handshake"),
 ];

@@ -24,7 +24,7 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("tune.buffers.limit", Ignored, plain::integer, "Maximum number of buffers.", "tune.buffers.limit 100"),
     row("tune.buffers.reserve", Ignored, plain::integer, "Number of buffers reserved for memory shortages.", "tune.buffers.reserve 2"),
     row("tune.bufsize", Full, tune::bufsize, "Buffer size, in bytes.", "tune.bufsize 16384"),
-    row(setting::BUFSIZE_LARGE.name, Full, plain::integer, "Maximum size of a form or JSON body that access rules test, in bytes.", "tune.bufsize.large 65536"),
+    row(setting::BUFSIZE_LARGE.name, Full, plain::integer, "Maximum size of a form or JSON body that access rules test, and of the body that `use-large-buffer` reads, in bytes.", "tune.bufsize.large 65536"),
     row("tune.bufsize.small", Ignored, plain::integer, "Size of small buffers, in bytes.", "tune.bufsize.small 1024"),
     row("tune.chksize", Ignored, plain::integer, "Size of health check buffers; has no effect.", "tune.chksize 16384"),
     row(setting::CLI_MAX_PAYLOAD_SIZE.name, Full, plain::integer, "Maximum payload size of a runtime API command.", "tune.cli.max-payload-size 1000"),

@@ -9,7 +9,7 @@ use crate::derive::edit::{Field, first_argument};
 use crate::derive::rule_index::{MAX_PATTERNS, matcher};
 use crate::derive::values::network;
 use crate::stand_in::{is_live_converter, is_live_fetch};
-use haproxy_cfg_parser::model::{AclTest, Term};
+use haproxy_cfg_parser::model::{AclTest, ActionArg, Config, Term};
 use lb_proxy::serve::trace::RuleLine;
 use std::borrow::Cow;
 
@@ -120,6 +120,12 @@ fn exceeds_buffer(test: &AclTest, bufsize: usize) -> bool {
         && matches!(words[..], ["gt" | "ge", limit] if limit.parse().is_ok_and(|limit: usize| limit >= bufsize))
 }
 
+/// Returns whether any rule lets `req.body_len` exceed `tune.bufsize`.
+fn uses_large_buffer(config: &Config) -> bool {
+    let rules = config.proxies.iter().flat_map(|proxy| &proxy.http_request);
+    rules.flat_map(|rule| &rule.action.args).any(|arg| matches!(arg, ActionArg::Keyed("use-large-buffer", _)))
+}
+
 /// Returns whether both tests read the same single-valued sample, and no value matches both.
 fn excludes(one: &AclTest, other: &AclTest) -> bool {
     let is_single_valued = one.expr.fetch.name == "dst_port"
@@ -196,7 +202,8 @@ impl<'a> Linter<'a> {
                 is_decrypted && matches!(test.expr.fetch.name, "req.ssl_sni" | "req_ssl_sni");
             reads_consumed_client_hello
                 || never_matches(test)
-                || exceeds_buffer(test, self.subject.plan.bufsize)
+                || (exceeds_buffer(test, self.subject.plan.bufsize)
+                    && !uses_large_buffer(&self.subject.plan.config))
         };
         for acl in &needed {
             let never_holds = acl.iter().all(|test| cannot_match(test));

@@ -30,13 +30,14 @@ fn pause(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     }
 }
 
-/// Compiles `wait-for-body time TIME [at-least BYTES] [no-fail]`.
+/// Compiles `wait-for-body time TIME [at-least BYTES] [use-large-buffer] [no-fail]`.
 fn wait_for_body(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let time = build.number("time").and_then(|millis| u64::try_from(millis).ok());
     let time = Duration::from_millis(time.ok_or("missing argument for 'time'")?);
     let options = BodyWait {
         at_least: build.number("at-least").and_then(|bytes| u32::try_from(bytes).ok()).unwrap_or(0),
         survives_timeout: build.has("no-fail"),
+        uses_large_buffer: build.has("use-large-buffer"),
     };
     act(Wait::Body { time, options }, |wait, _| Verdict::Wait(*wait))
 }

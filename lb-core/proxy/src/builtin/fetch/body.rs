@@ -15,16 +15,16 @@ pub(super) const ROWS: &[FetchSpec] = &[
         })
     }),
     fetch("req.body_len", Type::Int, RequestBody, |_, _| {
-        plain(|exchange| Some(Sample::int(exchange.request_body.len())))
+        plain(|exchange| Some(Sample::int(exchange.buffered_request_len())))
     }),
     fetch("req.body_size", Type::Int, RequestBody, |_, _| {
         plain(|exchange| {
             Some(match exchange.request.framing {
                 Framing::Length(length) => Sample::int(length),
                 Framing::Chunked => Sample::int(
-                    exchange.inspection.announced_request_size.max(exchange.request_body.len() as u64),
+                    exchange.inspection.announced_request_size.max(exchange.buffered_request_len() as u64),
                 ),
-                _ => Sample::int(exchange.request_body.len()),
+                _ => Sample::int(exchange.buffered_request_len()),
             })
         })
     }),

@@ -15,12 +15,14 @@ static TOTAL_SIZE: AtomicUsize = AtomicUsize::new(0);
 /// The parts of a `Content-Type` that mark a document. Some frameworks search the whole header for them.
 const TYPE_MARKS: [&[u8]; 4] = [b"x-www-form-urlencoded", b"/json", b"+json", b"-json"];
 
-/// The payload of a document that exceeds the ordinary view.
+/// The payload of a document that exceeds the ordinary view, or of any such body with `use-large-buffer`.
 #[derive(Debug, Default)]
 pub(crate) struct Document {
     payload: Vec<u8>,
     /// Capacity of the buffer that replaces the client's regular one until the body has been forwarded, if any.
     pub(crate) buffer_size: Option<usize>,
+    /// Whether a rule has requested the payload with `use-large-buffer`, so that `req.body_len` counts it.
+    pub(crate) is_large_buffer: bool,
 }
 
 impl Document {
@@ -52,6 +54,12 @@ impl Exchange {
     /// Returns the request's payload as far as rules can see it: its document, or else the ordinary view.
     pub(crate) fn request_payload(&self) -> &[u8] {
         self.inspection.document.as_deref().map_or(self.request_body.as_slice(), Document::payload)
+    }
+
+    /// Returns the length of the ordinary view of the request's body, or of its large buffer.
+    pub(crate) fn buffered_request_len(&self) -> usize {
+        let large = self.inspection.document.as_deref().filter(|document| document.is_large_buffer);
+        large.map_or(self.request_body.len(), |document| document.payload.len())
     }
 
     /// Returns whether an access rule that may still run depends on a field of the request's document.

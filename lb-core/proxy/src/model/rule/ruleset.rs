@@ -95,6 +95,8 @@ pub struct BodyWait {
     pub(crate) at_least: u32,
     /// `no-fail`: after the timeout, the rules continue with the part that has arrived.
     pub(crate) survives_timeout: bool,
+    /// `use-large-buffer`: rules see up to `tune.bufsize.large` bytes of a request's body.
+    pub(crate) uses_large_buffer: bool,
 }
 
 /// A response produced by a rule, and how to report it in logs and statistics.

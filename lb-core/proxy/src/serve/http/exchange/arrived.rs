@@ -190,6 +190,14 @@ impl Run<'_> {
             let timeout = self.wait_timeout(timeout);
             buffered = Box::pin(self.read_document(timeout)).await?;
             is_cut = buffered == Buffered::Partial;
+        } else if is_cut && options.uses_large_buffer && (at_least == 0 || view_size < at_least as u64) {
+            buffered = Box::pin(self.read_large_body(at_least)).await?;
+            is_cut = buffered == Buffered::Partial;
+        }
+        if options.uses_large_buffer
+            && let Some(document) = &mut self.exchange.inspection.document
+        {
+            document.is_large_buffer = true;
         }
         // With `no-fail`, a client must not be able to hide a field by sending it late.
         self.exchange.inspection.is_body_cut = is_cut || buffered == Buffered::TimedOut;

@@ -38,11 +38,19 @@ impl Reader {
         let mut body = self.body;
         let mut offset = 0;
         loop {
+            let before = body;
             match body.step(buffer.slice(offset..buffer.len())) {
                 Ok(Progress::Skip(length)) => offset += length,
-                Ok(Progress::Data(length)) => {
-                    if self.document.payload().len() + length > self.limit {
+                Ok(Progress::Data(mut length)) => {
+                    let room = self.limit - self.document.payload().len();
+                    if room == 0 {
                         return Ok(Some(Buffered::Partial));
+                    }
+                    if length > room {
+                        // Repeat the step with only the payload that fits, which cannot fail.
+                        length = room;
+                        body = before;
+                        _ = body.step(buffer.slice(offset..offset + length));
                     }
                     if !self.document.append(buffer.slice(offset..offset + length), self.limit) {
                         return Err(NoRoom);
@@ -125,6 +133,21 @@ impl Run<'_> {
                 self.client.deadline.after(clock::now(), timeout);
             }
             if self.client.deadline.poll(cx) { Poll::Ready(Ok(Buffered::TimedOut)) } else { Poll::Pending }
+        })
+        .await;
+        self.exchange.inspection.document = Some(reader.finish(&mut self.work.client));
+        outcome
+    }
+
+    /// Implements `use-large-buffer`: reads a body of any type up to `tune.bufsize.large`, or until `at_least` bytes have
+    /// arrived unless that is 0. The deadline of the wait for the ordinary view keeps running.
+    pub(super) async fn read_large_body(&mut self, at_least: usize) -> Result<Buffered, NoRoom> {
+        let mut reader = Reader::new(self.exchange.request.framing, self.client.plan.large_bufsize);
+        let enough = if at_least == 0 { reader.limit } else { at_least.min(reader.limit) };
+        let outcome = poll_fn(|cx| match reader.poll(cx, &mut self.client.link, &mut self.work.client) {
+            Poll::Pending if reader.document.payload().len() >= enough => Poll::Ready(Ok(Buffered::Partial)),
+            Poll::Pending if self.client.deadline.poll(cx) => Poll::Ready(Ok(Buffered::TimedOut)),
+            polled => polled,
         })
         .await;
         self.exchange.inspection.document = Some(reader.finish(&mut self.work.client));
