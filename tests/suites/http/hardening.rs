@@ -220,3 +220,12 @@ fn only_the_listed_violations_are_accepted() {
         assert!(status(site.at[0], "GET /status HTTP/1.1\r\nhost: a\r\n\r\n").ends_with("200"));
     });
 }
+
+#[test]
+fn the_commands_for_profiles_are_refused_by_name() {
+    let site = Site::running("frontend web\n bind <0>");
+    for command in ["show http-hardening", "set http-hardening"] {
+        let reply = site.cli(command);
+        assert!(reply.contains(&format!("'{command}' is not supported")), "{reply}");
+    }
+}

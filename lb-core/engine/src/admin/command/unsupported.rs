@@ -27,6 +27,16 @@ pub(super) static UNSUPPORTED: &[Command] = &[
     ),
     unsupported!(
         Admin,
+        ["set", "http-hardening"],
+        "'set http-hardening' is not supported; edit the 'http-hardening' section and reload."
+    ),
+    unsupported!(
+        User,
+        ["show", "http-hardening"],
+        "'show http-hardening' is not supported; the configuration and the manual list the profiles."
+    ),
+    unsupported!(
+        Admin,
         ["set", "profiling"],
         "lb has no built-in profiler; 'show activity' reports the CPU time of each thread."
     ),
