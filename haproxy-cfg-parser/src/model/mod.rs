@@ -13,6 +13,7 @@ mod discover;
 mod error_page;
 mod expr;
 mod global;
+mod hardening;
 mod metric;
 mod module_settings;
 mod otel;
@@ -30,6 +31,7 @@ mod status;
 mod table;
 pub(crate) mod thread_groups;
 mod uses;
+mod violations;
 
 use crate::ByteString;
 use std::net::IpAddr;
@@ -45,6 +47,7 @@ pub use discover::*;
 pub use error_page::*;
 pub use expr::*;
 pub use global::*;
+pub use hardening::{ClientHardening, Hardening, HardeningCheck, HardeningProfiles};
 pub use metric::MetricLine;
 pub use module_settings::{BandwidthFilter, BandwidthScope, CompressionLimits, LuaScript, ModuleSettings};
 pub use otel::*;
@@ -61,6 +64,7 @@ pub use status::*;
 pub use table::*;
 pub use thread_groups::ThreadGroups;
 pub use uses::*;
+pub use violations::Violations;
 
 pub use crate::source::Place;
 
@@ -102,6 +106,8 @@ pub struct Config {
     pub resolvers: Vec<Resolvers>,
     /// `http-errors` sections.
     pub http_errors: Vec<HttpErrors>,
+    /// `http-hardening` sections.
+    pub hardening: HardeningProfiles,
     /// `mailers` sections.
     pub mailers: Vec<Mailers>,
     /// The `cluster` section.

@@ -32,7 +32,7 @@ use crate::context::{Acls, Args, Cx};
 use crate::expr::{ExprContext, condition};
 use crate::language::reach::Stage;
 use crate::model::rule::Kind;
-use crate::model::{Action, ActionArg, Class, Condition, ProxyKind, Rule};
+use crate::model::{Action, ActionArg, Class, Condition, ProxyKind, Refusal, Rule};
 
 /// The rule set and the section in which a rule appears.
 #[derive(Clone, Copy)]
@@ -99,11 +99,21 @@ pub(crate) fn rule(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, context: RuleCon
     let site = ExprContext::new(stages.iter().fold(0, |mask, stage| mask | stage.bit()));
     let mut reader = Reader::new(cx, *args, at + 1, site, paren, word);
     let result = (row.parse)(&mut reader);
+    // HAProxy reports access rules that other spellings can evade, unless they have `no-warn`. lb has no such report.
+    let is_access_rule = matches!(row.name, "auth" | "deny" | "reject" | "silent-drop" | "tarpit");
+    if is_access_rule && context.ruleset == Kind::HttpRequest {
+        reader.eat("no-warn");
+    }
     let next = reader.position();
 
     let parsed = result.and_then(|arguments| check_capability(row.name, arguments, context));
     match parsed {
         Ok(arguments) => {
+            if context.ruleset == Kind::HttpResponse
+                && arguments.iter().any(|arg| matches!(arg, ActionArg::Keyed("use-large-buffer", _)))
+            {
+                cx.refuse(Refusal::LargeBuffer);
+            }
             let condition = optional_condition(cx, args, next, &label, context, &stages)?;
             let action = Action { name: row.name, args: arguments };
             Some(Rule { action, condition, place: cx.place.clone() })

@@ -194,10 +194,30 @@ fn npn_and_internal_fetches_are_notices() {
 }
 
 #[test]
+fn access_rules_accept_no_warn() {
+    let site = Site::running(
+        "global
+             on-unreliable-rules warn
+         frontend web
+             bind <0>
+             http-request deny deny_status 404 no-warn if { path /deny }
+             http-request auth realm staff no-warn if { path /auth }
+             http-request tarpit no-warn if { path /tarpit }
+             http-request reject no-warn if { path /reject }
+             http-request silent-drop no-warn if { path /drop }
+             http-request return status 200",
+    );
+    for (path, status) in [("/deny", 404), ("/auth", 401), ("/", 200)] {
+        assert_eq!(get(site.at[0], path, &[]).status, status, "{path}");
+    }
+    assert!(Site::new().check("global\n on-unreliable-rules maybe").is_err());
+}
+
+#[test]
 fn refused_forms_appear_in_the_report() {
     let messages = Site::new()
         .check(
-            "listen l\n bind <0>\n http-request wait-for-body time 1s use-large-buffer\n server s sockpair@9",
+            "listen l\n bind <0>\n http-response wait-for-body time 1s use-large-buffer\n server s sockpair@9",
         )
         .unwrap_err();
     assert!(messages.contains("(configuration rejected): 2 lines"), "{messages}");

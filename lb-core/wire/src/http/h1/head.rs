@@ -4,9 +4,11 @@
 use super::lenient::Lenience;
 use super::parse::{default_framing, is_bodiless};
 use crate::http::defect::Defect;
+use crate::http::hardening::is_padded_length;
 use crate::http::header::{HeaderId, HeaderKey, Headers, list_elements};
 use crate::http::message::{Framing, Method, Request, Response, Version};
 use crate::http::scan;
+use haproxy_cfg_parser::model::{HardeningCheck, Violations};
 use wide::u8x16;
 
 /// Connection options derived from a message head.
@@ -27,8 +29,6 @@ pub struct Connection {
 /// body framing and the connection options are derived from it.
 #[derive(Debug, Default)]
 pub(super) struct HeadScan {
-    /// Whether the head is a response.
-    is_response: bool,
     /// Total length of the header names and values so far.
     pub(super) counted_size: u64,
     /// The value of `Content-Length`.
@@ -48,7 +48,7 @@ pub(super) struct HeadScan {
     /// Whether `Sec-WebSocket-Key` (request) or `Sec-WebSocket-Accept` (response) is present, as a
     /// WebSocket handshake requires (RFC 6455 4.1, 4.2.2).
     has_websocket_handshake: bool,
-    /// Policy for protocol violations. `tolerate(offset)` returns whether a violation is accepted, and records it.
+    /// Policy for protocol violations. `tolerate` returns whether a violation is accepted, and records it.
     /// The checks in this file have no exact offset, so they pass 0, the start of the headers.
     pub(super) lenience: Lenience,
 }
@@ -77,14 +77,9 @@ enum TransferCoding {
 }
 
 impl HeadScan {
-    /// Creates the header validation state for parsing a request head.
-    pub(super) fn for_request(lenience: Lenience) -> Self {
+    /// Creates the header validation state for parsing a head.
+    pub(super) fn new(lenience: Lenience) -> Self {
         Self { lenience, ..Self::default() }
-    }
-
-    /// Creates the header validation state for parsing a response head.
-    pub(super) fn for_response(lenience: Lenience) -> Self {
-        Self { is_response: true, lenience, ..Self::default() }
     }
 
     /// Validates and processes the most recently added header.
@@ -93,10 +88,11 @@ impl HeadScan {
         match id {
             // A valid key is 16 bytes, which is 24 characters in base64.
             HeaderId::SecWebsocketKey => {
-                self.has_websocket_handshake |= !self.is_response && headers.last_value().len() == 24;
+                self.has_websocket_handshake |=
+                    !self.lenience.is_response && headers.last_value().len() == 24;
             }
             HeaderId::SecWebsocketAccept => {
-                self.has_websocket_handshake |= self.is_response;
+                self.has_websocket_handshake |= self.lenience.is_response;
             }
             HeaderId::ContentLength => self.on_content_length(headers)?,
             HeaderId::TransferEncoding => self.on_transfer_encoding(headers)?,
@@ -125,7 +121,7 @@ impl HeadScan {
 
         let mut length = self.length;
         let mut is_repeated = self.length.is_some();
-        let has_leading_zero = value.len() > 1 && value.starts_with(b"0");
+        let has_leading_zero = is_padded_length(value);
         for part in value.split(|byte| *byte == b',') {
             let number = parse_decimal(part.trim_ascii()).ok_or(Defect::InvalidContentLength)?;
             match length {
@@ -133,6 +129,13 @@ impl HeadScan {
                 Some(_) => is_repeated = true,
                 None => length = Some(number),
             }
+        }
+
+        if is_repeated {
+            headers.record_irregularity(HardeningCheck::DuplicateLength);
+        }
+        if has_leading_zero {
+            headers.record_irregularity(HardeningCheck::PaddedLength);
         }
 
         // Drop a duplicate header. If this is the first one, replace it with a single plain number.
@@ -158,7 +161,7 @@ impl HeadScan {
             if coding.is_empty() || (chunked && self.coding == TransferCoding::Chunked) {
                 // Ignore an empty item or a repeated `chunked` in a response, if
                 // `option accept-unsafe-violations-in-http-response` is set.
-                if self.is_response && self.lenience.tolerate(0) {
+                if self.lenience.is_response && self.lenience.tolerate(Violations::TRANSFER_ENCODING, 0) {
                     continue;
                 }
                 return Err(Defect::InvalidTransferEncoding);
@@ -273,6 +276,7 @@ impl HeadScan {
             if !first.eq_ignore_ascii_case(headers.last_value()) {
                 return Err(Defect::ConflictingHost);
             }
+            headers.record_irregularity(HardeningCheck::DuplicateHost);
             headers.pop();
         }
         Ok(())
@@ -302,6 +306,7 @@ impl HeadScan {
                 // If a chunked request also has `Content-Length`, RFC 9112 6.1 requires using the transfer
                 // coding, dropping the length and closing the connection.
                 if self.length.is_some() {
+                    request.headers.record_irregularity(HardeningCheck::LengthWithCoding);
                     request.headers.remove_of(HeaderId::ContentLength);
                 }
                 close |= (self.length.is_some() && !crate::tuning::current().h1_keeps_insecure) || is_http10;
@@ -324,7 +329,11 @@ impl HeadScan {
         super::target::normalise_target(request, &mut self.lenience)?;
 
         let upgrade = self.has_upgrade_header && self.has_connection_upgrade;
-        if upgrade && self.is_websocket && !self.has_websocket_handshake && !self.lenience.tolerate(0) {
+        if upgrade
+            && self.is_websocket
+            && !self.has_websocket_handshake
+            && !self.lenience.tolerate(Violations::WEBSOCKET_KEY, 0)
+        {
             return Err(Defect::MissingWebSocketKey);
         }
         // `Upgrade` and `Connection: upgrade` are only valid together. Remove a lone one so that
@@ -356,12 +365,22 @@ impl HeadScan {
         // A protocol switch needs both upgrade headers and, for WebSocket, `Sec-WebSocket-Accept`.
         let is_valid_switch = self.has_upgrade_header
             && self.has_connection_upgrade
-            && (self.has_websocket_handshake || !self.is_websocket || self.lenience.tolerate(0));
+            && (self.has_websocket_handshake
+                || !self.is_websocket
+                || self.lenience.tolerate(Violations::WEBSOCKET_KEY, 0));
         let has_both_framings = self.coding == TransferCoding::Chunked && self.length.is_some();
+        if has_both_framings {
+            response.headers.record_irregularity(HardeningCheck::LengthWithCoding);
+        }
 
         // Framing headers do not apply to a tunnel (RFC 9110 9.3.6, 7.8).
         let tunnel = status == 101 || (method == Method::Connect && (200..300).contains(&status));
         if tunnel || status < 200 || status == 204 {
+            if !tunnel
+                && (self.coding == TransferCoding::Chunked || self.length.is_some_and(|length| length > 0))
+            {
+                response.headers.record_irregularity(HardeningCheck::ForbiddenPayload);
+            }
             remove_and_adjust_size(response, HeaderId::ContentLength, "content-length");
             remove_and_adjust_size(response, HeaderId::TransferEncoding, "transfer-encoding");
         } else if has_both_framings {
@@ -397,7 +416,7 @@ fn remove_and_adjust_size(response: &mut Response, id: HeaderId, name: &str) {
 
 /// Removes the `upgrade` token from `Connection`.
 #[cold]
-fn remove_upgrade_token(headers: &mut Headers) {
+pub(in crate::http) fn remove_upgrade_token(headers: &mut Headers) {
     let others = |value: &[u8]| {
         let tokens: Vec<&[u8]> =
             list_elements(value).filter(|token| !token.eq_ignore_ascii_case(b"upgrade")).collect();

@@ -3,15 +3,15 @@
 use crate::base::http::captured::Capture;
 use crate::base::http::error_reason::ErrorReason;
 use crate::model::exchange::{Cause, Phase};
-use crate::model::proxy::Frontend;
 use crate::serve::http::exchange::buffering::scan_body;
 use crate::serve::http::exchange::{Run, Wake};
 use crate::serve::trace;
+use haproxy_cfg_parser::model::HardeningCheck;
 use lb_wire::clock;
 use lb_wire::http::End;
 use lb_wire::http::defect::Defect;
 use lb_wire::http::h1::{Body, Connection, Lenience, Parsed, add_key, parse_request_with};
-use lb_wire::http::message::{Framing, Method, Request};
+use lb_wire::http::message::Framing;
 use lb_wire::net::Fail;
 use std::future::poll_fn;
 use std::task::Poll;
@@ -62,22 +62,38 @@ impl Run<'_> {
         let request = &mut self.exchange.request;
         self.original_method = request.method();
         self.exchange.bytes_in = request.counted_size();
-        let Some(connection) = connection else {
+        let Some(mut connection) = connection else {
             let failure = Failure::invalid(400, request.defect.unwrap_or_default());
             self.receive_failed(failure).await;
             return false;
         };
-        if let Some(defect) = method_defect(request, self.frontend) {
-            self.receive_failed(Failure::invalid(400, defect)).await;
-            return false;
+        if self.needs_screening() {
+            match self.screen_head(connection, 0) {
+                Ok(screened) => connection = screened,
+                Err(defect) => {
+                    self.reset_if_hardened(defect);
+                    self.receive_failed(Failure::invalid(400, defect)).await;
+                    return false;
+                }
+            }
         }
         if connection.upgrade {
             // HTTP/1 servers require `Sec-WebSocket-Key`, which HTTP/2 clients do not send.
-            add_key(request);
+            add_key(&mut self.exchange.request);
         }
         self.connection = connection;
         self.exchange.times.request = Some(self.exchange.times.first_byte);
         true
+    }
+
+    /// Resets the stream if a profile has rejected its request, as HAProxy does for all checks but the method's case.
+    #[cold]
+    fn reset_if_hardened(&self, defect: Defect) {
+        if matches!(defect, Defect::Hardening(check) if check != HardeningCheck::LowerCaseMethod)
+            && let Some(stream) = self.client.link.stream()
+        {
+            stream.reset_as_malformed();
+        }
     }
 
     async fn receive_head(&mut self) -> Result<(), Failure> {
@@ -172,14 +188,13 @@ impl Run<'_> {
                 Err(Failure::invalid(431, Defect::HeadTooLarge))
             }
             Parsed::Complete(n) => {
-                if let Some(defect) = method_defect(request, self.frontend) {
-                    request.clear();
-                    self.capture_invalid_request(0);
-                    return Err(Failure::invalid(400, defect));
+                if self.needs_screening() {
+                    let screened = self.screen_head(self.connection, n);
+                    self.connection = screened.map_err(|defect| self.reject_screened_head(defect))?;
                 }
                 // The parser has tolerated a protocol violation at this offset.
                 if let Some(at) = lenience.seen() {
-                    add_key(request);
+                    add_key(&mut self.exchange.request);
                     self.capture_invalid_request(at);
                     self.count_glitch()?;
                 }
@@ -210,6 +225,15 @@ impl Run<'_> {
                 Err(Failure::Refused(if is_preface { 405 } else { status }, reason))
             }
         }
+    }
+
+    /// Discards an HTTP/1 head that has failed its screening.
+    #[cold]
+    fn reject_screened_head(&mut self, defect: Defect) -> Failure {
+        self.exchange.request.clear();
+        self.capture_invalid_request(0);
+        let is_unknown_method = defect == Defect::Hardening(HardeningCheck::AdvancedMethod);
+        Failure::invalid(if is_unknown_method { 405 } else { 400 }, defect)
     }
 
     /// Counts a tolerated protocol violation against `tune.h1.fe.glitches-threshold`. The connection closes after
@@ -272,16 +296,6 @@ impl Run<'_> {
             }
         }
     }
-}
-
-/// Returns the reason for which `frontend` refuses the request's method, if there is one.
-#[inline]
-fn method_defect(request: &Request, frontend: &Frontend) -> Option<Defect> {
-    if request.method() == Method::Trace {
-        let is_refused = !Body::new(request.framing).is_done() && !frontend.options.accept_invalid_request;
-        return is_refused.then_some(Defect::BodyInTrace);
-    }
-    (request.has_miscased_method() && frontend.refuses_miscased_methods).then_some(Defect::MiscasedMethod)
 }
 
 /// Returns the status for a request head that does not fit in the buffer: 414 if the request line itself is
