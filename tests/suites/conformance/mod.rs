@@ -2,5 +2,6 @@
 
 mod conversations;
 mod corpus;
+mod current_keywords;
 mod generated;
 mod wire;
