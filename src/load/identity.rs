@@ -7,7 +7,8 @@ use haproxy_cfg_parser::model::{Class, Config, Global};
 use haproxy_cfg_parser::{Diagnostic, Severity, setting};
 use nix::sys::prctl;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
-use nix::unistd::{Gid, Group, Uid, User, chdir, chroot, getgroups, setgid, setgroups, setuid};
+use nix::unistd::{Gid, Group, Uid, User, chdir, chroot, getgroups, mkdtemp, setgid, setgroups, setuid};
+use std::io;
 
 /// The capabilities that `setcap` accepts, with their bit numbers (capabilities(7)).
 const CAPABILITIES: [(&str, u32); 4] =
@@ -22,6 +23,61 @@ fn allow_core_files() -> nix::Result<()> {
         }
     }
     Ok(())
+}
+
+/// The argument of `chroot`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Jail {
+    /// `/`, which needs no privileges.
+    None,
+    /// `auto`: an empty directory without a name.
+    Anonymous,
+    /// `opportunistic`: like `auto`, without a message if that is impossible.
+    Opportunistic,
+    Directory,
+}
+
+impl Jail {
+    pub(super) fn of(root: &ByteString) -> Self {
+        match root.as_path().to_str() {
+            Some("/") => Self::None,
+            Some("auto") => Self::Anonymous,
+            Some("opportunistic") => Self::Opportunistic,
+            _ => Self::Directory,
+        }
+    }
+}
+
+/// Makes a deleted directory the root directory. Nobody can create a file in it.
+fn enter_anonymous_jail() -> io::Result<()> {
+    // Test the privilege first, so that a process without it keeps its working directory.
+    chroot("/")?;
+    let directory = mkdtemp(&std::env::temp_dir().join("lb.XXXXXX"))?;
+    let directory = std::path::absolute(directory)?;
+    let entered = chdir(&directory);
+    std::fs::remove_dir(&directory)?;
+    entered?;
+    Ok(chroot(".")?)
+}
+
+/// Applies `chroot ROOT`. `lb -c` cannot know the privileges of a start, so `auto` without them is only a warning.
+fn enter_jail(root: &ByteString, warn: &impl Fn(&str)) -> nix::Result<()> {
+    match Jail::of(root) {
+        Jail::None => chdir("/"),
+        Jail::Directory => chroot(root.as_path()).and_then(|()| chdir("/")),
+        Jail::Opportunistic => {
+            _ = enter_anonymous_jail();
+            Ok(())
+        }
+        Jail::Anonymous => {
+            if let Err(error) = enter_anonymous_jail() {
+                warn(&format!(
+                    "'chroot auto' has no effect: {error}. It needs CAP_SYS_CHROOT and a writable temporary directory."
+                ));
+            }
+            Ok(())
+        }
+    }
 }
 
 /// User, group and root directory of the worker. An ID of 0 means no change, as in HAProxy.
@@ -82,8 +138,7 @@ impl Identity {
 
         let kept = CAPABILITIES.iter().filter(|(name, _)| global.keeps_capability(name));
         let capabilities = kept.fold(0, |mask, (_, bit)| mask | 1 << bit);
-        let cannot_keep =
-            |error: std::io::Error| format!("Cannot keep the capabilities of 'setcap': {error}.");
+        let cannot_keep = |error: io::Error| format!("Cannot keep the capabilities of 'setcap': {error}.");
         if let Err(error) = prctl::set_keepcaps(capabilities != 0)
             && capabilities != 0
         {
@@ -92,9 +147,7 @@ impl Identity {
 
         // The user changes last, because the other steps need root.
         if let Some(root) = &self.root {
-            chroot(root.as_path())
-                .and_then(|()| chdir("/"))
-                .map_err(|_| format!("Cannot chroot({}).", root.display()))?;
+            enter_jail(root, &warn).map_err(|_| format!("Cannot chroot({}).", root.display()))?;
         }
         if let Some(group) = self.group {
             let supplementary = getgroups().is_ok_and(|groups| !groups.is_empty());

@@ -489,6 +489,7 @@ pub(crate) fn check_restart(config: &Config, world: &dyn World) -> Result<(), Re
     let alerts = diagnostics.into_iter().filter(|diagnostic| diagnostic.severity == Severity::Alert);
     let mut errors: Vec<String> = alerts.map(|diagnostic| diagnostic.message).collect();
     if let Some(root) = &config.global.chroot
+        && identity::Jail::of(root) == identity::Jail::Directory
         && !world.is_dir(root.as_path())
     {
         errors.push(format!("Cannot chroot({}).", root.display()));

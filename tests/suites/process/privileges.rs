@@ -74,3 +74,21 @@ fn unknown_user_or_group_is_rejected() {
         assert!(ended.stderr.contains(&message), "{}", ended.stderr);
     }
 }
+
+#[test]
+fn chroot_needs_no_prepared_directory() {
+    if !is_lb() {
+        return;
+    }
+    for (root, is_jail) in [("/", false), ("auto", true), ("opportunistic", true)] {
+        let sandbox = Sandbox::new();
+        let config = sandbox.config(&format!(" chroot {root}"));
+        let running = sandbox.start(["-f", config.to_str().unwrap()]);
+        let worker = running.worker().unwrap();
+        if Need::Root.is_met() && Need::Ptrace.is_met() {
+            let entries = std::fs::read_dir(format!("/proc/{worker}/root/"));
+            assert_eq!(entries.map_or(0, |entries| entries.flatten().count()) == 0, is_jail, "{root}");
+        }
+        assert_eq!(running.stop_with(Signal::SIGINT).exit, Exit::Signal(Signal::SIGINT as i32));
+    }
+}
