@@ -70,6 +70,8 @@ refusals! {
         "put a TLS frontend in 'mode tcp' before a UNIX socket";
     ComputedSni: "TLS", "a computed 'sni' for a ring server, peer or name server",
         "use 'str(NAME)'";
+    TlsEngine: "TLS", "an 'ssl-engine' other than 'rdrand'",
+        "use 'ssl-provider' in the build with OpenSSL";
     QuicLibrary: "QUIC", "QUIC with OpenSSL before 3.5",
         "use the default build, which has AWS-LC";
     Digest: "Samples", "a 'digest' or 'hmac' algorithm outside MD5, RIPEMD-160, SHA-1, SHA-2 and SHA-3",

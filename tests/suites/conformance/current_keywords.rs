@@ -11,3 +11,26 @@ fn conditions_find_the_features_that_lb_has() {
         site.check(&format!("{PROXY}\n.if !feature({name})\n.alert {name}\n.endif")).unwrap();
     }
 }
+
+#[test]
+fn hints_are_ignored_with_a_notice() {
+    let site = Site::new();
+    for line in [
+        "ssl-engine rdrand",
+        "ssl-workaround-bogus-keylogfile off",
+        "tune.comp.res.ring on",
+        "tune.debug-file-directory /usr/lib/debug",
+        "tune.disable-elf-symbols",
+        "tune.quic.interop off",
+        "tune.quic.sec.stateless-reset-rate 100",
+        "tune.sched.remote-work-budget 100",
+        "tune.ssl.ktls-unsafe",
+        "tune.vars.from-map.max 100",
+    ] {
+        let messages = site.check(&format!("global\n {line}\n{PROXY}")).unwrap();
+        let name = line.split(' ').next().unwrap();
+        assert!(messages.contains(&format!("'{name}' in section 'global' has no effect")), "{messages}");
+    }
+    let messages = site.check(&format!("global\n ssl-engine pkcs11\n{PROXY}")).unwrap_err();
+    assert!(messages.contains("other than 'rdrand' is not supported by lb"), "{messages}");
+}

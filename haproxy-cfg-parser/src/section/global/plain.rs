@@ -25,6 +25,13 @@ pub(crate) fn anonkey(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
+/// Validates `ssl-engine NAME`. The engine `rdrand` is only a source of random numbers, and holds no keys.
+pub(crate) fn ssl_engine(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
+    if args.get(1) != "rdrand" {
+        cx.refuse(Refusal::TlsEngine);
+    }
+}
+
 /// Validates and stores a TLS keyword with one argument.
 pub(crate) fn tls_word(cx: &mut Cx<'_>, section: &mut (), args: &Args<'_>) {
     word(cx, section, args);

@@ -50,7 +50,7 @@ const REASONS: &[ReasonEntry] = &[
     (Any, &["cpu_usage_*"], "HAProxy's inside",
         "it reports on HAProxy's scheduler"),
     (Any, &["renegotiate"], "TLS", "lb never allows renegotiation, which TLS 1.3 has removed"),
-    (Any, &["*sslv3", "ech", "ssl-engine"], "TLS",
+    (Any, &["*sslv3", "ech"], "TLS",
         "lb's TLS library does not support it"),
 ];
 
