@@ -52,6 +52,10 @@ refusals! {
         "raise 'tune.bufsize'";
     RunQueueLoad: "HTTP", "'tune.h2.fe.max-concurrent-streams' with 'rq-load'",
         "set a fixed limit";
+    RelativeFilterOrder: "Filters", "'filter-sequence' with 'before()' or 'after()'",
+        "list the filters in their order, separated by commas";
+    SpoeSwitchingEvent: "Filters", "the SPOE event 'on-switching-rules'",
+        "use 'send-spoe-group' in the last 'http-request' rule";
     DispatchWithServers: "Balancing", "'dispatch' or 'option transparent' together with servers",
         "replace it with a 'server' line and set 'balance'";
     CheckProtocol: "Health checks", "a check's 'connect' with 'proto spop', with 'proto h2' in 'tcp-check', or with 'proto fcgi' but no 'use-fcgi-app'",
@@ -66,6 +70,8 @@ refusals! {
         "use UDP or TCP";
     LogAddress: "Logging", "logging to 'sockpair@'",
         "use a udp, tcp or unix address, stdout, stderr or 'fd@'";
+    LoggerGroup: "Logging", "'log to' or 'do-log' with 'to'",
+        "give the proxy a 'log' line for each target";
     EncryptedStatsSocket: "Runtime API", "'stats socket' with 'ssl'",
         "put a TLS frontend in 'mode tcp' before a UNIX socket";
     ComputedSni: "TLS", "a computed 'sni' for a ring server, peer or name server",

@@ -190,8 +190,9 @@ fn optional_condition(
 
 fn unknown_action(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, context: RuleContext<'_>) {
     let ruleset = context.ruleset;
+    // Scripts name their own actions, and lb rejects the other two.
     let names: Vec<String> = action::of(ruleset)
-        .filter(|row| row.name != "lua")
+        .filter(|row| !matches!(row.name, "lua" | "do-ocsp-request" | "set-vars-from-map"))
         .map(|row| match row.name {
             "track-sc" => "'track-sc(*)'".to_owned(),
             name if row.parens => format!("'{name}(*)'"),

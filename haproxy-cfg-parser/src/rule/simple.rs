@@ -317,11 +317,15 @@ pub(crate) fn layer4(reader: &mut Reader<'_, '_, '_>) -> Parsed {
 
 /// Parses `do-log [profile NAME]`.
 pub(crate) fn do_log(reader: &mut Reader<'_, '_, '_>) -> Parsed {
-    if !reader.eat("profile") {
-        return Ok(Vec::new());
+    let mut args = Vec::new();
+    if reader.eat("profile") {
+        args.push(keyed("profile", reader.word().ok_or("missing profile name")?));
     }
-    let name = reader.word().ok_or("missing profile name")?;
-    Ok(vec![keyed("profile", name)])
+    if reader.eat("to") {
+        reader.cx.refuse(Refusal::LoggerGroup);
+        words(reader)?;
+    }
+    Ok(args)
 }
 
 /// Parses `attach-srv NAME [name EXPR]`.

@@ -1,7 +1,7 @@
 //! `log` lines (manual 4.2 "log").
 
 use crate::context::{Args, Cx};
-use crate::model::{Address, Host, LogFraming, LogTarget, Ring, ServerLine};
+use crate::model::{Address, Host, LogFraming, LogTarget, Refusal, Ring, ServerLine};
 use crate::section::modifier::Modifier;
 use crate::value;
 use std::time::Duration;
@@ -34,6 +34,10 @@ pub(crate) fn line(
             cx.error(args, 1, "log : 'no log' does not expect arguments");
         }
         logs.clear();
+        return;
+    }
+    if args.get(1) == "to" {
+        cx.refuse(Refusal::LoggerGroup);
         return;
     }
     add_target(cx, "log", logs, args, global);

@@ -34,3 +34,32 @@ fn hints_are_ignored_with_a_notice() {
     let messages = site.check(&format!("global\n ssl-engine pkcs11\n{PROXY}")).unwrap_err();
     assert!(messages.contains("other than 'rdrand' is not supported by lb"), "{messages}");
 }
+
+#[test]
+fn missing_features_are_refused_by_name() {
+    let site = Site::new();
+    site.write("spoe.conf", "spoe-agent a\n use-backend agents\nspoe-message m\n event on-switching-rules\n");
+    for (lines, name) in [
+        ("decompression algo-res gzip", "'decompression'"),
+        ("filter decomp-req", "'filter decomp-req'"),
+        ("filter-config trace id a", "'filter-config'"),
+        ("filter-disable trace/a", "'filter-disable'"),
+        ("filter-enable trace/a", "'filter-enable'"),
+        ("filter-sequence global trace/a:before(cache)", "'before()'"),
+        ("filter spoe config spoe.conf\nbackend agents\n mode spop", "'on-switching-rules'"),
+        ("http-check set-vars-from-map(check,a.map)", "'http-check set-vars-from-map'"),
+        ("http-request do-log to audit", "'do-log' with 'to'"),
+        ("http-request do-ocsp-request status-var txn.a", "'http-request do-ocsp-request'"),
+        ("http-request set-header a %[int(1),ocsp_check_err_str]", "'ocsp_check_err_str'"),
+        ("http-request set-vars-from-map(txn,a.map)", "'http-request set-vars-from-map'"),
+        ("log to audit", "'log to'"),
+        ("server s <1> pha", "'pha'"),
+        ("global\n filter-api default", "'filter-api'"),
+        ("loggers audit\n log stdout local0", "'loggers'"),
+    ] {
+        let messages = site.check(&format!("{PROXY}\n {lines}")).unwrap_err();
+        let is_named =
+            messages.lines().any(|line| line.contains(name) && line.contains("not supported by lb"));
+        assert!(is_named, "{lines}: {messages}");
+    }
+}

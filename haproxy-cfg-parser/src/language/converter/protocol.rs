@@ -32,6 +32,7 @@ pub(super) const CONVERTERS: &[Entry<Converter>] = &[
     converter("jwt_verify_cert", "string,string", Bin, Sint, "Verifies the signature of a JSON Web Token with a certificate."),
     converter("mqtt_field_value", "string,string", Bin, Str, "Extracts a field from an MQTT packet."),
     converter("mqtt_is_valid", "", Bin, Bool, "True if the input is a valid MQTT packet."),
+    converter("ocsp_check_err_str", "", Sint, Str, "Describes an error code of `do-ocsp-request`."),
     converter("protobuf", "Protocol buffers field number[,string]", Bin, Bin, "Extracts a field from a Protocol Buffers message."),
     converter("rfc7239_field", "string", Str, Str, "Extracts a parameter from a Forwarded header."),
     converter("rfc7239_is_valid", "", Str, Bool, "True if the input is a well-formed Forwarded header."),

@@ -54,6 +54,7 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("expose-experimental-directives", Full, plain::flag, "Allows experimental keywords.", "expose-experimental-directives"),
     row("external-check", Full, process::external_check, "Allows health checks that run external commands.", "external-check").privileged(true),
     row("fd-hard-limit", Full, process::fd_hard_limit, "Upper limit on the number of file descriptors.", "fd-hard-limit 1000"),
+    row("filter-api", Missing, plain::word, "Whether `filter` lines create filter instances.", "filter-api default"),
     row("force-cfg-parser-pause", Missing, plain::word, "Pauses configuration parsing, for debugging.", "force-cfg-parser-pause 1s"),
     row("gid", Full, process::gid, "Group ID to run as.", "gid 0").privileged(true).needs_new_worker(),
     row("grace", Full, process::grace, "Time for which the process keeps accepting connections after a graceful shutdown begins.", "grace 10s"),

@@ -44,6 +44,9 @@ const fn row(
 /// The auxiliary sections, such as `peers`, `cache` and `ring`, with their keywords.
 #[rustfmt::skip]
 pub(crate) const SECTIONS: &[Section] = &[
+    Section { name: "loggers", support: Missing, doc: "A named group of log targets.", missing_name_error: None, unknown_keyword_error: " : unknown keyword '{}' in 'loggers' section", open: |_, _| {}, keywords: &[
+        row("log", Missing, |_, _, _| {}, "Adds a log target to the group.", "log stdout local0"),
+    ]},
     Section { name: "peers", support: Full, doc: "Instances that replicate stick tables to each other.", missing_name_error: Some(" : missing name for peers section."), unknown_keyword_error: " : unknown keyword '{}' in 'peers' section", open: peers::open, keywords: &[
         row("bind", Full, peers::bind, "Listen address of the local peer.", "bind :1024"),
         row("default-bind", Full, peers::bind, "Default options of the `bind` line.", "default-bind tfo"),

@@ -107,6 +107,7 @@ pub(crate) const OPTIONS: &[ServerOption] = &[
     flag(setting::NO_CHECK_SEND_PROXY.name, Full, store_verbatim, "Overrides an inherited `check-send-proxy`."),
     flag(setting::NO_CHECK_SNI_AUTO.name, Full, store_verbatim, "Does not derive the SNI of health checks from the Host header."),
     flag(setting::NO_CHECK_SSL.name, Full, store_verbatim, "Disables TLS for health checks."),
+    flag("no-pha", Ignored, |_, _, _, _| Ok(()), "Overrides an inherited `pha`."),
     // `no-renegotiate` needs no implementation, because lb never allows TLS renegotiation.
     flag("no-renegotiate", Full, store_verbatim, "Disables TLS renegotiation."),
     flag("no-send-proxy", Full, set::no_send_proxy, "Overrides an inherited `send-proxy`."),
@@ -130,6 +131,7 @@ pub(crate) const OPTIONS: &[ServerOption] = &[
     one("on-error", Full, checks::on_error, "Action taken when `error-limit` is reached.", "mark-down"),
     one("on-marked-down", Full, checks::on_marked_down, "Action taken on the server's sessions when it is marked down.", "shutdown-sessions"),
     one("on-marked-up", Full, checks::on_marked_up, "Action taken on the backup servers' sessions when this server is marked up.", "shutdown-backup-sessions"),
+    flag("pha", Missing, |_, _, _, _| Ok(()), "Allows the server to request a client certificate after the TLS handshake."),
     one("pool-conn-name", Full, set::pool_name, "Expression that names pooled connections; reuse requires the same name.", "str(a)"),
     one("pool-low-conn", Full, set::pool_low_conn, "Number of idle connections below which threads do not share them.", "1"),
     one("pool-max-conn", Full, set::pool_max_conn, "Maximum number of idle connections.", "10"),

@@ -3,6 +3,7 @@
 use super::verbatim::store_verbatim;
 use crate::context::{Args, Cx};
 use crate::extension::{self, Word};
+use crate::model::Refusal;
 use crate::section::draft::Draft;
 use crate::section::keywords::{BOTH, CoreSupport, Keyword, proxy};
 use crate::setting;
@@ -137,7 +138,9 @@ pub(crate) fn lua(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 
 /// Parses `filter-sequence request|response NAME[,NAME...]`.
 pub(crate) fn sequence(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    if !matches!(args.get(1), "request" | "response") {
+    if args.get(2).contains(":before(") || args.get(2).contains(":after(") {
+        cx.refuse(Refusal::RelativeFilterOrder);
+    } else if !matches!(args.get(1), "request" | "response") {
         cx.error(args, 1, "'filter-sequence' expects 'request' or 'response'.");
     } else if args.get(2).split(',').any(str::is_empty) {
         cx.error(args, 2, "'filter-sequence' expects a comma-separated list of filter names.");

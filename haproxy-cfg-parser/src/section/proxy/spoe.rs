@@ -8,7 +8,7 @@ use crate::context::{Acls, Args, Cx, characters};
 use crate::directive::Blocks;
 use crate::language::reach::Stage;
 use crate::lex::{self, Document};
-use crate::model::{Place, SpoeAgent, SpoeEngine, SpoeEvent, SpoeMessage};
+use crate::model::{Place, Refusal, SpoeAgent, SpoeEngine, SpoeEvent, SpoeMessage};
 use crate::section::draft::Draft;
 use crate::section::log;
 use crate::section::modifier::Modifier;
@@ -258,6 +258,10 @@ impl EngineParser {
             }
             "event" => {
                 let name = args.get(1);
+                if name == "on-switching-rules" {
+                    cx.refuse(Refusal::SpoeSwitchingEvent);
+                    return Ok(());
+                }
                 let event = SpoeEvent::ALL.into_iter().find(|event| event.name() == name);
                 let event = event.ok_or_else(|| format!("unknown event '{name}'."))?;
                 message.event = Some(event);

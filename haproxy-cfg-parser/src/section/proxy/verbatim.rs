@@ -209,3 +209,6 @@ pub(crate) fn server_state(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) 
         }
     }
 }
+
+/// Accepts any arguments of a keyword that lb rejects by its name.
+pub(crate) fn unparsed(_: &mut Cx<'_>, _: &mut Draft, _: &Args<'_>) {}

@@ -39,6 +39,7 @@ type ReasonEntry = (Scope, &'static [&'static str], &'static str, &'static str);
 const REASONS: &[ReasonEntry] = &[
     // Reasons that cover a whole configuration section.
     (Section("traces"), &[], "HAProxy's inside", "these traces are specific to HAProxy internals"),
+    (Section("loggers"), &[], "Logging", "lb has no groups of log targets; give each proxy its `log` lines"),
     // Features that lb omits.
     (Any, &["*quic*"], "QUIC", "lb uses QUIC only for HTTP"),
     (Any, &["51degrees-*", "deviceatlas-*", "wurfl-*", "51d.*", "da-csv-*"], "Databases of devices",
@@ -49,6 +50,13 @@ const REASONS: &[ReasonEntry] = &[
         "it exposes or tunes HAProxy internals"),
     (Any, &["cpu_usage_*"], "HAProxy's inside",
         "it reports on HAProxy's scheduler"),
+    (Any, &["decompression", "filter decomp-*"], "Filters", "lb does not decompress bodies"),
+    (Any, &["filter-api", "filter-config", "filter-disable", "filter-enable"], "Filters",
+        "lb has no filter instances; use `filter` lines"),
+    (Any, &["*set-vars-from-map"], "Samples", "use one `set-var` rule with the `map` converter for each variable"),
+    (Any, &["*do-ocsp-request", "ocsp_check_err_str"], "TLS",
+        "lb does not request the OCSP status of client certificates; use `crl-file`"),
+    (Any, &["pha"], "TLS", "lb sends a client certificate only during the handshake"),
     (Any, &["renegotiate"], "TLS", "lb never allows renegotiation, which TLS 1.3 has removed"),
     (Any, &["*sslv3", "ech"], "TLS",
         "lb's TLS library does not support it"),
