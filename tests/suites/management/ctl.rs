@@ -46,7 +46,7 @@ fn the_exit_code_reports_the_outcome() {
         ("echo /two z | lb ctl --payload - add map virt@a", 0, ""),
         ("lb ctl show map virt@a", 0, "/one x; y\n"),
         ("lb ctl show map virt@a", 0, "/two z\n"),
-        ("seq 9000 | lb ctl --payload - add map virt@a", 1, "too big"),
+        ("seq 25000 | lb ctl --payload - add map virt@a", 1, "too big"),
         ("lb cluster status", 3, "not in a cluster"),
         ("lb cluster invite lb2", 1, "not in a cluster"),
     ] {

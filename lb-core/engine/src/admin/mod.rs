@@ -60,7 +60,7 @@ pub struct Context {
     pub authority: Arc<dyn Authority>,
     /// Idle timeout of a session (`stats timeout`; HAProxy's default is 10 seconds).
     pub(crate) timeout: Duration,
-    /// Maximum length of a command line including its payload (`tune.bufsize`), until the first reload.
+    /// Maximum length of a command line (`tune.bufsize`), until the first reload.
     pub(crate) bufsize: usize,
     /// Commands and statistics added by the program.
     pub(crate) extension: Arc<Extension>,

@@ -52,9 +52,13 @@ pub(crate) struct ClientInfo {
     pub(crate) by: Requester,
 }
 
-/// Error for a line and payload that do not fit in the buffer.
+/// Error for a line that does not fit in the buffer.
 const TOO_BIG: &str = "The command line is too big for the buffer size. Please change tune.bufsize in the \
                        configuration to use a bigger command.\n";
+const PAYLOAD_TOO_BIG: &str = "The payload is too big. Please change 'tune.cli.max-payload-size' in the \
+                               configuration to use a bigger payload.";
+/// Default of `tune.cli.max-payload-size`.
+const DEFAULT_MAX_PAYLOAD: usize = 128 << 10;
 /// Error for a client whose privilege level is too low.
 const DENIED: &str = "Permission denied";
 const NEEDS_CLUSTER_WRITE: &str =
@@ -179,8 +183,7 @@ impl<'a> Session<'a> {
             while let Some(input) = self.parse_input(&buffer) {
                 // Check the size of complete input too, because a single read can both complete the payload and take it
                 // beyond `tune.cli.max-payload-size`.
-                if lb_wire::tuning::current().cli_max_payload.is_some()
-                    && input.consumed > self.context.max_line()
+                if input.consumed > self.context.max_line()
                     && let Some(text) = self.oversize_error(&buffer[..input.consumed])
                 {
                     stream.write_all(text.as_bytes()).await?;
@@ -276,13 +279,11 @@ impl<'a> Session<'a> {
             line::payload(text.trim_end_matches('\r')).map_or("", |(command_line, _)| command_line);
         let words = line::commands(command_line).pop().map(line::words).unwrap_or_default();
 
+        let max_payload = lb_wire::tuning::current().cli_max_payload.unwrap_or(DEFAULT_MAX_PAYLOAD);
         let text = match self.context.extension.command(&words).filter(|command| command.writes) {
-            None if !command_line.is_empty()
-                && buffer.len() <= text.len() + lb_wire::tuning::current().cli_max_payload.unwrap_or(0) =>
-            {
-                return None;
-            }
-            None => return Some(frame_error(TOO_BIG.to_owned())),
+            None if command_line.is_empty() => return Some(frame_error(TOO_BIG.to_owned())),
+            None if buffer.len() <= text.len() + max_payload => return None,
+            None => PAYLOAD_TOO_BIG.to_owned(),
             Some(command) if command.level > self.level => DENIED.to_owned(),
             Some(_) if !self.cluster_write => NEEDS_CLUSTER_WRITE.to_owned(),
             Some(_) if buffer.len() < LONGEST_PAYLOAD => return None,

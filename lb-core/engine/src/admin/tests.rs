@@ -169,10 +169,13 @@ async fn privilege_levels_are_enforced() {
 async fn oversized_commands_are_rejected() {
     let big = "The command line is too big for the buffer size. Please change tune.bufsize in the configuration \
                to use a bigger command.\n";
+    let big_payload = "The payload is too big. Please change 'tune.cli.max-payload-size' in the configuration \
+                       to use a bigger payload.\n";
     let many = "Too many arguments. Commands must have at most 64 arguments.\n\n";
     for (input, expected) in [
         (format!("add map x {}\n", "v".repeat(20_000)), big),
-        (format!("add map x <<\n{}\n", "v 1\n".repeat(8000)), big),
+        (format!("show cli level <<\n{}\n", "v 1\n".repeat(32_000)), "admin\n\n"),
+        (format!("show cli level <<\n{}\n", "v 1\n".repeat(33_000)), big_payload),
         (format!("show cli level{}\n", " a".repeat(62)), many),
         (format!("show cli level{}\n", " a".repeat(61)), "admin\n\n"),
     ] {
@@ -363,7 +366,7 @@ async fn extension_commands_are_run_listed_and_access_checked() {
 }
 
 #[tokio::test]
-async fn only_cluster_writes_accept_payloads_beyond_bufsize() {
+async fn only_cluster_writes_accept_payloads_beyond_the_limit() {
     let command = |words, writes| extension::Command {
         words,
         usage: "x",
@@ -379,15 +382,15 @@ async fn only_cluster_writes_accept_payloads_beyond_bufsize() {
     let extension = Arc::new(extension::Extension { commands, ..Default::default() });
     let context = Context { extension, ..context() };
 
-    let text = "a line\n\n".repeat(10_000);
+    let text = "a line\n\n".repeat(20_000);
     let run =
         async |level, words: &str| run_as(&context, level, &format!("{words} <<end\n{text}end\n")).await;
-    assert_eq!(run(Level::Admin, "thing push now").await, "3 80000\n");
-    assert_eq!(run(Level::Admin, "get weight b/s;thing push").await, "No such backend.\n\n80000\n");
+    assert_eq!(run(Level::Admin, "thing push now").await, "3 160000\n");
+    assert_eq!(run(Level::Admin, "get weight b/s;thing push").await, "No such backend.\n\n160000\n");
     assert_eq!(run(Level::User, "thing push").await, "Permission denied\n");
     for words in ["thing look", "set map a"] {
         let refused = run(Level::Admin, words).await;
-        assert!(refused.contains("tune.bufsize"), "{words}: {refused}");
+        assert!(refused.contains("tune.cli.max-payload-size"), "{words}: {refused}");
     }
 }
 
