@@ -89,6 +89,10 @@ async fn responses_match_haproxy() {
         ("wait\n", "Expects a duration in milliseconds.\n\n"),
         ("wait 1\n", "Done.\n\n"),
         ("wait x\n", "Invalid duration.\n\n"),
+        ("wait -u 1\n", "Done.\n\n"),
+        ("wait -u\n", "Expects a duration in milliseconds.\n\n"),
+        ("kill unintr\n", "Killed 0 jobs.\n\n"),
+        ("kill x\n", "Unsupported target value.\n\n"),
         ("set severity-output number;wait 1\n", "\n[6]: Done.\n\n"),
         ("wait 1ms srv-removable\n", "Missing server name (<backend>/<server>).\n\n"),
         ("wait 1ms srv-removable be\n", "Require 'backend/server'.\n\n"),
@@ -137,6 +141,16 @@ async fn responses_match_haproxy() {
     ] {
         assert_eq!(run_admin(input).await, expected, "{input}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn kill_ends_only_uninterruptible_waits() {
+    let context = context();
+    let run = |line| run_as(&context, Level::Admin, line);
+    let answers = tokio::join!(run("wait -u 1h\n"), run("wait 1h\n"), run("wait 1s;kill unintr\n"));
+    assert_eq!(answers.0, "Killed.\n\n");
+    assert_eq!(answers.1, "Done.\n\n");
+    assert_eq!(answers.2, "Done.\n\nKilled 1 job.\n\n");
 }
 
 #[tokio::test]

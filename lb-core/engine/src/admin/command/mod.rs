@@ -11,6 +11,7 @@ mod dynamic;
 mod frontend;
 mod http_client;
 mod ids;
+pub(super) mod jobs;
 mod limits;
 mod pattern;
 mod problems;
@@ -247,6 +248,7 @@ pub(super) static COMMANDS: &[Command] = &[
     pattern::GET_MAP,
     variable::GET,
     server::GET_WEIGHT,
+    jobs::KILL,
     certificate::NEW_CA_FILE,
     certificate::NEW,
     certificate::NEW_CRL_FILE,

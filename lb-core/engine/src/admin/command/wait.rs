@@ -1,5 +1,6 @@
 //! The `wait` command, which waits for a delay or until a server or backend can be deleted.
 
+use super::jobs::{Job, KILLED};
 use super::server::server_arg;
 use super::session::parse_duration;
 use super::{Call, Command, Outcome, ids};
@@ -18,13 +19,14 @@ use tokio::time::Instant;
 
 pub(super) const WAIT: Command = Command {
     words: &["wait"],
-    usage: "wait {-h|<delay_ms>} cond [args...]",
+    usage: "wait {-h|[-u] <delay_ms>} cond [args...]",
     doc: "wait the specified delay or condition (-h to see list)",
     level: Level::Operator,
-    run: |call| wait(call).into(),
+    run: |call| wait_as_job_if_requested(call).into(),
 };
 
-const HELP: &str = "Usage: wait {-h|<duration>} [condition [args...]]\n\
+const HELP: &str = "Usage: wait {-h|[-u] <duration>} [condition [args...]]\n\
+                    With -u, 'kill unintr' ends the wait.\n\
                     A number without a unit is milliseconds; units are us, ms, s, m, h and d. Conditions:\n\
                     \x20 (none)                  : wait for the whole duration\n\
                     \x20 be-removable <bk>       : until the backend can be deleted or time runs out\n\
@@ -32,6 +34,26 @@ const HELP: &str = "Usage: wait {-h|<duration>} [condition [args...]]\n\
 
 /// Interval between checks of the wait condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Handles `-u`. HAProxy needs it to continue after the client's half-close, which lb always does.
+fn wait_as_job_if_requested(call: &Call<'_>) -> Result<Outcome, String> {
+    if call.arg(0) != "-u" {
+        return wait(call);
+    }
+    let args = call.args.get(1..).unwrap_or_default();
+    let waiting = match wait(&Call { args, ..*call })? {
+        Outcome::DeferredInfo(waiting) => waiting,
+        outcome => return Ok(outcome),
+    };
+
+    let mut job = Job::start(call.context);
+    Ok(Outcome::DeferredInfo(Box::pin(async move {
+        tokio::select! {
+            result = waiting => result,
+            () = job.killed() => Err(KILLED.to_owned()),
+        }
+    })))
+}
 
 fn wait(call: &Call<'_>) -> Result<Outcome, String> {
     if call.arg(0).is_empty() {
