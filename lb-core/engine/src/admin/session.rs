@@ -5,6 +5,7 @@ mod execute;
 mod nodes;
 mod script;
 
+use super::command::jobs::{Job, KILLED};
 use super::command::{Action, Outcome, RestrictedMode, RingSubscription, Severity};
 use super::{Context, line};
 use crate::extension::LONGEST_PAYLOAD;
@@ -201,8 +202,11 @@ impl<'a> Session<'a> {
                 self.unread = buffer;
                 let should_close = self.run_line(&input.line, input.payload.as_deref(), &mut stream).await?;
                 buffer = std::mem::take(&mut self.unread);
-                if let Some(watch) = self.watch.take() {
-                    follow(stream, watch).await?;
+                if let Some(mut watch) = self.watch.take() {
+                    match watch.job.take() {
+                        Some(job) => follow_as_job(stream, watch, job, self.timeout).await?,
+                        None => follow(stream, watch).await?,
+                    }
                     return Ok(End::Over);
                 }
                 // Only interactive sessions accept more than one line.
@@ -542,6 +546,35 @@ async fn follow(
         tokio::select! {
             read = stream.read(&mut input) => return read.map(drop),
             lines = watch.next() => stream.write_all(&lines).await?,
+        }
+        stream.flush().await?;
+    }
+}
+
+/// Like [`follow`], but continues after the client's half-close. Ends if there is no message for `timeout`, because only
+/// a write reveals that the client has left.
+async fn follow_as_job(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    mut watch: RingSubscription,
+    mut job: Job,
+    timeout: Duration,
+) -> io::Result<()> {
+    let mut input = [0];
+    let mut is_input_open = true;
+    loop {
+        tokio::select! {
+            read = stream.read(&mut input), if is_input_open => {
+                if read? > 0 {
+                    return Ok(());
+                }
+                is_input_open = false;
+            }
+            lines = watch.next() => tokio::time::timeout(timeout, stream.write_all(&lines)).await??,
+            () = job.killed() => {
+                let text = format!("{KILLED}\n");
+                return tokio::time::timeout(timeout, stream.write_all(text.as_bytes())).await?;
+            }
+            () = tokio::time::sleep(timeout) => return Ok(()),
         }
         stream.flush().await?;
     }

@@ -594,7 +594,26 @@ async fn proxies_and_servers_are_found_by_id() {
     }
 }
 
-/// Expected output was recorded from HAProxy 2.6.12.
+#[tokio::test(start_paused = true)]
+async fn show_events_sanitizes_and_outlasts_a_half_close() {
+    let context = compiled("ring r\nfrontend f\n bind 127.0.0.1:80\n log ring@r local0\n");
+    let logger = context.active_plan.plan().frontends[0].log.logger.clone().unwrap();
+    logger.send(6, "aé".as_bytes());
+    let run = |line| run_as(&context, Level::Admin, line);
+    assert_eq!(run("show events -s r\n").await, "a??\n\n");
+    assert_eq!(run("show events -s r -r\n").await, "aé\n\n");
+
+    let later = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        logger.send(6, b"new");
+        run("wait 1s;kill unintr\n").await
+    };
+    let (events, _) = tokio::join!(run("show events -un r\n"), later);
+    assert_eq!(events, "new\nKilled.\n");
+    assert_eq!(run("show events -un r\n").await, "", "the session's timeout ends the command");
+}
+
+/// Expected output was recorded from HAProxy 2.6.12, except for the first line of the list.
 #[tokio::test]
 async fn show_events_dumps_ring_contents() {
     let context = compiled(
@@ -621,7 +640,8 @@ async fn show_events_dumps_ring_contents() {
         ("show events r -z", "unknown option\n\n"),
         (
             "show events",
-            "Supported events sinks are listed below. Add -0(zero), -w(wait), -n(new). Any key to stop.\n    \
+            "Supported events sinks are listed below. Add combinations of -0(zero), -w(wait), -u(ninterruptible), \
+             -n(new), -r(raw), -s(anitize). Any key to stop.\n    \
              stdout     : type=fd, 0 dropped, standard output (fd#1)\n    \
              stderr     : type=fd, 0 dropped, standard output (fd#2)\n    \
              buf0       : type=buffer, 0 dropped, in-memory ring buffer\n    \

@@ -19,7 +19,7 @@ struct Jobs(watch::Sender<()>);
 pub(in crate::admin) struct Job(watch::Receiver<()>);
 
 impl Job {
-    pub(super) fn start(context: &Context) -> Self {
+    pub(in crate::admin) fn start(context: &Context) -> Self {
         Self(context.active_plan.engine_state::<Jobs>().0.subscribe())
     }
 
