@@ -328,3 +328,16 @@ fn wait_srv_removable_waits_for_sessions_to_end() {
     assert_eq!(site.cli(words), "\nDone.\n\nServer deleted.\n\n");
     assert!(read_some(&mut client).starts_with("HTTP/1.1 502 Bad Gateway\r\n"));
 }
+
+#[test]
+fn a_purged_server_goes_after_its_last_session() {
+    if !needs_lb() {
+        return;
+    }
+    let (site, server) = start(1);
+    let (_client, _served) = open_session(&server, site.at[0], &get("/a"));
+    assert_eq!(site.cli("purge server b/s1"), "Server scheduled for purge.\n\n");
+    assert_eq!(site.stat("b", "s1", "status"), "MAINT");
+    assert_eq!(site.cli("shutdown sessions server b/s1;wait -u 1m srv-unknown b/s1"), "\nDone.\n\n");
+    assert_eq!(site.stat("b", "s1", "status"), "");
+}

@@ -241,8 +241,11 @@ impl Handle {
             self.shared.note_waiting_commands(owner);
         });
         let deadline = Instant::now() + COMMIT_TIMEOUT;
-        self.commit(active_plan, Request { changes: &[], ends_at: None, by: &Requester::default(), deadline })
-            .await
+        self.commit(
+            active_plan,
+            Request { changes: &[], ends_at: None, is_purge: false, by: &Requester::default(), deadline },
+        )
+        .await
     }
 }
 

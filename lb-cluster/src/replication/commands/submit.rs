@@ -9,7 +9,7 @@ use lb_overrides::{Command, Event, Key, Owner, Refusal, Site, Update, Value};
 use lb_proxy::change::timers::check_temporary;
 use lb_proxy::change::{
     ActivePlan, CANNOT_BE_UNDONE, COMMIT_TIMEOUT, CheckChange, CommitError, Request, concerns_own_copy,
-    without_ids,
+    purge, without_ids,
 };
 use lb_proxy::compile::Plan;
 use lb_wire::change::{Change, PatternEdit};
@@ -122,7 +122,9 @@ impl Handle {
             if request.ends_at.is_some() && change != *original {
                 return Err(CommitError::Refused(CANNOT_BE_UNDONE.to_owned()));
             }
-            match change.check(plan) {
+            let checked =
+                if request.is_purge { purge::check(owner, plan, &change) } else { change.check(plan) };
+            match checked {
                 Ok(()) => changes.push(change),
                 // Nodes with another file may have the key that this one lacks.
                 Err(_) if self.shared.deletes_from_differing_list(&change) => changes.push(change),

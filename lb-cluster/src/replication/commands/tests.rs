@@ -40,7 +40,7 @@ async fn propose(replicator: &CommandReplicator) -> Applied {
     let active_plan = ActivePlan::new(Arc::new(ArcSwap::from_pointee(plan())));
     let by = Requester::default();
     let changes = [change];
-    let request = Request { changes: &changes, ends_at: None, by: &by, deadline };
+    let request = Request { changes: &changes, ends_at: None, is_purge: false, by: &by, deadline };
     replicator.commit(&active_plan, request).await.map_err(|error| error.to_string())
 }
 

@@ -20,6 +20,7 @@ use super::confirm::{Route, Unconfirmed, confirm};
 use audit::{Origin, Record};
 use lb_proxy::change::{
     ActivePlan, Authority, CANNOT_BE_UNDONE, COMMIT_TIMEOUT, CheckChange, CommitError, Request, find_list,
+    purge,
 };
 use lb_proxy::model::plan::Plan;
 use lb_wire::change::tls::{Edit, Kind};
@@ -40,6 +41,25 @@ pub struct Actor<'a> {
     pub role: Role,
     /// Whether the changes are for this node only.
     pub is_local: bool,
+}
+
+/// When changes are in force.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Timing {
+    FromNow,
+    /// From now until this time, in milliseconds since the Unix epoch.
+    Until(u64),
+    /// The changes are deletions, which each node completes once its connections have ended.
+    WhenIdle,
+}
+
+impl Timing {
+    fn ends_at(self) -> Option<u64> {
+        match self {
+            Self::Until(time) => Some(time),
+            Self::FromNow | Self::WhenIdle => None,
+        }
+    }
 }
 
 /// Why changes have failed. The text is the runtime API's.
@@ -102,24 +122,36 @@ pub async fn execute_on(
 ) -> Result<(), AdminError> {
     let deadline = Instant::now() + COMMIT_TIMEOUT;
     let catch_up_error = if actor.is_local { None } else { authority.catch_up(deadline).await.err() };
-    execute_until(active_plan, authority, actor, changes, None, catch_up_error.as_deref(), deadline).await
+    execute_until(
+        active_plan,
+        authority,
+        actor,
+        changes,
+        Timing::FromNow,
+        catch_up_error.as_deref(),
+        deadline,
+    )
+    .await
 }
 
 /// Like [`execute`], for a caller that has already tried to catch up with the cluster's log. If that failed with
-/// `catch_up_error`, shared changes are refused. `ends_at` makes the changes temporary.
+/// `catch_up_error`, shared changes are refused.
 pub(super) async fn execute_until(
     active_plan: &ActivePlan,
     authority: &dyn Authority,
     actor: &Actor<'_>,
     changes: Vec<Change>,
-    ends_at: Option<u64>,
+    timing: Timing,
     catch_up_error: Option<&str>,
     deadline: Instant,
 ) -> Result<(), AdminError> {
     let plan = active_plan.plan();
     let is_shared = !actor.is_local && authority.is_shared();
     validate(&plan, actor.role, &changes)?;
-    if ends_at.is_some() && (changes.len() != 1 || !changes.iter().all(Change::is_shared)) {
+    active_plan
+        .owner(|owner| changes.iter().try_for_each(|change| purge::check_not_undone(owner, &plan, change)))
+        .map_err(AdminError::Invalid)?;
+    if timing.ends_at().is_some() && (changes.len() != 1 || !changes.iter().all(Change::is_shared)) {
         return Err(AdminError::Invalid(CANNOT_BE_UNDONE.to_owned()));
     }
     let route = if is_shared { route_of(&changes) } else { None };
@@ -138,7 +170,7 @@ pub(super) async fn execute_until(
         authority,
         actor,
         is_shared,
-        ends_at,
+        timing,
         deadline,
         undo: Vec::new(),
         has_irreversible_change: false,
@@ -195,7 +227,7 @@ struct Batch<'a> {
     actor: &'a Actor<'a>,
     /// Whether shared changes go through the Raft log: this node is in a cluster, and the request is not local.
     is_shared: bool,
-    ends_at: Option<u64>,
+    timing: Timing,
     /// The deadline for the next commit.
     deadline: Instant,
     /// The edits that undo the TLS edits so far. A TLS transaction can fail halfway, because each step can be validated
@@ -220,7 +252,13 @@ impl Batch<'_> {
     }
 
     async fn commit(&self, changes: &[Change]) -> Result<(), CommitError> {
-        let request = Request { changes, ends_at: self.ends_at, by: self.actor.by, deadline: self.deadline };
+        let request = Request {
+            changes,
+            ends_at: self.timing.ends_at(),
+            is_purge: self.timing == Timing::WhenIdle,
+            by: self.actor.by,
+            deadline: self.deadline,
+        };
         self.authority.commit(self.active_plan, request).await
     }
 

@@ -428,7 +428,8 @@ impl<'a> Session<'a> {
             Outcome::Change(_)
             | Outcome::ChangeWithMessage(..)
             | Outcome::ChangeWithOutput(..)
-            | Outcome::Changes(..) => {}
+            | Outcome::Changes(..)
+            | Outcome::Purge(..) => {}
         }
         Ok(false)
     }

@@ -5,6 +5,7 @@ mod backends;
 mod batches;
 mod certificates;
 mod dynamic;
+mod purge;
 mod reload;
 mod replicated;
 mod states;

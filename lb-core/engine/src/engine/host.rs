@@ -56,6 +56,7 @@ impl Host for EngineHost {
             let request = Request {
                 changes: &changes,
                 ends_at: None,
+                is_purge: false,
                 by: &by,
                 deadline: Instant::now() + COMMIT_TIMEOUT,
             };

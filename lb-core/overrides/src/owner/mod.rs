@@ -246,6 +246,11 @@ impl Owner {
         !self.delayed.is_empty()
     }
 
+    /// Returns whether the server or backend `key` is deleted as soon as its connections end.
+    pub fn is_deleting(&self, site: &dyn Site, key: &Key) -> bool {
+        self.delayed.contains(key) && self.value(site, key) == Some(Value::Absent)
+    }
+
     /// Returns why the running proxy lacks the value that is in force for `key`.
     pub fn refusal(&self, key: &Key) -> Option<&str> {
         match self.failures.get(key)? {

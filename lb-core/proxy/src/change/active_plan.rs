@@ -1,7 +1,7 @@
 //! The running plan, together with the owner of its overrides.
 
 use super::timers::{check_temporary, import_timer};
-use super::{Applied, ApplyChange, CheckChange, find_list, without_ids};
+use super::{Applied, ApplyChange, CheckChange, find_list, purge, without_ids};
 use crate::model::module::EngineStates;
 use crate::model::plan::{Plan, keeps_changes};
 use crate::model::written;
@@ -201,6 +201,16 @@ impl ActivePlan {
         result
     }
 
+    /// Like [`Self::commit_alone`], for deletions that wait for the connections to end.
+    pub(super) fn purge_alone(&self, changes: &[Change]) -> Applied {
+        self.with_owner(|owner, plan| {
+            let result = changes.iter().try_for_each(|change| delete_when_idle(owner, plan, change));
+            owner.commit_alone(plan, true);
+            owner.take_refusals();
+            result
+        })
+    }
+
     /// Continues the overrides that `plan` has inherited from the previous worker of a single machine. `load` must call
     /// [`Self::load`], and receives whether that is the first load. The active plan must be locked.
     pub fn start_alone(&self, plan: &Plan, load: impl FnOnce(bool)) {
@@ -237,10 +247,27 @@ fn apply_temporarily(owner: &mut Owner, plan: &Plan, command: Command<'_>) -> Ap
     owner.take_refusals().pop().map_or(Ok(()), |(_, reason)| Err(reason))
 }
 
+fn delete_when_idle(owner: &mut Owner, plan: &Plan, change: &Change) -> Applied {
+    purge::check(owner, plan, change)?;
+    if change.check(plan).is_ok() {
+        return apply_and_record(owner, plan, change);
+    }
+    let events = owner.draft(plan, Command::new(std::slice::from_ref(change)));
+    owner.enqueue(plan, events);
+    owner.take_refusals().pop().map_or(Ok(()), |(_, reason)| Err(reason))
+}
+
 /// Applies `change` exactly as HAProxy would, and records its result. A result that the table does not record is kept
 /// only if a reload copies it from the previous plan.
 fn apply_and_record(owner: &mut Owner, plan: &Plan, change: &Change) -> Applied {
     let recorded = match change {
+        // A purge has left a record of the backend, which would undo an unrecorded change.
+        Change::AddBackend { backend, .. } | Change::DeleteBackend { backend }
+            if owner.command(&Key::Backend(backend.clone())).is_some()
+                || purge::is_backend_pending(owner, plan, backend) =>
+        {
+            change.clone()
+        }
         Change::Patterns {
             edit: PatternEdit::Add { version: Some(_), .. } | PatternEdit::Prepare { .. },
             ..

@@ -44,6 +44,8 @@ pub struct Request<'a> {
     pub changes: &'a [Change],
     /// The end of temporary changes (`--for`), in milliseconds since the Unix epoch.
     pub ends_at: Option<u64>,
+    /// Whether the changes are deletions that wait for the connections to end, instead of failing.
+    pub is_purge: bool,
     pub by: &'a Requester,
     /// The time at which to give up if the changes are not committed.
     pub deadline: Instant,
@@ -56,7 +58,12 @@ pub trait Authority: Send + Sync {
     /// Commits all changes of `request` or none, and returns once this node has applied them. Each must pass
     /// [`CheckChange::check`](super::CheckChange::check) before the first is applied.
     async fn commit(&self, active_plan: &ActivePlan, request: Request<'_>) -> Result<(), CommitError> {
-        active_plan.commit_alone(request.changes, request.ends_at).map_err(CommitError::Refused)
+        let result = if request.is_purge {
+            active_plan.purge_alone(request.changes)
+        } else {
+            active_plan.commit_alone(request.changes, request.ends_at)
+        };
+        result.map_err(CommitError::Refused)
     }
 
     /// Waits until this node has applied every change that any node acknowledged before the call,

@@ -6,6 +6,7 @@
 //! - `site` reads and assigns the values that the owner of the overrides decides.
 //! - `active_plan` holds that owner, and `load` tells it about new files.
 //! - `overrides` lists the differences between a plan and its files.
+//! - `purge` validates the deletions that wait for connections to end.
 //! - `import` has the hashes with which releases up to 0.8 have stored commands.
 
 mod active_plan;
@@ -19,6 +20,7 @@ pub mod import;
 mod load;
 mod overrides;
 pub mod peers;
+pub mod purge;
 mod scope;
 mod site;
 pub mod timers;

@@ -141,11 +141,8 @@ fn insert(plan: &Plan, proxy: &Proxy, defaults: &str, previous: Option<&Plan>) -
     Ok(())
 }
 
-/// Checks whether a backend can be deleted.
-///
-/// # Errors
-/// Returns the condition that prevents deletion.
-pub fn backend_removable(plan: &Plan, backend: &Backend) -> Result<(), DeleteBlocker> {
+/// Checks that a backend can get no new traffic, and that nothing refers to it.
+pub(crate) fn check_backend_unused(plan: &Plan, backend: &Backend) -> Result<(), DeleteBlocker> {
     if plan.frontend_named(&backend.name).is_some_and(|frontend| frontend.id == backend.id) {
         return Err(DeleteBlocker::Permanent("Cannot delete a listen section."));
     }
@@ -157,6 +154,15 @@ pub fn backend_removable(plan: &Plan, backend: &Backend) -> Result<(), DeleteBlo
     if backend.is_published() {
         return Err(DeleteBlocker::Permanent("Backend must be unpublished prior to its deletion."));
     }
+    Ok(())
+}
+
+/// Checks whether a backend can be deleted.
+///
+/// # Errors
+/// Returns the condition that prevents deletion.
+pub fn backend_removable(plan: &Plan, backend: &Backend) -> Result<(), DeleteBlocker> {
+    check_backend_unused(plan, backend)?;
     if !backend.servers.load().is_empty() {
         return Err(DeleteBlocker::Permanent("Only a backend without server can be deleted."));
     }

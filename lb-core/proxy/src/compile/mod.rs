@@ -49,7 +49,7 @@ pub use dynamic::{
 };
 pub(crate) use dynamic::{add_server, check_server, check_unreferenced, delete_server, restore_server};
 pub use dynamic_backend::backend_removable;
-pub(crate) use dynamic_backend::{add_backend, check_backend, delete_backend};
+pub(crate) use dynamic_backend::{add_backend, check_backend, check_backend_unused, delete_backend};
 pub use http_client::connector as http_connector;
 pub use registry::succeed;
 pub(crate) use registry::{Snapshot, Tunable, repeat_server_changes};

@@ -22,7 +22,7 @@ pub(super) const DELETE: Command = Command {
 };
 
 /// Parses the `<backend>/<server>` argument and checks that the backend exists.
-fn names(call: &Call<'_>) -> Result<(String, String), String> {
+pub(super) fn names(call: &Call<'_>) -> Result<(String, String), String> {
     let (proxy, server) = call.arg(0).split_once('/').ok_or("Require 'backend/server'.")?;
     let proxy = ids::backend_name(call.plan, proxy);
     backend(call.plan, &proxy)?;

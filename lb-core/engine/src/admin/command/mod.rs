@@ -16,6 +16,7 @@ mod limits;
 mod pattern;
 mod problems;
 mod publish;
+mod purge;
 pub(super) mod rename;
 mod replicated;
 mod server;
@@ -150,6 +151,8 @@ pub(super) enum Outcome {
     ChangeWithOutput(Change, Box<Outcome>),
     /// State changes to apply in order until one fails, and the message to print once all are applied.
     Changes(Vec<Change>, String),
+    /// Deletions that wait for the connections to end, and the message, which is computed once they are committed.
+    Purge(Vec<Change>, Deferred),
     /// Verbatim output, or an error, that is produced asynchronously.
     Deferred(Deferred),
     /// An informational message, or an error, that is produced asynchronously.
@@ -256,6 +259,9 @@ pub(super) static COMMANDS: &[Command] = &[
     pattern::PREPARE_ACL,
     pattern::PREPARE_MAP,
     publish::PUBLISH,
+    purge::ALL_SERVERS,
+    purge::BACKEND,
+    purge::SERVER,
     pattern::SET_MAP,
     limits::FRONTEND,
     limits::GLOBAL,

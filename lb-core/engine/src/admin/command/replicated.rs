@@ -16,6 +16,7 @@ const REPLICATED: &[&[&str]] = &[
     &["new", "ssl"],
     &["prepare"],
     &["publish"],
+    &["purge"],
     &["set", "map"],
     &["set", "maxconn"],
     &["set", "rate-limit"],

@@ -1,4 +1,4 @@
-//! The `wait` command, which waits for a delay or until a server or backend can be deleted.
+//! The `wait` command, which waits for a delay or until a server or backend can be deleted, or is gone.
 
 use super::jobs::{Job, KILLED};
 use super::server::server_arg;
@@ -10,7 +10,7 @@ use futures_util::future::{BoxFuture, try_join_all};
 use haproxy_cfg_parser::model::Level;
 use lb_overrides::{Key, ServerField};
 use lb_proxy::change::peers::Peers;
-use lb_proxy::change::{NOT_FOUND_PREFIX, backend};
+use lb_proxy::change::{NOT_FOUND_PREFIX, backend, find, purge};
 use lb_proxy::compile::{DeleteBlocker, backend_removable, removable};
 use lb_proxy::model::server::Server;
 use std::sync::Arc;
@@ -30,7 +30,9 @@ const HELP: &str = "Usage: wait {-h|[-u] <duration>} [condition [args...]]\n\
                     A number without a unit is milliseconds; units are us, ms, s, m, h and d. Conditions:\n\
                     \x20 (none)                  : wait for the whole duration\n\
                     \x20 be-removable <bk>       : until the backend can be deleted or time runs out\n\
-                    \x20 srv-removable <bk>/<srv> : until the server can be deleted or time runs out";
+                    \x20 be-unknown <bk>         : until the purged backend is gone or time runs out\n\
+                    \x20 srv-removable <bk>/<srv> : until the server can be deleted or time runs out\n\
+                    \x20 srv-unknown <bk>/<srv>  : until the purged server is gone or time runs out";
 
 /// Interval between checks of the wait condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -68,10 +70,20 @@ fn wait(call: &Call<'_>) -> Result<Outcome, String> {
             tokio::time::sleep(delay).await;
             Ok(DONE.into())
         }))),
+        "srv-removable" | "srv-unknown" if call.arg(2).is_empty() => {
+            Err("Missing server name (<backend>/<server>).".into())
+        }
+        "be-unknown" if call.arg(2).is_empty() => Err("Missing backend name.".into()),
+        "srv-unknown" => {
+            let (proxy, server) = call.arg(2).split_once('/').ok_or("Require 'backend/server'.")?;
+            let proxy = ids::backend_name(call.plan, proxy);
+            let server = ids::server_name(call.plan, &proxy, server);
+            Ok(defer(until_server_is_gone(call, proxy, server, delay)))
+        }
+        "be-unknown" => {
+            Ok(defer(until_backend_is_gone(call, ids::backend_name(call.plan, call.arg(2)), delay)))
+        }
         "srv-removable" => {
-            if call.arg(2).is_empty() {
-                return Err("Missing server name (<backend>/<server>).".into());
-            }
             // `<backend>/<server>` follows the condition keyword.
             let args = call.args.get(2..).unwrap_or_default();
             let server = match server_arg(&Call { args, ..*call }) {
@@ -135,6 +147,45 @@ pub fn until_server_is_removable(
     let key = Key::server(&server.backend, &server.name, ServerField::State);
     let is_own = context.active_plan.owner(|owner| owner.command(&key).is_some_and(|entry| entry.is_local));
     poll_until(context, is_shared && !is_own, condition, delay, move || removable(&plan, &server))
+}
+
+fn until_server_is_gone(call: &Call<'_>, proxy: String, server: String, delay: Duration) -> Wait {
+    let active_plan = Arc::clone(&call.context.active_plan);
+    let condition = ["srv-unknown".to_owned(), format!("{proxy}/{server}")];
+    // On the other nodes, a server on loopback is another one, which stays.
+    let key = Key::server(&proxy, &server, ServerField::Line);
+    let is_own = active_plan.owner(|owner| owner.command(&key).is_some_and(|entry| entry.is_local));
+    poll_until(call.context, call.shared && !is_own, condition, delay, move || {
+        active_plan.with_owner(|owner, plan| {
+            if find(plan, &proxy, &server).is_err() {
+                Ok(())
+            } else if purge::is_server_pending(owner, plan, &proxy, &server) {
+                Err(DeleteBlocker::Transient("The server still has connections."))
+            } else {
+                Err(DeleteBlocker::Permanent("Server not scheduled for purge."))
+            }
+        })
+    })
+}
+
+fn until_backend_is_gone(call: &Call<'_>, name: String, delay: Duration) -> Wait {
+    let active_plan = Arc::clone(&call.context.active_plan);
+    let condition = ["be-unknown".to_owned(), name.clone()];
+    poll_until(call.context, call.shared, condition, delay, move || {
+        active_plan.with_owner(|owner, plan| {
+            if plan.config.defaults.iter().any(|section| section.name == name) {
+                Err(DeleteBlocker::Permanent("Name already used by a default instance."))
+            } else if plan.frontend_named(&name).is_some() {
+                Err(DeleteBlocker::Permanent("Name already used by a frontend/listen instance."))
+            } else if plan.backends.find(&name).is_none() {
+                Ok(())
+            } else if purge::is_backend_pending(owner, plan, &name) {
+                Err(DeleteBlocker::Transient("The backend still has connections."))
+            } else {
+                Err(DeleteBlocker::Permanent("Backend not scheduled for purge."))
+            }
+        })
+    })
 }
 
 /// Polls `check` until it succeeds, fails permanently or `delay` expires. If `is_shared`, then also waits on the other

@@ -67,7 +67,8 @@ impl Record {
         let name = Vec::from_iter(words.iter().take(name_length).map(String::as_str));
         let is_notable = matches!(
             name[..],
-            [.., "agent" | "backend" | "frontend" | "health" | "server" | "weight"] | ["commit", "ssl", _]
+            [.., "agent" | "backend" | "frontend" | "health" | "server" | "servers" | "weight"]
+                | ["commit", "ssl", _]
         );
 
         let args = Vec::from_iter(words.iter().skip(name_length).map(String::as_str));

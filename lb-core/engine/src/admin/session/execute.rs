@@ -6,7 +6,7 @@
 use super::{DENIED, MessageLevel, NEEDS_CLUSTER_WRITE, Session};
 use crate::admin::audit::Origin;
 use crate::admin::command::{self, Call, Command, Outcome};
-use crate::admin::execute::{Actor, AdminError, Role, execute_until};
+use crate::admin::execute::{Actor, AdminError, Role, Timing, execute_until};
 use crate::admin::{broadcast, suggest, timers};
 use crate::extension;
 use lb_proxy::change::COMMIT_TIMEOUT;
@@ -208,11 +208,16 @@ impl Session<'_> {
             totals: self.totals.as_ref(),
         };
 
+        let mut timing = options.lifetime.map(Timer::deadline_after).map_or(Timing::FromNow, Timing::Until);
         let (changes, output) = match label(command.words).run(|| (command.run)(&call)) {
             Outcome::Change(change) => (vec![change], Outcome::Dump(String::new())),
             Outcome::ChangeWithMessage(change, text) => (vec![change], Outcome::Info(text)),
             Outcome::ChangeWithOutput(change, output) => (vec![change], *output),
             Outcome::Changes(changes, text) => (changes, Outcome::Info(text)),
+            Outcome::Purge(changes, output) => {
+                timing = Timing::WhenIdle;
+                (changes, Outcome::DeferredInfo(output))
+            }
             outcome => return Ok(outcome),
         };
 
@@ -228,7 +233,7 @@ impl Session<'_> {
             &*self.context.authority,
             &actor,
             changes,
-            options.lifetime.map(Timer::deadline_after),
+            timing,
             options.catch_up_error,
             options.deadline,
         )
