@@ -1,6 +1,6 @@
 //! The keywords that are new in HAProxy 3.5. `lb -c` accepts, ignores or refuses each by its name.
 
-use crate::support::site::Site;
+use crate::support::{client::get, site::Site};
 
 const PROXY: &str = "listen l\n bind <0>\n http-request return status 200";
 
@@ -62,4 +62,19 @@ fn missing_features_are_refused_by_name() {
             messages.lines().any(|line| line.contains(name) && line.contains("not supported by lb"));
         assert!(is_named, "{lines}: {messages}");
     }
+}
+
+#[test]
+fn status_411_has_an_error_page() {
+    let site = Site::running(
+        "frontend built-in
+             bind <0>
+             http-request deny deny_status 411
+         frontend custom
+             bind <1>
+             http-error status 411 content-type text/plain string length
+             http-request deny deny_status 411",
+    );
+    assert!(get(site.at[0], "/", &[]).text().contains("<h1>411 Length Required</h1>"));
+    assert_eq!(get(site.at[1], "/", &[]).text(), "length");
 }

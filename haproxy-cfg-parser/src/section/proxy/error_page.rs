@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 /// Status codes for which an error page can be defined.
 pub(crate) const STATUSES: &[u16] = &[
-    200, 400, 401, 403, 404, 405, 407, 408, 410, 413, 414, 421, 422, 425, 429, 431, 500, 501, 502, 503, 504,
+    200, 400, 401, 403, 404, 405, 407, 408, 410, 411, 413, 414, 421, 422, 425, 429, 431, 500, 501, 502, 503,
+    504,
 ];
 
 fn status(cx: &mut Cx<'_>, args: &Args<'_>, index: usize) -> Option<u16> {

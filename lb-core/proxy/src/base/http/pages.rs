@@ -17,6 +17,7 @@ const PAGES: &[(u16, &str, &str)] = &[
     (407, "Unauthorized", "You need a valid user and password to access this content."),
     (408, "Request Time-out", "Your browser didn't send a complete request in time."),
     (410, "Gone", "The resource is no longer available and will not be available again."),
+    (411, "Length Required", "The request was sent without a required length indication."),
     (413, "Payload Too Large", "The request entity exceeds the maximum allowed."),
     (414, "URI Too Long", "The URI provided was too long for the server to process."),
     (421, "Misdirected Request", "Request sent to a non-authoritative server."),
