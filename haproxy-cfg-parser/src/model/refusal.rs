@@ -52,6 +52,8 @@ refusals! {
         "raise 'tune.bufsize'";
     RunQueueLoad: "HTTP", "'tune.h2.fe.max-concurrent-streams' with 'rq-load'",
         "set a fixed limit";
+    DisabledHttp2Listener: "HTTP", "a 'bind' line with 'proto h2' under 'tune.h2.fe.enabled off'",
+        "remove one of the two";
     RelativeFilterOrder: "Filters", "'filter-sequence' with 'before()' or 'after()'",
         "list the filters in their order, separated by commas";
     SpoeSwitchingEvent: "Filters", "the SPOE event 'on-switching-rules'",

@@ -67,6 +67,11 @@ impl ServerLine {
 }
 
 impl Config {
+    /// Returns whether clients may use HTTP/2 (`tune.h2.fe.enabled`).
+    pub fn serves_http2(&self) -> bool {
+        self.global.get(super::H2_FE_ENABLED) != Some(false)
+    }
+
     /// Returns whether a socket accepts runtime API commands. Every cluster node has one.
     pub fn has_runtime_socket(&self) -> bool {
         !self.global.stats_sockets.is_empty() || self.cluster.is_some()

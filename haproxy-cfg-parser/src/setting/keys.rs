@@ -68,6 +68,7 @@ keys! { Global in Global;
     CLI_MAX_PAYLOAD_SIZE: Size, Replaces = "tune.cli.max-payload-size",
     H1_BE_GLITCHES_THRESHOLD: Size, Replaces = "tune.h1.be.glitches-threshold",
     H1_FE_GLITCHES_THRESHOLD: Size, Replaces = "tune.h1.fe.glitches-threshold",
+    H2_FE_ENABLED: Switch, Replaces = "tune.h2.fe.enabled",
     H2_MAX_FRAME_SIZE: Size, Replaces = "tune.h2.max-frame-size",
     HTTP_LOGURILEN: Size, Replaces = "tune.http.logurilen",
     LUA_BOOL_SAMPLE_CONVERSION: BoolConversion, Replaces = "tune.lua.bool-sample-conversion",

@@ -114,7 +114,8 @@ impl Subject {
             && http2_head(request, url).is_some()
         {
             // Without ALPN, a client can still start with the HTTP/2 preface.
-            let allows_h2_upgrade = !proxy.options.has(setting::OPTION_DISABLE_H2_UPGRADE);
+            let allows_h2_upgrade =
+                self.config.serves_http2() && !proxy.options.has(setting::OPTION_DISABLE_H2_UPGRADE);
             let is_parsed_as_http = proxy.mode == Mode::Http || result.trace.status.is_some();
             let is_passed_through = url.is_tls() && !bind.options.ssl;
             let has_http2 =

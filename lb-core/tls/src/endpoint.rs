@@ -9,7 +9,7 @@ use super::context::{Builder, ContextError, Role, Trust, new_builder};
 use super::generate::Signer;
 use super::list::ListChange;
 use super::pair::CertifiedKey;
-use super::protocols::{OVER_QUIC, TO_CLIENTS};
+use super::protocols::{OVER_QUIC, TO_CLIENTS, WITHOUT_HTTP2};
 use super::settings::{Defaults, KeywordError, Settings};
 use super::store::{CrtTarget, Files, LoadError, Store};
 use super::table::{CertificateTable, Inputs, ServedCertificate};
@@ -64,6 +64,8 @@ pub(crate) struct BindLine {
     /// Whether lb itself parses HTTP on this `bind` line's connections, rather than forwarding the
     /// decrypted bytes to a server.
     pub(crate) speaks_http: bool,
+    /// The protocols that ALPN may select if lb parses HTTP.
+    pub(crate) http_versions: &'static [&'static str],
     pub(crate) is_quic: bool,
     pub(crate) sources: Vec<Source>,
     /// The CA that signs certificates for `generate-certificates`.
@@ -191,6 +193,7 @@ impl Endpoint {
         }
 
         let defaults = &store.defaults;
+        let http_versions = if defaults.disables_http2 { WITHOUT_HTTP2 } else { TO_CLIENTS };
         let mut settings = settings.or(defaults.for_bind(&bind.place));
         let is_quic = bind.options.is_quic();
         if is_quic {
@@ -200,7 +203,7 @@ impl Endpoint {
             if settings.alpn.is_none() {
                 settings.apply_keyword("alpn", "h2,http/1.1")?;
             }
-            settings.retain_alpn(TO_CLIENTS);
+            settings.retain_alpn(http_versions);
         }
         store.load_trust_files(&settings, world)?;
 
@@ -213,6 +216,7 @@ impl Endpoint {
         let mut line = BindLine {
             settings: Arc::new(settings),
             speaks_http,
+            http_versions,
             is_quic,
             sources: Vec::new(),
             signer,

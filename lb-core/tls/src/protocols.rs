@@ -11,6 +11,8 @@ pub struct InvalidProtocolName;
 
 /// HTTP versions that lb supports towards clients and towards servers.
 pub(crate) const TO_CLIENTS: &[&str] = &["h2", "http/1.1", "http/1.0"];
+/// The versions towards clients under `tune.h2.fe.enabled off`.
+pub(crate) const WITHOUT_HTTP2: &[&str] = &["http/1.1", "http/1.0"];
 /// The only protocol of QUIC listeners.
 pub(crate) const OVER_QUIC: &str = "h3";
 pub(crate) const TO_SERVERS: &[&str] = &["h2", "http/1.1", "http/1.0"];

@@ -196,6 +196,8 @@ impl Settings {
 pub struct Defaults {
     /// Whether the configuration is loaded for an offline command such as `lb explain`, which needs no private keys.
     pub(crate) is_rehearsal: bool,
+    /// `tune.h2.fe.enabled off`.
+    pub(crate) disables_http2: bool,
     /// `ocsp-update.httpproxy`: the HTTP proxy through which OCSP responses are fetched.
     pub ocsp_proxy: Option<String>,
     /// Defaults for `bind` lines.
@@ -260,6 +262,7 @@ impl Defaults {
         let lines = &config.global.tls;
         let total = lines.iter().filter(|(name, _)| name.starts_with(DEFAULT_KEYWORD_PREFIX)).count();
         let mut defaults = Self::from_directives(lines, total);
+        defaults.disables_http2 = !config.serves_http2();
         if total == 0 {
             return defaults;
         }

@@ -21,7 +21,6 @@ use super::generate::CertificateGenerator;
 use super::list::CrtListEntry;
 use super::names::{Matches, SniIndex};
 use super::pair::{CertifiedKey, library_reason};
-use super::protocols::TO_CLIENTS;
 use super::settings::{Defaults, KeywordError, Settings, Verify};
 use super::store::{Files, Store};
 use crate::sys::{self, library};
@@ -611,7 +610,7 @@ impl BindLine {
             own.alpn = None;
             crate::quic::retain_usable_suites(&mut own);
         } else if self.speaks_http {
-            own.retain_alpn(TO_CLIENTS);
+            own.retain_alpn(self.http_versions);
         }
         own.versions = own.versions.within(self.settings.versions);
         Ok(own.or(&self.settings))

@@ -1,5 +1,6 @@
 //! The keywords that are new in HAProxy 3.5. `lb -c` accepts, ignores or refuses each by its name.
 
+use crate::support::compare::{connect, exchange};
 use crate::support::{client::get, site::Site};
 
 const PROXY: &str = "listen l\n bind <0>\n http-request return status 200";
@@ -77,4 +78,18 @@ fn status_411_has_an_error_page() {
     );
     assert!(get(site.at[0], "/", &[]).text().contains("<h1>411 Length Required</h1>"));
     assert_eq!(get(site.at[1], "/", &[]).text(), "length");
+}
+
+#[test]
+fn cleartext_http2_can_be_disabled() {
+    let config = "global
+             tune.h2.fe.enabled off
+         frontend f
+             bind <0>
+             http-request return status 200 hdr enabled %[h2_enabled]";
+    let site = Site::running(config);
+    assert_eq!(get(site.at[0], "/", &[]).header("enabled"), Some("0"));
+    let head = exchange(&mut connect(site.at[0]), "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+    assert!(head.starts_with("HTTP/1.1 405"), "{head}");
+    assert!(site.check(&format!("{config}\n bind <1> proto h2")).unwrap_err().contains("'proto h2'"));
 }

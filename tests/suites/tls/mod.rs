@@ -376,6 +376,28 @@ fn reload_loads_a_changed_certificate() -> TestResult {
 }
 
 #[test]
+fn disabled_http2_is_not_negotiated() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let own = TestCa::new(folder.path(), "ca")?.issue("server", &["site.test"], 9)?;
+    let list = folder.path().join("list");
+    std::fs::write(&list, format!("{} [alpn h2,http/1.1]\n", own.display()))?;
+    for source in [format!("crt {}", own.display()), format!("crt-list {}", list.display())] {
+        let at = loopback::free_port()?;
+        let config = format!(
+            "frontend f
+                 bind {at} ssl {source}
+                 http-request return status 200
+             global
+                 tune.h2.fe.enabled off\n"
+        );
+        let _proxy = start(&config, at)?;
+        let stream = with_sni("site.test").connect_with_alpn(b"\x02h2\x08http/1.1", at)?;
+        assert_eq!(stream.ssl().selected_alpn_protocol(), Some(&b"http/1.1"[..]));
+    }
+    Ok(())
+}
+
+#[test]
 fn crt_list_alpn_overrides_the_default() -> TestResult {
     let folder = tempfile::tempdir()?;
     let own = TestCa::new(folder.path(), "ca")?.issue("server", &["site.test"], 9)?;

@@ -54,6 +54,7 @@ pub(super) const FETCHES: &[Entry<Fetch>] = &[
     fetch("fe_req_rate", "frontend", Sint, ALWAYS, "HTTP requests per second on a frontend.").live(),
     fetch("fe_sess_rate", "frontend", Sint, ALWAYS, "New sessions per second on a frontend.").live(),
     fetch("fe_tarpit_timeout", "", Sint, FRONTEND, "The frontend's tarpit timeout, in milliseconds."),
+    fetch("h2_enabled", "", Bool, CONSTANT, "True if clients may use HTTP/2."),
     fetch("hostname", "", Str, CONSTANT, "Host name of this machine.").live(),
     fetch("int", "integer", Sint, CONSTANT, "An integer constant."),
     fetch("internal.htx.data", "", Sint, BUFFER, "Data bytes in the internal HTTP (HTX) message."),

@@ -50,6 +50,7 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("tune.h2.be.max-concurrent-streams", Full, plain::http2_integer, "Maximum number of concurrent streams per HTTP/2 server connection.", "tune.h2.be.max-concurrent-streams 100"),
     row("tune.h2.be.max-frames-at-once", Ignored, plain::integer, "Maximum number of HTTP/2 frames from a server processed per batch.", "tune.h2.be.max-frames-at-once 100"),
     row("tune.h2.be.rxbuf", Ignored, plain::integer, "Receive buffer size of an HTTP/2 server connection.", "tune.h2.be.rxbuf 65535"),
+    row(setting::H2_FE_ENABLED.name, Full, plain::on_off, "Whether clients may use HTTP/2.", "tune.h2.fe.enabled off"),
     row("tune.h2.fe.glitches-threshold", Full, plain::http2_integer, "Number of protocol anomalies after which an HTTP/2 client connection is closed.", "tune.h2.fe.glitches-threshold 100"),
     row("tune.h2.fe.initial-window-size", Full, plain::http2_integer, "Initial HTTP/2 window size advertised to clients.", "tune.h2.fe.initial-window-size 65535"),
     row("tune.h2.fe.max-concurrent-streams", Full, plain::http2_streams, "Maximum number of concurrent streams per HTTP/2 client connection.", "tune.h2.fe.max-concurrent-streams 100"),

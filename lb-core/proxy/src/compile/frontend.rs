@@ -69,6 +69,12 @@ pub(super) fn frontend(
         Some((Format::styled(format, context, place, Style::Id)?, header))
     });
 
+    if !context.config.serves_http2() {
+        for bind in proxy.binds.iter().filter(|bind| bind.options.get(setting::PROTO) == Some("h2")) {
+            context.error(&bind.place, format!("{}.", model::Refusal::DisabledHttp2Listener));
+        }
+    }
+
     let rules = rules(proxy, context);
     let max_cookie_len = context.config.global.tune.http_cookielen.unwrap_or(DEFAULT_COOKIE_LEN);
     let log_steps = Steps::from_proxy(proxy);
@@ -95,7 +101,7 @@ pub(super) fn frontend(
         },
         keeps_idle: proxy.options.has(setting::OPTION_IDLE_CLOSE_ON_RESPONSE),
         refuses_miscased_methods: !access::is_literal(proxy) && tests_method(proxy, context),
-        turns_to_h2: !proxy.options.has(setting::OPTION_DISABLE_H2_UPGRADE),
+        turns_to_h2: context.config.serves_http2() && !proxy.options.has(setting::OPTION_DISABLE_H2_UPGRADE),
         // `tcpka` and `h1_case_adjust` are pairs of the client-side and the server-side setting.
         probes: proxy.options.tcpka.0.then(|| Probes::new(&proxy.client_probes)),
         options: effective_options(proxy, log_steps.is_some()),

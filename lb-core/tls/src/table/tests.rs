@@ -68,6 +68,7 @@ fn bind_line(is_strict: bool) -> BindLine {
     BindLine {
         settings: Arc::new(Settings { strict_sni: Some(is_strict), ..Settings::default() }),
         speaks_http: true,
+        http_versions: crate::protocols::TO_CLIENTS,
         is_quic: false,
         sources: vec![list("one"), list("two"), fixed, list("two")],
         signer: None,

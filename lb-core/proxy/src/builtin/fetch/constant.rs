@@ -46,6 +46,9 @@ pub(super) const ROWS: &[FetchSpec] = &[
             None => Ok(never()),
         }
     }),
+    fetch("h2_enabled", Type::Bool, Nothing, |_, context| {
+        constant(Sample::Bool(context.config.serves_http2()))
+    }),
     fetch("hostname", Type::Str, Nothing, |_, _| {
         plain(|_| Some(Sample::str(process::facts().hostname.as_bytes())))
     }),
