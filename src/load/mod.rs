@@ -40,6 +40,7 @@ use haproxy_cfg_parser::raw;
 use haproxy_cfg_parser::{self as parser, Diagnostic, Severity, SystemWorld, World, setting};
 use identity::Identity;
 use lb_engine::compile;
+use lb_proxy::builtin::fetch::random::uuid7;
 use lb_proxy::compile::{Plan, PlanUse};
 use lb_proxy::model::resolve;
 use limits::Limits;
@@ -532,6 +533,9 @@ fn covers(address: &Address, ip: &IpAddr) -> bool {
     }
 }
 
+/// The variable that identifies a master. Its successors inherit the value.
+pub(crate) const MASTER_ID_VARIABLE: &str = "HAPROXY_MASTER_ID";
+
 /// Sets the predefined `HAPROXY_*` environment variables (HAProxy manual, section 2.3).
 fn set_predefined_variables(options: &Options) -> io::Result<()> {
     let files: Vec<_> = options.files.iter().map(raw::os_text).collect();
@@ -542,9 +546,11 @@ fn set_predefined_variables(options: &Options) -> io::Result<()> {
         ("HAPROXY_BRANCH", version::BRANCH.to_owned()),
         ("HAPROXY_CFGFILES", files.join(";")),
         ("HAPROXY_LOCALPEER", options.local_peer.clone().unwrap_or_else(host)),
+        ("HAPROXY_WORKER_ID", uuid7()),
     ];
     if options.worker {
         added.push(("HAPROXY_MWORKER", "1".to_owned()));
+        added.push((MASTER_ID_VARIABLE, std::env::var(MASTER_ID_VARIABLE).unwrap_or_else(|_| uuid7())));
     }
     if !options.master_sockets.is_empty() {
         let addresses = options.master_sockets.iter().filter_map(|socket| socket.split(',').next());

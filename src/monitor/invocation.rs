@@ -1,6 +1,7 @@
 //! How lb was started, recorded before the configuration changes the process, so that the master can start it
 //! again in the same way.
 
+use crate::load::MASTER_ID_VARIABLE;
 use crate::load::limits;
 use crate::load::limits::FdLimit;
 use crate::sys;
@@ -59,6 +60,7 @@ impl Invocation {
         command.arg0(arguments.next().unwrap_or_default());
         command.arg(format!("{SUCCESSOR_FLAG}{}", channel.as_raw_fd())).args(arguments);
         command.env_clear().envs(self.environment.iter().cloned());
+        command.envs(std::env::var_os(MASTER_ID_VARIABLE).map(|id| (MASTER_ID_VARIABLE, id)));
         if let Some(directory) = &self.directory
             && directory.is_dir()
         {

@@ -2,6 +2,7 @@
 
 use crate::support::compare::{connect, exchange};
 use crate::support::{client::get, site::Site};
+use lb_harness::wait;
 
 const PROXY: &str = "listen l\n bind <0>\n http-request return status 200";
 
@@ -92,4 +93,23 @@ fn cleartext_http2_can_be_disabled() {
     let head = exchange(&mut connect(site.at[0]), "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
     assert!(head.starts_with("HTTP/1.1 405"), "{head}");
     assert!(site.check(&format!("{config}\n bind <1> proto h2")).unwrap_err().contains("'proto h2'"));
+}
+
+#[test]
+fn processes_have_identifiers() {
+    let frontend = "frontend f
+             bind <0>
+             http-request return status 200 hdr master %[master_id] hdr worker %[worker_id]";
+    let site = Site::running(frontend);
+    let identifier = |name: &str| get(site.at[0], "/", &[]).header(name).unwrap().to_owned();
+    let master = identifier("master");
+    let worker = identifier("worker");
+    assert_ne!(master, worker);
+    assert!(site.cli("show info").contains(&format!("\nMaster_id: {master}\nWorker_id: {worker}\n")));
+
+    // `nbthread` needs a new worker.
+    site.reload(&format!("global\n nbthread 2\n worker-id edge-1\n{frontend}"));
+    wait::until("the new worker", || identifier("worker") == "edge-1");
+    assert_eq!(identifier("master"), master);
+    assert_eq!(site.cli("show env HAPROXY_WORKER_ID").trim(), "HAPROXY_WORKER_ID=edge-1");
 }

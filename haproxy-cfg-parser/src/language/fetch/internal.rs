@@ -78,6 +78,7 @@ pub(super) const FETCHES: &[Entry<Fetch>] = &[
     fetch("last_rule_line", "", Sint, ALWAYS, "Line number of the last terminating rule that matched."),
     fetch("lat_ns_avg", "", Sint, ALWAYS, "Average scheduling latency of the stream's task, in nanoseconds."),
     fetch("lat_ns_tot", "", Sint, ALWAYS, "Total scheduling latency of the stream's task, in nanoseconds."),
+    fetch("master_id", "", Str, CONSTANT, "Identifier of the master process.").live(),
     fetch("meth", "string", Meth, CONSTANT, "An HTTP method constant."),
     fetch("nbproc", "", Sint, CONSTANT, "Number of worker processes."),
     fetch("nbsrv", "backend", Sint, ALWAYS, "Number of available servers in a backend.").live(),
@@ -123,4 +124,5 @@ pub(super) const FETCHES: &[Entry<Fetch>] = &[
     fetch("uuid", "[integer]", Str, CONSTANT, "Generates a UUID of the given version.").live(),
     fetch("var", "variable[,string]", Any, CONSTANT, "Value of a variable, or the given default if it is not set."),
     fetch("waiting_entity", "", Str, ALWAYS, "The rule or filter that the stream is waiting for."),
+    fetch("worker_id", "", Str, CONSTANT, "Identifier of the worker process.").live(),
 ];

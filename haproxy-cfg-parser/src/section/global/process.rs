@@ -101,6 +101,17 @@ pub(crate) fn localpeer(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
+pub(crate) fn worker_id(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
+    const MAX_LENGTH: usize = 127;
+    let Some(id) = text(cx, args, "name") else { return };
+    if id.len() > MAX_LENGTH || !id.chars().all(|c| c.is_ascii_alphanumeric() || "_-.:".contains(c)) {
+        let text = format!("'worker-id' expects up to {MAX_LENGTH} letters, digits, '.', ':', '-' and '_'.");
+        cx.error(args, 1, text);
+        return;
+    }
+    cx.env.set("HAPROXY_WORKER_ID", &id);
+}
+
 pub(crate) fn node(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let name = args.get(1);
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');

@@ -187,6 +187,7 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("unsetenv", Full, environment::unsetenv, "Removes environment variables.", "unsetenv A").privileged(true),
     row("user", Full, process::user, "User to run as.", "user root").privileged(true).needs_new_worker(),
     row("warn-blocked-traffic-after", Ignored, plain::word, "Time after which a blocked thread triggers a warning.", "warn-blocked-traffic-after 100ms"),
+    row("worker-id", Full, process::worker_id, "Identifier of the worker, instead of a generated one.", "worker-id edge-1"),
     row("wurfl-cache-size", Missing, plain::word, "Cache size for WURFL device detection.", "wurfl-cache-size 1"),
     row("wurfl-data-file", Missing, plain::word, "Data file for WURFL device detection.", "wurfl-data-file f"),
     row("wurfl-engine-mode", Missing, plain::word, "Engine mode of WURFL device detection.", "wurfl-engine-mode accuracy"),

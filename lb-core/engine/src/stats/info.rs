@@ -42,6 +42,11 @@ impl Source<'_> {
         Value::u32(self.sum(|counters| rate(counters).thousandths(now)) / 1000)
     }
 
+    fn variable(&self, name: &str) -> Value {
+        let found = self.process.current_environment(self.plan).iter().rfind(|(known, _)| known == name);
+        found.map_or(Value::None, |(_, value)| text(value))
+    }
+
     fn uptime(&self) -> f64 {
         self.process.started.elapsed().unwrap_or_default().as_secs_f64()
     }
@@ -215,4 +220,7 @@ pub static FIELDS: &[Field] = &[
     field("PatternsAdded", b"MCP", "Patterns added to ACLs and maps", none),
     field("PatternsFreed", b"MCP", "Patterns removed from ACLs and maps", none),
     field("NbThreadGroups", b"MGP", "Number of thread groups, always 1", |_| Value::U32(1)),
+    field("Master_id", b"COS", "Identifier of the master process", |s| s.variable("HAPROXY_MASTER_ID")),
+    field("Worker_id", b"COS", "Identifier of the worker process", |s| s.variable("HAPROXY_WORKER_ID")),
+    field("FipsMode", b"SGP", "1 in FIPS mode, which lb lacks", zero),
 ];

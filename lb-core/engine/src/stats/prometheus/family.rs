@@ -292,7 +292,7 @@ pub(super) fn as_number(value: &Value) -> Option<f64> {
 impl metric::ProcessMetric {
     fn help(&self) -> &'static str {
         match self.source {
-            metric::ValueSource::Field(name) => {
+            metric::ValueSource::Field(name) | metric::ValueSource::TextField(name) => {
                 FIELDS.iter().find(|field| field.name == name).map_or(name, |field| field.doc)
             }
             metric::ValueSource::Label(_, doc, _) => doc,
@@ -300,11 +300,17 @@ impl metric::ProcessMetric {
     }
 
     fn metric(&self, source: &Source) -> Option<Sample> {
+        let read = |name: &str| {
+            let info_source = crate::stats::Source { plan: &source.plan, process: &source.process };
+            FIELDS.iter().find(|field| field.name == name).map(|field| (field.read)(&info_source))
+        };
         match self.source {
             metric::ValueSource::Field(name) => {
-                let info_source = crate::stats::Source { plan: &source.plan, process: &source.process };
-                let field = FIELDS.iter().find(|field| field.name == name)?;
-                Some(number(Vec::new(), as_number(&(field.read)(&info_source)).unwrap_or(0.0)))
+                Some(number(Vec::new(), as_number(&read(name)?).unwrap_or(0.0)))
+            }
+            metric::ValueSource::TextField(name) => {
+                let Value::Str(text) = read(name)? else { return None };
+                Some(number(vec![label(self.name, &text)], 1.0))
             }
             metric::ValueSource::Label(name, _, text) => {
                 Some(number(vec![label(name, text(&source.process))], 1.0))

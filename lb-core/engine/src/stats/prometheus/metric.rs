@@ -189,6 +189,8 @@ pub(super) struct ProcessMetric {
 pub(super) enum ValueSource {
     /// A field of `show info`, exported as 0 if it is empty.
     Field(&'static str),
+    /// A text field of `show info`, exported as 1 with the text in a label of the metric's name. Omitted if it is empty.
+    TextField(&'static str),
     /// A metric that is always 1 and carries its information in a label, such as `build_info`. The fields are
     /// the label's name, the help text and a function that returns the label's value.
     Label(&'static str, &'static str, fn(&Process) -> &str),
@@ -270,4 +272,7 @@ pub(super) static PROCESS_METRICS: &[ProcessMetric] = &[
     process_gauge("patterns_added_total", "PatternsAdded"),
     process_gauge("patterns_freed_total", "PatternsFreed"),
     process_gauge("nb_thread_groups", "NbThreadGroups"),
+    ProcessMetric { name: "master_id", counter: false, source: ValueSource::TextField("Master_id") },
+    ProcessMetric { name: "worker_id", counter: false, source: ValueSource::TextField("Worker_id") },
+    process_gauge("fips_mode", "FipsMode"),
 ];

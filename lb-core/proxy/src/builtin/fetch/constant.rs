@@ -3,7 +3,7 @@
 use crate::base::sample::Needs::Nothing;
 use crate::base::sample::{Sample, Type};
 use crate::model::sample::fetch::{Built, FetchSpec, fetch, never, plain, with};
-use haproxy_cfg_parser::raw;
+use haproxy_cfg_parser::{Config, raw};
 use lb_wire::process;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
@@ -38,14 +38,9 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("meth", Type::Method, Nothing, |args, _| {
         constant(Sample::method(args.required_bytes(0)?.to_vec().into()))
     }),
-    fetch("env", Type::Str, Nothing, |args, context| {
-        let name = args.required(0)?;
-        let from_file = context.config.environment.iter().rev().find(|(known, _)| known == name);
-        match from_file {
-            Some((_, value)) => constant(Sample::owned(raw::bytes(value).into_owned())),
-            None => Ok(never()),
-        }
-    }),
+    fetch("env", Type::Str, Nothing, |args, context| variable(context.config, args.required(0)?)),
+    fetch("master_id", Type::Str, Nothing, |_, context| variable(context.config, "HAPROXY_MASTER_ID")),
+    fetch("worker_id", Type::Str, Nothing, |_, context| variable(context.config, "HAPROXY_WORKER_ID")),
     fetch("h2_enabled", Type::Bool, Nothing, |_, context| {
         constant(Sample::Bool(context.config.serves_http2()))
     }),
@@ -69,4 +64,12 @@ pub(super) const ROWS: &[FetchSpec] = &[
 /// Creates a fetch that yields a constant.
 pub(super) fn constant(value: Sample<'static>) -> Built {
     with(value, |value, _| Some(value.borrow()))
+}
+
+/// Builds a fetch that returns an environment variable, as the configuration has left it.
+fn variable(config: &Config, name: &str) -> Built {
+    match config.environment.iter().rev().find(|(known, _)| known == name) {
+        Some((_, value)) => constant(Sample::owned(raw::bytes(value).into_owned())),
+        None => Ok(never()),
+    }
 }

@@ -28,7 +28,7 @@ pub fn uuid4() -> String {
 }
 
 /// Generates a version 7 UUID, which starts with a millisecond timestamp (RFC 9562 5.7).
-fn uuid7() -> String {
+pub fn uuid7() -> String {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     uuid(now.as_millis() << 80 | fastrand::u128(..) >> 48, 7)
 }
