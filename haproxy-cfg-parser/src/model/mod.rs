@@ -114,6 +114,9 @@ pub struct Config {
     pub healthchecks: Vec<Proxy>,
     /// The final `default-server` settings of each backend that has any, by backend and then by name.
     pub default_servers: std::collections::BTreeMap<String, std::collections::BTreeMap<String, ServerLine>>,
+    /// Like `default_servers`, for the named `defaults` sections.
+    pub inheritable_servers:
+        std::collections::BTreeMap<String, std::collections::BTreeMap<String, ServerLine>>,
     /// Environment variables after all `setenv`, `presetenv`, `unsetenv` and `resetenv` lines.
     pub environment: Vec<(String, String)>,
     /// Every keyword that the configuration uses, so that the engine can reject those it does not

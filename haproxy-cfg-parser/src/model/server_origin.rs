@@ -79,8 +79,13 @@ impl Config {
         Ok(line)
     }
 
+    /// Returns the lines of the backend, or else the `defaults` section, that is called `backend`.
     fn origins(&self, backend: &str) -> Option<Origins<'_>> {
-        let proxy = self.proxies.iter().find(|proxy| proxy.kind.is_backend() && proxy.name == backend)?;
+        let Some(proxy) = self.proxies.iter().find(|proxy| proxy.kind.is_backend() && proxy.name == backend)
+        else {
+            let named = self.inheritable_servers.get(backend)?;
+            return Some(Origins { unnamed: named.get(""), named: Some(named), servers: &[] });
+        };
         let named = self.default_servers.get(backend);
         Some(Origins { unnamed: named.and_then(|all| all.get("")), named, servers: &proxy.servers })
     }

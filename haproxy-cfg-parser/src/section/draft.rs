@@ -281,6 +281,11 @@ fn start_from(base: &Draft, kind: ProxyKind, is_defaults: bool, place: Place) ->
 /// configuration.
 pub(super) fn close(cx: &mut Cx<'_>, draft: Draft, defaults: &mut Defaults) {
     if draft.is_defaults {
+        if !draft.proxy.name.is_empty() {
+            let mut lines = draft.named_default_servers.clone();
+            lines.insert(String::new(), draft.default_server.clone());
+            cx.config.inheritable_servers.insert(draft.proxy.name.clone(), lines);
+        }
         defaults.push(draft);
         return;
     }

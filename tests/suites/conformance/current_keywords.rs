@@ -113,3 +113,21 @@ fn processes_have_identifiers() {
     assert_eq!(identifier("master"), master);
     assert_eq!(site.cli("show env HAPROXY_WORKER_ID").trim(), "HAPROXY_WORKER_ID=edge-1");
 }
+
+#[test]
+fn a_server_inherits_from_a_named_defaults_section() {
+    let site = Site::running(
+        "defaults heavy
+             default-server weight 7
+         defaults
+             mode http
+             timeout client 5s
+             timeout connect 5s
+             timeout server 5s
+         listen l
+             bind <0>
+             server a <1> from be:heavy",
+    );
+    assert_eq!(site.cli("add server l/b 127.0.0.1:1 from be:heavy").trim(), "New server registered.");
+    assert_eq!(site.cli("get weight l/a;get weight l/b"), "7 (initial 7)\n\n".repeat(2));
+}
