@@ -539,7 +539,7 @@ async fn addresses_change() {
     assert_eq!(plan.backends.load()[0].servers.load()[0].address().to_string(), "127.0.0.9:99");
     let conn = run("show servers conn be\n").await;
     assert!(
-        conn.contains(" idle_cur idle_per_thr[1]\nbe/s1 3/1 127.0.0.9 99 - 5000 0 0 0 0 0 -1 0 0\n"),
+        conn.contains(" idle_cur idle_per_thr[1]\nbe/s1 3/1 127.0.0.9 99 - 5000 0 0 0 0 0 0 0 -1 0 0\n"),
         "{conn}"
     );
 }

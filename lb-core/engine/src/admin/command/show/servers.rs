@@ -41,13 +41,13 @@ fn requested_backends(call: &Call<'_>) -> Option<Vec<Arc<Backend>>> {
     }
 }
 
-/// Implements `show servers conn`. HAProxy counts idle connections in two columns, `safe_nb` and `unsafe_nb`.
+/// Implements `show servers conn`. HAProxy counts idle connections in `idle_sess`, `safe_nb` and `unsafe_nb`.
 /// lb reports all of them in `safe_nb`; `http-reuse` still governs their reuse.
 fn conn(call: &Call<'_>) -> Outcome {
     let Some(backends) = requested_backends(call) else { return Outcome::Error(NO_BACKEND.into()) };
     let mut out = format!(
-        "# bkname/svname bkid/svid addr port - purge_delay used_cur used_max need_est unsafe_nb safe_nb idle_lim \
-         idle_cur idle_per_thr[{}]\n",
+        "# bkname/svname bkid/svid addr port - purge_delay served used_cur used_max need_est idle_sess unsafe_nb \
+         safe_nb idle_lim idle_cur idle_per_thr[{}]\n",
         call.plan.threads
     );
 
@@ -64,7 +64,7 @@ fn conn(call: &Call<'_>) -> Outcome {
             // Writing to a string cannot fail.
             let _ = writeln!(
                 out,
-                "{}/{} {}/{} {ip} {} - {delay} {used} {max_used} {max_used} 0 {idle} {} {idle} {idle_per_thread}",
+                "{}/{} {}/{} {ip} {} - {delay} {used} {used} {max_used} {max_used} 0 0 {idle} {} {idle} {idle_per_thread}",
                 backend.name,
                 server.name,
                 backend.id,
