@@ -131,3 +131,11 @@ fn a_server_inherits_from_a_named_defaults_section() {
     assert_eq!(site.cli("add server l/b 127.0.0.1:1 from be:heavy").trim(), "New server registered.");
     assert_eq!(site.cli("get weight l/a;get weight l/b"), "7 (initial 7)\n\n".repeat(2));
 }
+
+#[test]
+fn patterns_are_counted() {
+    let site = Site::running("frontend f\n bind <0>\n http-request return hdr x %[path,map(virt@m)]");
+    site.cli("add map virt@m a 1;add map virt@m b 2;del map virt@m a");
+    let info = site.cli("show info");
+    assert!(info.contains("\nPatternsAdded: 2\nPatternsFreed: 1\n"), "{info}");
+}

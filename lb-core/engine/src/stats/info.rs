@@ -65,9 +65,12 @@ fn text(text: &str) -> Value {
     Value::Str(text.to_owned().into())
 }
 
-/// Returns no value, so that `show info` omits the field. Used for fields that lb does not track.
-fn none(_: &Source<'_>) -> Value {
-    Value::None
+fn patterns_added(source: &Source<'_>) -> Value {
+    Value::U64(source.plan.references.iter().map(|list| list.versions().total_added()).sum())
+}
+
+fn patterns_freed(source: &Source<'_>) -> Value {
+    Value::U64(source.plan.references.iter().map(|list| list.versions().total_removed()).sum())
 }
 
 fn compression_limit(source: &Source<'_>) -> Value {
@@ -217,8 +220,8 @@ pub static FIELDS: &[Field] = &[
     field("CurrStreams", b"MGP", "Current number of streams", |_| load_u64(&live().threads.streams)),
     field("CumStreams", b"MGP", "Total number of streams", |_| load_u64(&live().threads.begun)),
     field("BlockedTrafficWarnings", b"MGP", "Warnings about blocked traffic", zero),
-    field("PatternsAdded", b"MCP", "Patterns added to ACLs and maps", none),
-    field("PatternsFreed", b"MCP", "Patterns removed from ACLs and maps", none),
+    field("PatternsAdded", b"MGP", "Patterns added to ACLs and maps", patterns_added),
+    field("PatternsFreed", b"MGP", "Patterns removed from ACLs and maps", patterns_freed),
     field("NbThreadGroups", b"MGP", "Number of thread groups, always 1", |_| Value::U32(1)),
     field("Master_id", b"COS", "Identifier of the master process", |s| s.variable("HAPROXY_MASTER_ID")),
     field("Worker_id", b"COS", "Identifier of the worker process", |s| s.variable("HAPROXY_WORKER_ID")),

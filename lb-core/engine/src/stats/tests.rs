@@ -434,9 +434,8 @@ fn json_has_haproxys_shape() {
 fn info_has_haproxys_lines_in_its_order() {
     let text = print_info(&plan(), &process(), Style::default());
     let ours: Vec<&str> = text.lines().filter_map(|line| line.split(':').next()).collect();
-    let theirs = include_str!("testdata/info-3.5.txt").lines().filter(|name| !name.starts_with("Patterns"));
     // The program sets the identifiers.
-    let theirs = theirs.filter(|name| !name.ends_with("_id"));
+    let theirs = include_str!("testdata/info-3.5.txt").lines().filter(|name| !name.ends_with("_id"));
     let ours: Vec<&str> = ours.into_iter().filter(|name| *name != "description").collect();
     assert_eq!(ours, theirs.collect::<Vec<_>>());
 }

@@ -103,6 +103,16 @@ impl Versions {
         self.entries.values().map(|entries| entries.count()).sum()
     }
 
+    /// Returns the number of entries that the list has ever had.
+    pub fn total_added(&self) -> u64 {
+        self.last_id
+    }
+
+    /// Returns the number of entries that have been removed.
+    pub fn total_removed(&self) -> u64 {
+        self.last_id.saturating_sub(self.count() as u64)
+    }
+
     /// Iterates over the entries of the current version.
     pub fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.of(self.current)
