@@ -169,10 +169,11 @@ pub(super) static METRICS: &[Metric] = &[
     gauge("agg_server_check_status", B, "agg_server_check_status").form(Form::AggregatedStatus),
     gauge("agg_check_status", B, "agg_check_status").form(Form::AggregatedCheckStatus),
     gauge("private_idle_connections_current", S, "priv_idle_cur"),
-    counter("req_bytes_in_total", F | B | S, "reqbin"),
-    counter("req_bytes_out_total", F | B | S, "reqbout"),
-    counter("res_bytes_in_total", F | B | S, "resbin"),
-    counter("res_bytes_out_total", F | B | S, "resbout"),
+    // lb counts each direction once, so what it receives equals what it sends.
+    counter("req_bytes_in_total", F | L | B | S, "bin"),
+    counter("req_bytes_out_total", F | L | B | S, "bin"),
+    counter("res_bytes_in_total", F | L | B | S, "bout"),
+    counter("res_bytes_out_total", F | L | B | S, "bout"),
 ];
 
 /// A process-level metric.

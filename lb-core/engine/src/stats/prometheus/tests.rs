@@ -148,6 +148,7 @@ fn rows_of_several_batches_appear_once_under_one_header() {
     let plan = Arc::new(lb_proxy::testing::plan(&text, None).unwrap());
     let source = Arc::new(Source { plan, process: process(), query: Query::parse("").unwrap() });
     assert_each_row_appears_once(&scrape_from(&source));
+    assert!(scrape_from(&source).contains("\nhaproxy_listener_res_bytes_out_total{"));
     let stalled: Vec<_> = (0..100).map(|_| rows::Rows::new(query::Scope::Server, &source.plan)).collect();
     assert!(stalled.iter().filter(|rows| rows.is_reusable_for(query::Scope::Server)).count() <= 4);
     assert_each_row_appears_once(&scrape_from(&source));
