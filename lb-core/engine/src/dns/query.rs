@@ -169,9 +169,11 @@ impl Task {
 
         if let Some(Some(Socket::Udp { fallback, .. })) = self.sockets.get(truncated.index)
             && let Some(query) = message::query(id, &name.name, question, self.config.payload)
-        {
             // A full queue has the same effect as a name server without TCP.
-            let _ = fallback.try_send(query);
+            && fallback.try_send(query).is_ok()
+            && let Some(server) = self.nameservers.get(truncated.index)
+        {
+            increment(&server.counters.tcp_fallback);
         }
         name.truncated.push(truncated);
     }

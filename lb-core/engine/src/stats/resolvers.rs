@@ -38,6 +38,7 @@ pub(super) static COUNTERS: &[NameserverCounter] = &[
     number("invalid", "Invalid responses"),
     number("too_big", "Oversized responses"),
     number("truncated", "Truncated responses"),
+    number("tcp_fallback", "Queries repeated over TCP"),
     number("outdated", "Late responses"),
 ];
 
@@ -119,7 +120,7 @@ mod tests {
 
     const TEXT: &str = "resolvers dns\n nameserver d 127.0.0.1:53\n nameserver e 127.0.0.1:54\n";
 
-    /// The expected output matches HAProxy 3.2.
+    /// The expected output matches HAProxy 3.5.
     #[test]
     fn name_servers_are_printed() {
         let plan = lb_proxy::testing::plan(TEXT, None).unwrap();
@@ -129,9 +130,9 @@ mod tests {
         // section follow.
         let lines = print(false, false);
         let expected = "# id,pid,sent,send_error,valid,update,cname,cname_error,any_err,nx,timeout,refused,other,\
-                        invalid,too_big,truncated,outdated,\n\
-                        d,dns,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,\n\
-                        e,dns,0,7,0,0,0,0,0,0,0,0,0,0,0,0,0,\n";
+                        invalid,too_big,truncated,tcp_fallback,outdated,\n\
+                        d,dns,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,\n\
+                        e,dns,0,7,0,0,0,0,0,0,0,0,0,0,0,0,0,0,\n";
         assert!(lines.starts_with(expected), "{lines}");
         let typed = print(true, false);
         assert!(typed.starts_with("N.0.id:CGP:str:d\nN.1.pid:CGP:str:dns\nN.2.sent:MGP:u64:0\n"), "{typed}");

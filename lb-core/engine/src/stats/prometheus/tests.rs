@@ -84,7 +84,7 @@ fn name_servers_have_metrics() {
     assert!(text.contains("haproxy_resolver_sent{resolver=\"dns\",nameserver=\"d\"} 0\n"), "{text}");
     let theirs = include_str!("testdata/names.txt").lines().filter(|line| line.starts_with("resolver_"));
     let ours = types(&text);
-    assert!(theirs.clone().count() == ours.len() && ours.len() == 15);
+    assert!(theirs.clone().count() == ours.len() && ours.len() == 16);
     for (name, kind) in theirs.filter_map(|line| line.split_once(' ')) {
         assert_eq!(ours.get(format!("haproxy_{name}").as_str()), Some(&kind), "{name}");
     }

@@ -194,12 +194,13 @@ pub struct Counters {
     pub invalid: AtomicU64,
     pub too_big: AtomicU64,
     pub truncated: AtomicU64,
+    pub tcp_fallback: AtomicU64,
     pub outdated: AtomicU64,
 }
 
 impl Counters {
     /// Returns all counters with their names, in the order of `show resolvers`.
-    pub fn all(&self) -> [(&'static str, &AtomicU64); 15] {
+    pub fn all(&self) -> [(&'static str, &AtomicU64); 16] {
         [
             ("sent", &self.sent),
             ("snd_error", &self.snd_error),
@@ -215,6 +216,7 @@ impl Counters {
             ("invalid", &self.invalid),
             ("too_big", &self.too_big),
             ("truncated", &self.truncated),
+            ("tcp_fallback", &self.tcp_fallback),
             ("outdated", &self.outdated),
         ]
     }

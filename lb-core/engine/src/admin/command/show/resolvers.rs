@@ -30,7 +30,7 @@ fn resolvers(call: &Call<'_>) -> Outcome {
         for server in section.nameservers.iter() {
             let _ = writeln!(out, " nameserver {}:", server.name);
             for (name, counter) in server.counters.all() {
-                let _ = writeln!(out, "  {:<13}{}", format!("{name}:"), counter.load(Ordering::Relaxed));
+                let _ = writeln!(out, "  {:<12} {}", format!("{name}:"), counter.load(Ordering::Relaxed));
             }
         }
     }
