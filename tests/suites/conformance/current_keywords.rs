@@ -54,6 +54,8 @@ fn missing_features_are_refused_by_name() {
         ("http-request do-ocsp-request status-var txn.a", "'http-request do-ocsp-request'"),
         ("http-request set-header a %[int(1),ocsp_check_err_str]", "'ocsp_check_err_str'"),
         ("http-request set-vars-from-map(txn,a.map)", "'http-request set-vars-from-map'"),
+        ("http-request set-header a %[fs.hdng.fixed]", "'fs.hdng.fixed'"),
+        ("http-request set-header a %[int(1),hdng_rej_name]", "'hdng_rej_name'"),
         ("log to audit", "'log to'"),
         ("server s <1> pha", "'pha'"),
         ("global\n filter-api default", "'filter-api'"),

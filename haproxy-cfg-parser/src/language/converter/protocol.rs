@@ -13,6 +13,7 @@ pub(super) const CONVERTERS: &[Entry<Converter>] = &[
     converter("eth.vlan", "", Bin, Sint, "VLAN ID of an Ethernet frame."),
     converter("fix_is_valid", "", Bin, Bool, "True if the input is a valid FIX message."),
     converter("fix_tag_value", "string", Bin, Bin, "Extracts the value of a tag from a FIX message."),
+    converter("hdng_rej_name", "", Sint, Str, "Name of the rejecting check in a mask of hardening checks."),
     converter("ip.data", "", Bin, Bin, "Payload of an IP packet."),
     converter("ip.df", "", Bin, Sint, "Don't Fragment flag of an IP packet."),
     converter("ip.dst", "", Bin, Addr, "Destination address of an IP packet."),
