@@ -52,6 +52,12 @@ refusals! {
         "raise 'tune.bufsize'";
     RunQueueLoad: "HTTP", "'tune.h2.fe.max-concurrent-streams' with 'rq-load'",
         "set a fixed limit";
+    DisabledHttp2Listener: "HTTP", "a 'bind' line with 'proto h2' under 'tune.h2.fe.enabled off'",
+        "remove one of the two";
+    RelativeFilterOrder: "Filters", "'filter-sequence' with 'before()' or 'after()'",
+        "list the filters in their order, separated by commas";
+    SpoeSwitchingEvent: "Filters", "the SPOE event 'on-switching-rules'",
+        "use 'send-spoe-group' in the last 'http-request' rule";
     DispatchWithServers: "Balancing", "'dispatch' or 'option transparent' together with servers",
         "replace it with a 'server' line and set 'balance'";
     CheckProtocol: "Health checks", "a check's 'connect' with 'proto spop', with 'proto h2' in 'tcp-check', or with 'proto fcgi' but no 'use-fcgi-app'",
@@ -66,10 +72,14 @@ refusals! {
         "use UDP or TCP";
     LogAddress: "Logging", "logging to 'sockpair@'",
         "use a udp, tcp or unix address, stdout, stderr or 'fd@'";
+    LoggerGroup: "Logging", "'log to' or 'do-log' with 'to'",
+        "give the proxy a 'log' line for each target";
     EncryptedStatsSocket: "Runtime API", "'stats socket' with 'ssl'",
         "put a TLS frontend in 'mode tcp' before a UNIX socket";
     ComputedSni: "TLS", "a computed 'sni' for a ring server, peer or name server",
         "use 'str(NAME)'";
+    TlsEngine: "TLS", "an 'ssl-engine' other than 'rdrand'",
+        "use 'ssl-provider' in the build with OpenSSL";
     QuicLibrary: "QUIC", "QUIC with OpenSSL before 3.5",
         "use the default build, which has AWS-LC";
     Digest: "Samples", "a 'digest' or 'hmac' algorithm outside MD5, RIPEMD-160, SHA-1, SHA-2 and SHA-3",

@@ -203,6 +203,8 @@ impl Settings {
 pub struct Defaults {
     /// Whether the configuration is loaded for an offline command such as `lb explain`, which needs no private keys.
     pub(crate) is_rehearsal: bool,
+    /// `tune.h2.fe.enabled off`.
+    pub(crate) disables_http2: bool,
     /// `ocsp-update.httpproxy`: the HTTP proxy through which OCSP responses are fetched.
     pub ocsp_proxy: Option<String>,
     /// `ocsp-update.timeout`: the time limit for fetching an OCSP response.
@@ -271,6 +273,7 @@ impl Defaults {
         let mut defaults = Self::from_directives(lines, total);
         defaults.ocsp_timeout =
             config.global.get(setting::OCSP_UPDATE_TIMEOUT).filter(|time| !time.is_zero());
+        defaults.disables_http2 = !config.serves_http2();
         if total == 0 {
             return defaults;
         }

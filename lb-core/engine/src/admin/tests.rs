@@ -5,6 +5,7 @@ mod backends;
 mod batches;
 mod certificates;
 mod dynamic;
+mod purge;
 mod reload;
 mod replicated;
 mod states;
@@ -89,6 +90,10 @@ async fn responses_match_haproxy() {
         ("wait\n", "Expects a duration in milliseconds.\n\n"),
         ("wait 1\n", "Done.\n\n"),
         ("wait x\n", "Invalid duration.\n\n"),
+        ("wait -u 1\n", "Done.\n\n"),
+        ("wait -u\n", "Expects a duration in milliseconds.\n\n"),
+        ("kill unintr\n", "Killed 0 jobs.\n\n"),
+        ("kill x\n", "Unsupported target value.\n\n"),
         ("set severity-output number;wait 1\n", "\n[6]: Done.\n\n"),
         ("wait 1ms srv-removable\n", "Missing server name (<backend>/<server>).\n\n"),
         ("wait 1ms srv-removable be\n", "Require 'backend/server'.\n\n"),
@@ -139,6 +144,16 @@ async fn responses_match_haproxy() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn kill_ends_only_uninterruptible_waits() {
+    let context = context();
+    let run = |line| run_as(&context, Level::Admin, line);
+    let answers = tokio::join!(run("wait -u 1h\n"), run("wait 1h\n"), run("wait 1s;kill unintr\n"));
+    assert_eq!(answers.0, "Killed.\n\n");
+    assert_eq!(answers.1, "Done.\n\n");
+    assert_eq!(answers.2, "Done.\n\nKilled 1 job.\n\n");
+}
+
 #[tokio::test]
 async fn privilege_levels_are_enforced() {
     for (level, input, denied) in [
@@ -169,10 +184,13 @@ async fn privilege_levels_are_enforced() {
 async fn oversized_commands_are_rejected() {
     let big = "The command line is too big for the buffer size. Please change tune.bufsize in the configuration \
                to use a bigger command.\n";
+    let big_payload = "The payload is too big. Please change 'tune.cli.max-payload-size' in the configuration \
+                       to use a bigger payload.\n";
     let many = "Too many arguments. Commands must have at most 64 arguments.\n\n";
     for (input, expected) in [
         (format!("add map x {}\n", "v".repeat(20_000)), big),
-        (format!("add map x <<\n{}\n", "v 1\n".repeat(8000)), big),
+        (format!("show cli level <<\n{}\n", "v 1\n".repeat(32_000)), "admin\n\n"),
+        (format!("show cli level <<\n{}\n", "v 1\n".repeat(33_000)), big_payload),
         (format!("show cli level{}\n", " a".repeat(62)), many),
         (format!("show cli level{}\n", " a".repeat(61)), "admin\n\n"),
     ] {
@@ -363,7 +381,7 @@ async fn extension_commands_are_run_listed_and_access_checked() {
 }
 
 #[tokio::test]
-async fn only_cluster_writes_accept_payloads_beyond_bufsize() {
+async fn only_cluster_writes_accept_payloads_beyond_the_limit() {
     let command = |words, writes| extension::Command {
         words,
         usage: "x",
@@ -379,15 +397,15 @@ async fn only_cluster_writes_accept_payloads_beyond_bufsize() {
     let extension = Arc::new(extension::Extension { commands, ..Default::default() });
     let context = Context { extension, ..context() };
 
-    let text = "a line\n\n".repeat(10_000);
+    let text = "a line\n\n".repeat(20_000);
     let run =
         async |level, words: &str| run_as(&context, level, &format!("{words} <<end\n{text}end\n")).await;
-    assert_eq!(run(Level::Admin, "thing push now").await, "3 80000\n");
-    assert_eq!(run(Level::Admin, "get weight b/s;thing push").await, "No such backend.\n\n80000\n");
+    assert_eq!(run(Level::Admin, "thing push now").await, "3 160000\n");
+    assert_eq!(run(Level::Admin, "get weight b/s;thing push").await, "No such backend.\n\n160000\n");
     assert_eq!(run(Level::User, "thing push").await, "Permission denied\n");
     for words in ["thing look", "set map a"] {
         let refused = run(Level::Admin, words).await;
-        assert!(refused.contains("tune.bufsize"), "{words}: {refused}");
+        assert!(refused.contains("tune.cli.max-payload-size"), "{words}: {refused}");
     }
 }
 
@@ -521,7 +539,7 @@ async fn addresses_change() {
     assert_eq!(plan.backends.load()[0].servers.load()[0].address().to_string(), "127.0.0.9:99");
     let conn = run("show servers conn be\n").await;
     assert!(
-        conn.contains(" idle_cur idle_per_thr[1]\nbe/s1 3/1 127.0.0.9 99 - 5000 0 0 0 0 0 -1 0 0\n"),
+        conn.contains(" idle_cur idle_per_thr[1]\nbe/s1 3/1 127.0.0.9 99 - 5000 0 0 0 0 0 0 0 -1 0 0\n"),
         "{conn}"
     );
 }
@@ -577,7 +595,26 @@ async fn proxies_and_servers_are_found_by_id() {
     }
 }
 
-/// Expected output was recorded from HAProxy 2.6.12.
+#[tokio::test(start_paused = true)]
+async fn show_events_sanitizes_and_outlasts_a_half_close() {
+    let context = compiled("ring r\nfrontend f\n bind 127.0.0.1:80\n log ring@r local0\n");
+    let logger = context.active_plan.plan().frontends[0].log.logger.clone().unwrap();
+    logger.send(6, "aé".as_bytes());
+    let run = |line| run_as(&context, Level::Admin, line);
+    assert_eq!(run("show events -s r\n").await, "a??\n\n");
+    assert_eq!(run("show events -s r -r\n").await, "aé\n\n");
+
+    let later = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        logger.send(6, b"new");
+        run("wait 1s;kill unintr\n").await
+    };
+    let (events, _) = tokio::join!(run("show events -un r\n"), later);
+    assert_eq!(events, "new\nKilled.\n");
+    assert_eq!(run("show events -un r\n").await, "", "the session's timeout ends the command");
+}
+
+/// Expected output was recorded from HAProxy 2.6.12, except for the first line of the list.
 #[tokio::test]
 async fn show_events_dumps_ring_contents() {
     let context = compiled(
@@ -604,7 +641,8 @@ async fn show_events_dumps_ring_contents() {
         ("show events r -z", "unknown option\n\n"),
         (
             "show events",
-            "Supported events sinks are listed below. Add -0(zero), -w(wait), -n(new). Any key to stop.\n    \
+            "Supported events sinks are listed below. Add combinations of -0(zero), -w(wait), -u(ninterruptible), \
+             -n(new), -r(raw), -s(anitize). Any key to stop.\n    \
              stdout     : type=fd, 0 dropped, standard output (fd#1)\n    \
              stderr     : type=fd, 0 dropped, standard output (fd#2)\n    \
              buf0       : type=buffer, 0 dropped, in-memory ring buffer\n    \

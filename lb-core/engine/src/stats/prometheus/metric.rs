@@ -169,10 +169,11 @@ pub(super) static METRICS: &[Metric] = &[
     gauge("agg_server_check_status", B, "agg_server_check_status").form(Form::AggregatedStatus),
     gauge("agg_check_status", B, "agg_check_status").form(Form::AggregatedCheckStatus),
     gauge("private_idle_connections_current", S, "priv_idle_cur"),
-    counter("req_bytes_in_total", F | B | S, "reqbin"),
-    counter("req_bytes_out_total", F | B | S, "reqbout"),
-    counter("res_bytes_in_total", F | B | S, "resbin"),
-    counter("res_bytes_out_total", F | B | S, "resbout"),
+    // lb counts each direction once, so what it receives equals what it sends.
+    counter("req_bytes_in_total", F | L | B | S, "bin"),
+    counter("req_bytes_out_total", F | L | B | S, "bin"),
+    counter("res_bytes_in_total", F | L | B | S, "bout"),
+    counter("res_bytes_out_total", F | L | B | S, "bout"),
 ];
 
 /// A process-level metric.
@@ -189,6 +190,8 @@ pub(super) struct ProcessMetric {
 pub(super) enum ValueSource {
     /// A field of `show info`, exported as 0 if it is empty.
     Field(&'static str),
+    /// A text field of `show info`, exported as 1 with the text in a label of the metric's name. Omitted if it is empty.
+    TextField(&'static str),
     /// A metric that is always 1 and carries its information in a label, such as `build_info`. The fields are
     /// the label's name, the help text and a function that returns the label's value.
     Label(&'static str, &'static str, fn(&Process) -> &str),
@@ -270,4 +273,7 @@ pub(super) static PROCESS_METRICS: &[ProcessMetric] = &[
     process_gauge("patterns_added_total", "PatternsAdded"),
     process_gauge("patterns_freed_total", "PatternsFreed"),
     process_gauge("nb_thread_groups", "NbThreadGroups"),
+    ProcessMetric { name: "master_id", counter: false, source: ValueSource::TextField("Master_id") },
+    ProcessMetric { name: "worker_id", counter: false, source: ValueSource::TextField("Worker_id") },
+    process_gauge("fips_mode", "FipsMode"),
 ];
