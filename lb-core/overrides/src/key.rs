@@ -189,7 +189,11 @@ impl Key {
             | Self::Published(backend) => Self::backend_source(backend),
             Self::Frontend(name) | Self::FrontendMaxconn(name) => Self::frontend_source(name),
             Self::Variable(_) | Self::Limit(_) => Self::global_source(),
-            Self::Tls(name) => Self::tls_source(name),
+            // The lines for one certificate are named `line CERTIFICATE in list PATH`.
+            Self::Tls(name) => {
+                let line = name.strip_prefix("line ").and_then(|rest| rest.split_once(" in "));
+                Self::tls_source(line.map_or(name.as_str(), |(_, list)| list))
+            }
             Self::Secret(_) | Self::MissedPurge(_) | Self::Source(_) => return None,
         })
     }

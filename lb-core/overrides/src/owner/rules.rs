@@ -5,7 +5,7 @@ use super::reconcile::Occasion;
 use super::{Owner, Site};
 use crate::record::Effect;
 use crate::written::{Slot, Status};
-use crate::{Digest, Key, Stamp, Value, Version, Written};
+use crate::{ABSENT, Digest, Key, Stamp, Value, Version, Written};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
@@ -89,7 +89,8 @@ impl Owner {
     pub fn take_unsent(&mut self) -> Vec<(Key, Written, Digest)> {
         let with_write = |key: Key| {
             let slot = self.written.get(&key).filter(|slot| slot.is_shared())?;
-            Some((key, slot.written.clone(), slot.configured))
+            let digest = self.shared_digest(&key, slot);
+            Some((key, slot.written.clone(), digest))
         };
         let writes = self.unsent.iter().cloned().filter_map(with_write).collect();
         self.unsent.clear();
@@ -100,7 +101,12 @@ impl Owner {
     pub fn writes_from(&self, start: Bound<&Key>) -> impl Iterator<Item = (&Key, &Written, Digest)> {
         let slots = self.written.iter_from(start);
         let needed = slots.filter(|(_, slot)| slot.is_shared() && slot.status != Status::Ended);
-        needed.map(|(key, slot)| (key, &slot.written, slot.configured))
+        needed.map(|(key, slot)| (key, &slot.written, self.shared_digest(key, slot)))
+    }
+
+    /// Returns what this node's files set for `key`. While an edit of it is queued, a receiver would date that too early.
+    fn shared_digest(&self, key: &Key, slot: &Slot) -> Digest {
+        if self.queue.of(key).next().is_some() { ABSENT } else { slot.configured }
     }
 
     /// Returns whether a write has exceeded the limits since the previous call, and so was not recorded.
