@@ -3,7 +3,7 @@
 use super::Reader;
 use super::reader::Parsed;
 use crate::extension::{self, Word};
-use crate::model::{ActionArg, VarName};
+use crate::model::{ActionArg, Refusal, VarName};
 use crate::value;
 
 fn keyed(name: &'static str, text: &str) -> ActionArg {

@@ -140,6 +140,7 @@ impl Listener {
             is_transferable: true,
             has_one_socket: false,
             idle_ping: None,
+            hardening: None,
             tls: None,
             level: None,
             peers: None,

@@ -382,7 +382,7 @@ mod tests {
         let in_use = begin(&server);
         give(&server, in_use, second, false, Instant::now());
         assert_eq!(server.idle.load(Ordering::Relaxed), 1);
-        let mut taken = take(&server, Wanted::Any).unwrap().io;
+        let mut taken = take(&server, Wanted::Any).unwrap();
         open.write_all(b"x").await.unwrap();
         let mut byte = [0];
         assert_eq!(poll_fn(|cx| taken.poll_read(cx, &mut byte)).await.unwrap(), 1);
@@ -473,7 +473,7 @@ mod tests {
             runtime.block_on(async {
                 assert!(take(&other, Wanted::Proven).is_none());
                 assert!(take_named(&other, Wanted::Any, b"a").is_none());
-                let mut io = take(&other, Wanted::Any).unwrap().io;
+                let mut io = take(&other, Wanted::Any).unwrap();
                 assert!(io.is_quiet());
                 let mut byte = [0];
                 poll_fn(|cx| io.poll_read(cx, &mut byte)).await.unwrap();
