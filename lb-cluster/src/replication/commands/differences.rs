@@ -1,5 +1,5 @@
 //! What may distinguish this node from the others: its configuration sections, and its `@local` changes. The nodes
-//! publish hashes of both (`config_drift`).
+//! publish hashes of both (`fingerprints`).
 //!
 //! A runtime API command with the prefix `@local` changes only this node. It is listed as a difference until the
 //! setting has the shared value again, a replicated command overrides it, or a reload discards it.

@@ -2,9 +2,8 @@
 //!
 //! The same task publishes the fingerprints of this node's configuration.
 
-use super::config_drift::{DRIFT_CHECK_INTERVAL, DriftDetector};
-use super::{RequestQueue, SharedState};
-use crate::runtime::{now, sleep, sleep_coarse};
+use super::{RequestQueue, SharedState, fingerprints};
+use crate::runtime::{now, sleep};
 use crate::state::{Decision, Outcome};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use lb_consensus::raft::{Node, Undecided};
@@ -39,12 +38,12 @@ pub(crate) async fn serve(node: Arc<Node>, queue: RequestQueue) {
     let mut in_flight = FuturesUnordered::new();
     let mut joining = pin!(record_first_read_index(&node, &shared));
     let mut has_joined = false;
-    let mut drift_detection = pin!(detect_drift(&node, &shared));
+    let mut publishing = pin!(fingerprints::publish(&node, &shared));
 
     loop {
         tokio::select! {
             () = &mut joining, if !has_joined => has_joined = true,
-            () = &mut drift_detection => {}
+            () = &mut publishing => {}
             request = requests.recv(), if in_flight.len() < MAX_CONCURRENT_REQUESTS => match request {
                 Some(request) => in_flight.push(handle_request(&node, request)),
                 None => return,
@@ -62,15 +61,6 @@ async fn record_first_read_index(node: &Node, shared: &SharedState) {
             return;
         }
         sleep(READ_INDEX_RETRY_DELAY).await;
-    }
-}
-
-/// Publishes this node's fingerprints whenever the log lacks them. Never returns.
-async fn detect_drift(node: &Node, shared: &SharedState) {
-    let mut detector = DriftDetector::new(shared);
-    loop {
-        sleep_coarse(DRIFT_CHECK_INTERVAL).await;
-        detector.check(node, shared).await;
     }
 }
 

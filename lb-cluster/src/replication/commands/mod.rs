@@ -14,10 +14,10 @@
 //! Each proposal has a unique ID. The node that received the command retries until it gets a response, and the state
 //! machine discards duplicates.
 
-mod config_drift;
 mod differences;
 mod dispatcher;
 mod failure_log;
+mod fingerprints;
 mod follower;
 mod import;
 mod load;
