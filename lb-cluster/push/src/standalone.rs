@@ -118,10 +118,6 @@ impl Authority for Standalone {
         self.load(active_plan, plan, false);
     }
 
-    fn is_on_trial(&self) -> bool {
-        self.files.is_on_trial()
-    }
-
     fn begin(&self, active_plan: &Arc<ActivePlan>) {
         let exported = std::mem::take(&mut active_plan.plan().inheritance().authority);
         let inherited: ExportedState = serde_json::from_slice(&exported).unwrap_or_default();

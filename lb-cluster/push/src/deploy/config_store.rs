@@ -127,6 +127,10 @@ impl ConfigStore for Store {
         self.0.edited_tls_files(active_plan)
     }
 
+    fn is_on_trial(&self) -> bool {
+        self.0.is_on_trial()
+    }
+
     async fn check_installed(&self) -> FilesVerdict {
         let response = self.0.request_text(Order::CheckInstalled).await.unwrap_or_default();
         serde_json::from_slice(&response).unwrap_or(FilesVerdict::Unavailable)

@@ -74,7 +74,8 @@ pub(crate) async fn expire_timers(context: Weak<Context>) {
                 }
             }
             if !authority.is_shared() {
-                owner.commit_alone(plan, owner.queue_length() > 0 && authority.is_on_trial());
+                let is_on_trial = || authority.config_store().is_some_and(|store| store.is_on_trial());
+                owner.commit_alone(plan, owner.queue_length() > 0 && is_on_trial());
                 owner.take_refusals();
             }
             if owner.has_delayed_deletions() { DELETE_RETRY_INTERVAL } else { ROUND_INTERVAL }

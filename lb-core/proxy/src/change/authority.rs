@@ -112,11 +112,6 @@ pub trait Authority: Send + Sync {
         active_plan.load(plan, LoadKind::Plain, BTreeSet::new(), |_| ());
     }
 
-    /// Returns whether the running files may yet be rolled back, which withdraws their edits.
-    fn is_on_trial(&self) -> bool {
-        false
-    }
-
     /// Serialises this authority's state for the worker process that replaces this one. That process reads the bytes
     /// from `Plan::inheritance`. The [`ActivePlan`] is locked during the call.
     fn export_state(&self) -> Vec<u8> {

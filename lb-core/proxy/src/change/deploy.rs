@@ -376,6 +376,9 @@ pub trait ConfigStore: Send + Sync {
     /// Returns the names of the TLS files that runtime API commands have changed.
     fn edited_tls_files(&self, active_plan: &ActivePlan) -> BTreeSet<String>;
 
+    /// Returns whether the running files may yet be rolled back, which withdraws their edits.
+    fn is_on_trial(&self) -> bool;
+
     /// Returns whether lb would start with the files on the disk.
     async fn check_installed(&self) -> FilesVerdict;
 
