@@ -35,7 +35,7 @@ impl Services for Handlers {
         Some(older::respond(self.tables.active_plan()?, Some(message.clone())).await)
     }
 
-    async fn sync_broadcasts(&self, _from: &str, update: Update) -> Option<Update> {
+    async fn sync_broadcasts(&self, update: Update) -> Option<Update> {
         Some(self.tables.older_nodes()?.handle_broadcasts(self.tables.active_plan()?, update).await)
     }
 

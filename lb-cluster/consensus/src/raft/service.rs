@@ -54,12 +54,12 @@ pub trait Services: Send + Sync {
     fn exchange_health(&self, frame: Frame) -> Frame;
     /// Applies stick table updates. Returns true to request a full sync.
     async fn update_tables_with_ack(&self, updates: &TableUpdatesWithAck) -> bool;
-    /// Returns `None` if this node does not replicate certificates.
+    /// Exchanges TLS files and secrets with a node of lb 0.8. Returns `None` if this node runs no proxy.
     async fn sync_secrets(&self, message: &SyncMessage) -> Option<SyncMessage>;
-    /// Returns `None` if this node runs no proxy.
-    async fn sync_broadcasts(&self, from: &str, update: Update) -> Option<Update>;
+    /// Runs the broadcast commands of a node of lb 0.8. Returns `None` if this node runs no proxy.
+    async fn sync_broadcasts(&self, update: Update) -> Option<Update>;
     async fn handle_push(&self, from: &str, request: ConfigRequest) -> ConfigResponse;
-    /// Runs a broadcast command, such as `purge cache`, on this node.
+    /// Runs a broadcast command, such as `purge cache`, for a node of lb 0.8 whose proxy has yet to start.
     async fn run_broadcast(&self, words: &[String]) -> Result<(), String>;
 }
 
@@ -269,7 +269,7 @@ impl Service {
                 None => Err(RequestError::NoCertificateReplication),
             },
             Request::SyncBroadcasts(update) => {
-                let response = self.services.sync_broadcasts(&peer.name, *update).await;
+                let response = self.services.sync_broadcasts(*update).await;
                 Ok(Response::BroadcastsSynced(response.map(Box::new)))
             }
             Request::Config(request) => {

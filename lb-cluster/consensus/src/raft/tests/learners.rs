@@ -37,7 +37,7 @@ impl Services for NoServices {
         None
     }
 
-    async fn sync_broadcasts(&self, _from: &str, _update: Update) -> Option<Update> {
+    async fn sync_broadcasts(&self, _update: Update) -> Option<Update> {
         None
     }
 

@@ -184,7 +184,7 @@ fn find_by_pointer(table: &Table, word: &str) -> Result<Arc<Entry>, &'static str
 
 /// Runs `clear table`, and has the other nodes of a cluster repeat it if replication is not enough.
 ///
-/// The command is not logged like a broadcast command. A node that replayed it later could delete a newer entry.
+/// The command is not stored. A node that replayed it later could delete a newer entry.
 fn clear(call: &Call<'_>) -> CommandResult {
     let table = call.plan.tables.get(call.arg(0)).filter(|table| call.shared && needs_repeat(call, table));
     let Some((table, nodes)) = table.zip(call.context.authority.peers()) else {
