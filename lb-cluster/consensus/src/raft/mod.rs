@@ -11,7 +11,7 @@
 //! | Topic | Modules |
 //! |---|---|
 //! | Starting and observing a node | `setup`, `node`, `status`, `role_changes`, `replica` |
-//! | openraft's storage and runtime | `log`, `machine`, `async_runtime` |
+//! | openraft's storage and runtime | `log`, `machine`, `compaction`, `async_runtime` |
 //! | Requests and their encoding | `network`, `service`, `messenger`, `wire`, `encoding` |
 //! | Writes and linearisable reads | `proposals` |
 //! | Heartbeats and the state of peers | `heartbeat_ack`, `heartbeat_schedule`, `contacts`, `reachability` |
@@ -31,6 +31,7 @@
 mod admission;
 mod async_runtime;
 mod bootstrap;
+mod compaction;
 mod contacts;
 mod departure;
 mod eligibility;

@@ -40,6 +40,11 @@ impl Reservation {
         self.is_low_on_space.load(Ordering::Relaxed)
     }
 
+    /// Returns the length of the database file, or 0 if that cannot be read.
+    pub(super) fn file_length(&self) -> u64 {
+        self.file.metadata().map_or(0, |metadata| metadata.len())
+    }
+
     /// Preallocates space for a value of up to `max_size` bytes.
     pub(super) fn reserve_for_value(&self, max_size: u64) {
         self.max_value_size.store(max_size, Ordering::Relaxed);

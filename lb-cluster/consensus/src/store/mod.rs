@@ -11,6 +11,7 @@
 
 mod backend;
 mod directory;
+mod sizes;
 mod writer;
 
 pub use directory::Directory;
@@ -20,7 +21,9 @@ pub use writer::Writer;
 use backend::{ChecksummedFile, Reservation};
 use lb_wire::file::StagedFile;
 use nix::fcntl::AT_FDCWD;
+use parking_lot::Mutex;
 use redb::{Builder, Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
+use sizes::Sizes;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -38,6 +41,13 @@ const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 const FORMAT: u8 = 1;
 /// Size of redb's cache in bytes. It can be small because the file is read only once, at start-up.
 const CACHE_SIZE: usize = 1 << 20;
+/// Ratio of the file's length to its values above which it is worth shrinking. redb rounds large values up to a power
+/// of two, needs room for the old and the new copy, and grows by doubling.
+const MAX_OVERHEAD_FACTOR: u64 = 8;
+/// Number of bytes by which the file may exceed that ratio.
+const MAX_OVERHEAD_SIZE: u64 = 4 << 20;
+/// Maximum size of the values in a file that is shrunk, in bytes. Moving more could delay a vote for too long.
+const MAX_MOVED_SIZE: u64 = 8 << 20;
 
 /// Error opening, reading or writing the store.
 #[derive(Debug, thiserror::Error)]
@@ -161,6 +171,15 @@ impl Contents {
     }
 }
 
+/// How a store uses its file.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Usage {
+    /// Size of the snapshot and all log entries, in bytes.
+    pub(crate) snapshot_and_log: u64,
+    /// Whether the file is mostly free pages, and the rest is quick to move.
+    pub(crate) can_shrink: bool,
+}
+
 /// Open database file of a node.
 #[derive(Debug)]
 pub struct Store {
@@ -169,6 +188,7 @@ pub struct Store {
     /// Upper bound on the size of the next snapshot, in bytes: the size of the last snapshot plus that of
     /// all log entries since.
     snapshot_size_bound: AtomicU64,
+    sizes: Mutex<Sizes>,
     database: Database,
 }
 
@@ -178,6 +198,7 @@ struct ClosedStore {
     path: PathBuf,
     /// Upper bound on the size of the next snapshot, in bytes.
     snapshot_size_bound: u64,
+    sizes: Sizes,
 }
 
 impl Store {
@@ -205,17 +226,18 @@ impl Store {
         let contents = store.read().map_err(|error| database_error(&store.path, error))?;
         store.verify(&contents)?;
 
-        let snapshot = contents.fact(Fact::Snapshot).map_or(0, <[u8]>::len);
-        let bytes = snapshot + contents.log.values().map(Vec::len).sum::<usize>();
-        store.snapshot_size_bound.store(bytes as u64, Ordering::Relaxed);
+        let sizes = Sizes::of(&contents);
+        store.snapshot_size_bound.store(sizes.snapshot_and_log(), Ordering::Relaxed);
+        *store.sizes.lock() = sizes;
         Ok((store, contents))
     }
 
     /// Reopens a file that this process has already verified.
     fn reopen(closed: ClosedStore) -> Result<Self, Error> {
-        let ClosedStore { path, snapshot_size_bound } = closed;
+        let ClosedStore { path, snapshot_size_bound, sizes } = closed;
         let store = Self::with_backend(ChecksummedFile::open(&path), path)?;
         store.snapshot_size_bound.store(snapshot_size_bound, Ordering::Relaxed);
+        *store.sizes.lock() = sizes;
         Ok(store)
     }
 
@@ -226,9 +248,37 @@ impl Store {
         self.reservation.is_low_on_space()
     }
 
+    fn usage(&self) -> Usage {
+        let sizes = self.sizes.lock();
+        let total = sizes.total();
+        let is_sparse = self.reservation.file_length() > total * MAX_OVERHEAD_FACTOR + MAX_OVERHEAD_SIZE;
+        Usage { snapshot_and_log: sizes.snapshot_and_log(), can_shrink: is_sparse && total <= MAX_MOVED_SIZE }
+    }
+
+    /// Moves the values to the start of the file and truncates it, unless a trial write takes longer than
+    /// `max_write_time`. By itself, redb returns only the free pages at the end.
+    ///
+    /// The pages move in transactions, so a crash leaves the same values.
+    ///
+    /// # Errors
+    /// Fails like [`Self::commit`].
+    fn shrink(&mut self, max_write_time: Duration) -> Result<(), Error> {
+        let started = Instant::now();
+        self.commit(&[Write::Set(Fact::Format, vec![FORMAT])])?;
+        if started.elapsed() > max_write_time {
+            return Ok(());
+        }
+        self.database.compact().map_err(|error| database_error(&self.path, error.into()))?;
+        Ok(())
+    }
+
     /// Closes the database file and returns the state that `reopen` needs.
     fn close(self) -> ClosedStore {
-        ClosedStore { path: self.path, snapshot_size_bound: self.snapshot_size_bound.into_inner() }
+        ClosedStore {
+            path: self.path,
+            snapshot_size_bound: self.snapshot_size_bound.into_inner(),
+            sizes: self.sizes.into_inner(),
+        }
     }
 
     /// Creates the database under a temporary name and then renames it. A crash during creation thus cannot
@@ -251,7 +301,13 @@ impl Store {
         builder.set_cache_size(CACHE_SIZE).set_check_integrity_on_open(true);
         let database =
             builder.create_with_backend(backend).map_err(|error| database_error(&path, error.into()))?;
-        Ok(Self { path, reservation, snapshot_size_bound: AtomicU64::new(0), database })
+        Ok(Self {
+            path,
+            reservation,
+            snapshot_size_bound: AtomicU64::new(0),
+            sizes: Mutex::default(),
+            database,
+        })
     }
 
     fn read(&self) -> Result<Contents, redb::Error> {
@@ -296,6 +352,7 @@ impl Store {
     /// store accepts no more until it is reopened.
     fn commit(&self, writes: &[Write]) -> Result<(), Error> {
         for write in writes {
+            self.sizes.lock().record(write);
             match write {
                 Write::Append(_, entry) => {
                     self.snapshot_size_bound.fetch_add(entry.len() as u64, Ordering::Relaxed);

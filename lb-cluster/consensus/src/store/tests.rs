@@ -179,6 +179,36 @@ async fn writer_preserves_order_and_exits_with_last_handle() {
     assert_eq!(contents.log.len(), 399);
 }
 
+#[tokio::test]
+async fn file_shrinks_after_a_purge_and_keeps_its_values() {
+    use std::os::unix::fs::MetadataExt;
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = Store::open(&Directory::open(dir.path()).unwrap()).unwrap();
+    let writer = Writer::start(store, Events::default()).unwrap();
+    let burst = (1..=300).map(|index| Write::Append(index, vec![1; 60 << 10])).collect();
+    writer.flush(burst).await.unwrap();
+    writer
+        .flush(vec![Write::Set(Fact::Vote, vec![7]), Write::Set(Fact::Snapshot, vec![2; 100])])
+        .await
+        .unwrap();
+    assert!(!writer.usage().can_shrink);
+
+    writer.flush(vec![Write::Purge(299)]).await.unwrap();
+    assert_eq!(writer.usage().snapshot_and_log, 100 + (60 << 10));
+    writer.shrink(std::time::Duration::MAX);
+    writer.flush(Vec::new()).await.unwrap();
+    let file = fs::metadata(dir.path().join(FILE)).unwrap();
+    assert!(file.len() < 4 << 20, "{}", file.len());
+    assert!(file.blocks() * 512 < 2 * super::backend::MIN_RESERVED_BYTES, "{}", file.blocks());
+
+    writer.flush(vec![Write::Append(301, vec![3])]).await.unwrap();
+    drop(writer);
+    let contents = open(dir.path()).unwrap();
+    assert_eq!(contents.fact(Fact::Vote), Some(&[7_u8][..]));
+    assert_eq!(contents.fact(Fact::Snapshot), Some(&[2_u8; 100][..]));
+    assert_eq!(Vec::from_iter(contents.log), [(300, vec![1; 60 << 10]), (301, vec![3])]);
+}
+
 /// Uses a full 20 MB tmpfs. Skipped if this process may not mount one.
 #[tokio::test]
 async fn write_waits_for_space_on_a_full_disk() {

@@ -1,6 +1,6 @@
 //! Writer thread for the store, so that slow disk flushes do not delay heartbeats.
 
-use super::{Error, Store, Write};
+use super::{Error, Store, Usage, Write};
 use crate::events::Events;
 use crate::runtime::{now, since};
 use crate::urgency;
@@ -44,6 +44,8 @@ type SharedActivity = Arc<Mutex<Activity>>;
 struct Job {
     writes: Vec<Write>,
     done: Done,
+    /// The argument of [`Writer::shrink`], if this job comes from there.
+    shrink: Option<Duration>,
 }
 
 /// Handle that submits writes to the writer thread. Writes are applied in call order, and queued
@@ -56,6 +58,7 @@ pub struct Writer {
     shutting_down: Arc<AtomicBool>,
     /// Set while the disk is full and the preallocated space is kept for essential writes.
     low_on_space: Arc<AtomicBool>,
+    usage: Arc<Mutex<Usage>>,
 }
 
 impl Writer {
@@ -67,7 +70,11 @@ impl Writer {
     pub fn start(store: Store, events: Events) -> io::Result<Self> {
         let (writer, queue) = Self::new();
         let low_on_space = Arc::clone(&writer.low_on_space);
-        urgency::spawn("lb-cluster-log", move || write_batches(store, queue, &low_on_space, &events))?;
+        let usage = Arc::clone(&writer.usage);
+        *usage.lock() = store.usage();
+        urgency::spawn("lb-cluster-log", move || {
+            write_batches(store, queue, &low_on_space, &usage, &events)
+        })?;
         Ok(writer)
     }
 
@@ -78,12 +85,12 @@ impl Writer {
         let shutting_down = Arc::<AtomicBool>::default();
         let work =
             WriteQueue { queue, activity: Arc::clone(&activity), shutting_down: Arc::clone(&shutting_down) };
-        (Self { jobs, activity, shutting_down, low_on_space: Arc::default() }, work)
+        (Self { jobs, activity, shutting_down, low_on_space: Arc::default(), usage: Arc::default() }, work)
     }
 
     /// Queues `writes` without waiting for them to reach the disk.
     pub(crate) async fn write(&self, writes: Vec<Write>, done: Done) {
-        if let Err(mpsc::error::SendError(job)) = self.jobs.send(Job { writes, done }).await {
+        if let Err(mpsc::error::SendError(job)) = self.jobs.send(Job { writes, done, shrink: None }).await {
             (job.done)(Err(io::Error::other("the Raft log writer has stopped")));
         }
     }
@@ -114,9 +121,24 @@ impl Writer {
         if is_low {
             // Queue an empty job, because the writer thread rechecks the disk space after each job. If the
             // queue is full, a check is coming anyway.
-            let _ = self.jobs.try_send(Job { writes: Vec::new(), done: Box::new(drop) });
+            let _ = self.jobs.try_send(Job { writes: Vec::new(), done: Box::new(drop), shrink: None });
         }
         !is_low
+    }
+
+    /// Returns how the store used its file after the last batch.
+    pub(crate) fn usage(&self) -> Usage {
+        *self.usage.lock()
+    }
+
+    /// Makes the writer thread shrink the file, unless writes are waiting or one takes longer than `max_write_time`.
+    pub(crate) fn shrink(&self, max_write_time: Duration) {
+        // A full queue means that writes are waiting.
+        let _ = self.jobs.try_send(Job {
+            writes: Vec::new(),
+            done: Box::new(drop),
+            shrink: Some(max_write_time),
+        });
     }
 
     /// Returns whether a stalled disk has let half of the queue fill up. The other half is reserved
@@ -138,9 +160,22 @@ impl Writer {
 }
 
 /// Runs the writer thread until the queue is closed or the database file is lost.
-fn write_batches(mut store: Store, mut queue: WriteQueue, low_on_space: &AtomicBool, events: &Events) {
+fn write_batches(
+    mut store: Store,
+    mut queue: WriteQueue,
+    low_on_space: &AtomicBool,
+    usage: &Mutex<Usage>,
+    events: &Events,
+) {
     while let Some(batch) = queue.next_blocking() {
-        let (open_store, result) = persist(store, &batch, events);
+        let (open_store, result) = match batch.shrink {
+            Some(max_write_time) if batch.writes.is_empty() => {
+                shrink(store, max_write_time, &batch.shutting_down)
+            }
+            _ => persist(store, &batch, events),
+        };
+        let new_usage = open_store.as_ref().map(Store::usage).unwrap_or_default();
+        *usage.lock() = new_usage;
         batch.complete(result);
         let Some(open_store) = open_store else { return };
         store = open_store;
@@ -190,13 +225,27 @@ fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, 
     (Some(store), Ok(()))
 }
 
-/// Closes `store`, and reopens it once the disk has space. Fails with `disk_full` if the node shuts down first.
-fn reopen(store: Store, disk_full: Error, shutting_down: &AtomicBool) -> Result<Store, Error> {
+/// Shrinks the file, and returns what [`persist`] does. A failure only leaves the file long.
+fn shrink(
+    mut store: Store,
+    max_write_time: Duration,
+    shutting_down: &AtomicBool,
+) -> (Option<Store>, Result<(), Error>) {
+    let Err(error) = store.shrink(max_write_time) else { return (Some(store), Ok(())) };
+    tracing::warn!("cluster: cannot shrink the Raft log: {error}");
+    match reopen(store, error, shutting_down) {
+        Ok(store) => (Some(store), Ok(())),
+        Err(error) => (None, Err(error)),
+    }
+}
+
+/// Closes `store`, and reopens it once the disk has space. Fails with `cause` if the node shuts down first.
+fn reopen(store: Store, cause: Error, shutting_down: &AtomicBool) -> Result<Store, Error> {
     let closed = store.close();
     loop {
         thread::sleep(DISK_FULL_RETRY_INTERVAL);
         if shutting_down.load(Ordering::Relaxed) {
-            return Err(disk_full);
+            return Err(cause);
         }
         match Store::reopen(closed.clone()) {
             Err(error) if error.is_out_of_space() => {}
@@ -235,6 +284,7 @@ impl WriteQueue {
         }
         self.activity.lock().busy_since = Some(now());
 
+        let shrink = jobs.iter().find_map(|job| job.shrink);
         let mut writes = Vec::new();
         let mut callbacks = Vec::with_capacity(jobs.len());
         for job in jobs {
@@ -244,6 +294,7 @@ impl WriteQueue {
         Some(Batch {
             writes,
             callbacks,
+            shrink,
             activity: Arc::clone(&self.activity),
             shutting_down: Arc::clone(&self.shutting_down),
         })
@@ -254,6 +305,7 @@ impl WriteQueue {
 pub struct Batch {
     pub writes: Vec<Write>,
     callbacks: Vec<Done>,
+    shrink: Option<Duration>,
     activity: SharedActivity,
     shutting_down: Arc<AtomicBool>,
 }

@@ -14,8 +14,8 @@ use crate::raft::relay_inbox::RelayInbox;
 use crate::raft::role_changes::RoleChanges;
 use crate::raft::setup::{NodeSettings, NodeSetup};
 use crate::raft::{
-    DEFAULT_ELECTION_TIMEOUT, Log, Machine, Raft, Replica, Service, admission, bootstrap, membership,
-    reachability, recovery,
+    DEFAULT_ELECTION_TIMEOUT, Log, Machine, Raft, Replica, Service, admission, bootstrap, compaction,
+    membership, reachability, recovery,
 };
 use crate::runtime::{Tasks, now, sleep};
 use crate::simulation::{is_rule_disabled, rule};
@@ -117,6 +117,7 @@ impl Node {
         reject_foreign_data_dir(&raft, &settings.me.name).await?;
 
         let metrics = raft.metrics();
+        let has_file = directory.is_some();
         let mut this = Self {
             raft,
             machine,
@@ -150,6 +151,11 @@ impl Node {
             _directory: directory,
         };
 
+        if has_file {
+            let compactor =
+                compaction::compact_when_quiet(this.raft.clone(), this.machine.clone(), this.writer.clone());
+            this.tasks.spawn(compactor);
+        }
         this.spawn_membership_tasks(replica, &settings);
         let listener = ListenerConfig {
             caller: this.caller.clone(),

@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+mod compaction;
 mod founding;
 mod learners;
 mod storage;
