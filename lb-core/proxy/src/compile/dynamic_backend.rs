@@ -37,7 +37,8 @@ pub(crate) fn check_backend(
     guid: Option<&str>,
 ) -> Result<Proxy, String> {
     let mode = is_http.map(|is_http| if is_http { Mode::Http } else { Mode::Tcp });
-    let in_file = plan.sections_named(name).next();
+    // The name of a running backend is checked below, because the file's may have been deleted.
+    let in_file = plan.sections_named(name).find(|proxy| proxy.kind.is_frontend() || proxy.disabled);
     if let Some(kind) = in_file.map(|proxy| proxy.kind.name()) {
         return Err(name_in_use(kind, name));
     }

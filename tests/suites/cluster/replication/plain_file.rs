@@ -131,6 +131,37 @@ fn tls_to_a_server_and_shut_frontends_and_added_backends_are_shared() {
     assert!(row(&trio, 0, "show stat", "other,FRONTEND,").contains(",OPEN,"));
 }
 
+#[test]
+fn an_added_backend_replaces_a_deleted_one_from_the_file() {
+    let lines = "
+        defaults pattern
+            mode http
+            balance roundrobin
+            timeout connect 5s
+            timeout server 5s
+        backend spare
+            server declared 127.0.0.1:1\n";
+    let mut trio = Trio::start_with(|_| lines.to_owned());
+    for line in ["disable server spare/declared", "del server spare/declared", "unpublish backend spare"] {
+        trio.command(0, line);
+    }
+    assert_eq!(trio.command(0, "del backend spare").trim(), "Backend deleted.");
+    assert_eq!(trio.command(0, "add backend spare from pattern").trim(), "New backend registered.");
+    trio.command(0, "add server spare/added 127.0.0.1:2");
+    let assert_replaced = |trio: &Trio| {
+        trio.wait_for_output(1, "show servers state spare", " added ");
+        assert!(!trio.command(1, "show servers state spare").contains(" declared "));
+        let changes = trio.command(1, "show changes");
+        assert!(changes.contains("del backend spare") && changes.contains("add backend spare"), "{changes}");
+    };
+
+    assert_replaced(&trio);
+    trio.reload(1);
+    assert_replaced(&trio);
+    restart(&mut trio, 1);
+    assert_replaced(&trio);
+}
+
 fn row(trio: &Trio, index: usize, command: &str, part: &str) -> String {
     trio.command(index, command).lines().find(|line| line.contains(part)).unwrap().to_owned()
 }

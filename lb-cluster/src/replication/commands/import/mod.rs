@@ -255,6 +255,9 @@ fn import_change(owner: &mut Owner, plan: &Plan, change: &Change, base: u64, sou
                 && added_server(plan, backend, server).is_none_or(|added_with| added_with != *words)
                 && !Key::of(change)
                     .is_some_and(|key| owner.command(&key).is_some_and(|it| it.value == Value::Absent)) => {}
+        // The file has gained the backend, which the addition must not replace.
+        Change::AddBackend { backend, .. }
+            if plan.sections_named(backend).next().is_some() && change.check(plan).is_err() => {}
         _ => return write(owner, plan, std::slice::from_ref(change), source),
     }
     Vec::new()

@@ -81,6 +81,12 @@ async fn backends_are_added_and_deleted() {
         ("unpublish backend free", "Backend unpublished."),
         ("del backend free", "Backend deleted."),
         ("show backend", "# name\nb\nc\ng\nm"),
+        ("add backend free from d", "New backend registered."),
+        (
+            "add backend free from d",
+            "Error during backend creation : name is already used by other proxy 'backend free'.",
+        ),
+        ("del backend free", "Backend deleted."),
     ] {
         let answer = run_as(&context, Level::Admin, &format!("{line}\n")).await;
         assert_eq!(answer.trim_end(), expected, "{line}");

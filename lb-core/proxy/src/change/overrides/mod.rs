@@ -153,7 +153,7 @@ impl Plan {
     fn backend_membership(&self) -> Vec<Change> {
         let mut changes = Vec::new();
         for section in self.config.proxies.iter().filter(|proxy| proxy.kind.is_backend() && !proxy.disabled) {
-            if self.backends.find(&section.name).is_none() {
+            if self.backends.find(&section.name).is_none_or(|backend| backend.section.is_some()) {
                 changes.push(Change::Publish { backend: section.name.clone(), published: false });
                 changes.push(Change::DeleteBackend { backend: section.name.clone() });
             }

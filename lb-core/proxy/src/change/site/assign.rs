@@ -323,7 +323,7 @@ fn delete_server(plan: &Plan, backend: &Backend, server: &Arc<Server>) -> Assign
 /// Like [`replace_server`], for a backend.
 fn replace_backend(plan: &Plan, name: &str, value: Option<&Value>) -> Assigned {
     if let Some(backend) = plan.backends.find(name)
-        && (value == Some(&Value::Absent) || backend.section.is_some())
+        && (value.is_some() || backend.section.is_some())
     {
         // The file may have come to use the backend.
         if plan.referenced_backends.contains(&backend.name) {

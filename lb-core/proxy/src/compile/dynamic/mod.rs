@@ -107,6 +107,10 @@ pub(crate) fn restore_server(plan: &Plan, backend: &str, name: &str) -> Result<(
     else {
         return Ok(());
     };
+    // An added backend has none of the servers of the deleted one whose name it took.
+    if backend.section.is_some() {
+        return Ok(());
+    }
     let Some(section) = plan.sections_named(&backend.name).find(|proxy| proxy.kind.is_backend()) else {
         return Ok(());
     };
