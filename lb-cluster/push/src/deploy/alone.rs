@@ -25,6 +25,20 @@ impl Files {
         self.node().is_some_and(|node| node.eligibility().own_report().holds_alone)
     }
 
+    /// Returns whether a store can be an edit in place. That gets no number, so it cannot protect a change that depends
+    /// on its base from a concurrent one.
+    pub(super) async fn can_store_alone(&self, upload: &Upload, options: &Deployment) -> bool {
+        if options.base.is_none() {
+            return true;
+        }
+        if !options.is_base_optional {
+            return false;
+        }
+        // Only the files that the configuration loads are passed on later.
+        let Ok(inventory) = self.inventory().await else { return false };
+        upload.files.keys().all(|name| inventory.loaded.contains(name))
+    }
+
     /// Validates, writes and loads `upload`, which has the files of the store `change`, on this node only.
     pub(super) async fn store_alone(
         &self,

@@ -40,10 +40,9 @@ impl Store {
         let ticket = files.0.turns.join();
         let mut leaderless_since = None;
         loop {
-            // An edit in place gets no number, so it cannot protect a change that names its base from a concurrent one.
             if let Intent::Store(upload) = &change.intent
-                && change.options.base.is_none()
                 && files.serves_alone()
+                && files.can_store_alone(upload, &change.options).await
             {
                 return files.store_alone(upload, &change).await;
             }

@@ -151,15 +151,30 @@ pub(super) async fn deploy_file(
     content: Option<Vec<u8>>,
     version: u64,
 ) -> Result<Deployed> {
+    let change = file_change(call, file, content, version);
+    Ok(deployed(call, call.store()?.deploy(change).await?.version))
+}
+
+/// Like [`deploy_file`], for a `content` that does not depend on the previous one. A node that serves without a quorum
+/// accepts that too, unless the client has named a version.
+pub(super) async fn replace_file(
+    call: &Call,
+    file: &str,
+    content: Option<Vec<u8>>,
+    version: u64,
+) -> Result<Deployed> {
+    let change =
+        Deployment { is_base_optional: base(call).is_none(), ..file_change(call, file, content, version) };
+    Ok(deployed(call, call.store()?.deploy(change).await?.version))
+}
+
+fn file_change(call: &Call, file: &str, content: Option<Vec<u8>>, version: u64) -> Deployment {
     // As in `lb cluster store`, the health of the servers does not count.
     let mut options = options_or(call, 0);
     if call.flag("force_sync") {
         options.by.insert_str(0, MAP_SYNC);
     }
-    let change =
-        Deployment { files: [(file.into(), content)].into(), base: base(call).or(Some(version)), ..options };
-    let version = call.store()?.deploy(change).await?.version;
-    Ok(deployed(call, version))
+    Deployment { files: [(file.into(), content)].into(), base: base(call).or(Some(version)), ..options }
 }
 
 async fn version(call: &Call) -> Result {

@@ -4,7 +4,7 @@
 //! their [`Area`]. Responses describe every kind of file with the `Certificate` record, whose X.509 members are absent
 //! for other files. `Stored` is a snapshot of the configuration's version and of the selected files.
 
-use super::configuration::{Deployed, RELOAD, deploy_file, lock_files};
+use super::configuration::{Deployed, RELOAD, deploy_file, lock_files, replace_file};
 use super::x509::{self, Certificate};
 use crate::access::Role::Admin;
 use crate::call::Call;
@@ -245,7 +245,9 @@ async fn create(call: &Call, area: Area) -> Result {
 }
 
 async fn replace(call: &Call, area: Area) -> Result {
-    let (stored, deployed) = edit(call, area, |_| area.content(call)).await?;
+    let _files_lock = lock_files(call).await;
+    let (stored, _) = area.read(call).await?;
+    let deployed = replace_file(call, &area.file(call).await?, area.content(call)?, stored.version).await?;
     Ok(match area {
         General | Maps => deployed.respond(call, 204, Response::default()),
         Certificates | CrtLists => deployed.respond(

@@ -211,6 +211,9 @@ pub struct Deployment {
     pub files: Files,
     /// The version on which the change is based. The deployment fails if another version has become current since.
     pub base: Option<u64>,
+    /// Whether a node that serves without a quorum may ignore `base`, because neither the client nor the new contents
+    /// depend on it.
+    pub is_base_optional: bool,
     /// Percentage of each backend's servers that must stay up.
     pub min_up: u8,
     /// Length of the trial in seconds.
