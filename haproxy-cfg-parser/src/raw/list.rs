@@ -74,6 +74,11 @@ pub fn key_and_value(entry: &str) -> (&str, &str) {
     entry.split_once([' ', '\t']).map_or((entry, ""), |(key, value)| (key, value.trim_ascii()))
 }
 
+/// Returns the name of an ACL or map file without `file@` or `opt@`. Names with equal results denote the same list.
+pub fn without_prefix(name: &str) -> &str {
+    name.strip_prefix("opt@").or_else(|| name.strip_prefix("file@")).unwrap_or(name)
+}
+
 /// Reads and decodes an ACL or map file. `name` may have the prefix `file@`, `opt@` (the file may be missing)
 /// or `virt@` (there is no file).
 ///

@@ -41,7 +41,7 @@ impl NameIndex {
 
     /// Returns the name that best matches the pattern file which the configuration calls `list`.
     pub(crate) fn find(&self, list: &str) -> Option<&String> {
-        let name = list.strip_prefix("opt@").or(list.strip_prefix("file@")).unwrap_or(list);
+        let name = haproxy_cfg_parser::raw::list::without_prefix(list);
         let path = Path::new(name);
         let path = path.strip_prefix(".").unwrap_or(path);
         self.by_suffix

@@ -311,3 +311,22 @@ fn an_action_on_a_nonexistent_sticky_counter_is_refused() {
         }
     });
 }
+
+#[test]
+fn a_prefix_does_not_make_another_list() {
+    let mut site = Site::new();
+    site.write("pages.map", "/a first\n");
+    site.start(
+        "frontend web
+             bind <0>
+             http-request set-map(file@pages.map) /a second if { path /write }
+             http-request set-var(txn.optional) path,map(opt@pages.map)
+             http-request set-var(txn.plain) path,map(pages.map)
+             http-request set-var(txn.file) path,map(file@pages.map)
+             http-request return status 200 hdr x %[var(txn.optional)],%[var(txn.plain)],%[var(txn.file)]",
+    );
+    get(site.at[0], "/write", &[]);
+    assert_eq!(get(site.at[0], "/a", &[]).header("x"), Some("second,second,second"));
+    assert_eq!(site.cli("add map pages.map /b third").trim(), "");
+    assert_eq!(get(site.at[0], "/b", &[]).header("x"), Some("third,third,third"));
+}

@@ -150,7 +150,7 @@ impl Kind {
     fn find(self, call: &Call) -> Result<Arc<Reference>> {
         let plan = call.plan();
         let name = call.name(0);
-        let from_file = |file: &str| plan.list_from_file(file).filter(|list| self.includes(list)).cloned();
+        let from_file = |file: &str| plan.list_named(file).filter(|list| self.includes(list)).cloned();
         if let Some(list) = from_file(name) {
             return Ok(list);
         }

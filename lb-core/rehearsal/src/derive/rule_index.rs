@@ -221,8 +221,7 @@ impl<'a> RuleIndex<'a> {
     fn map_inputs(&self, map: &Call, results: &[String]) -> Vec<Value> {
         let file = first_argument(map);
         let matcher = map.name.split('_').nth(1).unwrap_or("str");
-        let Some(list) = self.subject.plan.references.iter().find(|list| list.file.as_ref() == Some(&file))
-        else {
+        let Some(list) = self.subject.plan.list_named(&file) else {
             return Vec::new();
         };
         let versions = list.versions();

@@ -139,7 +139,7 @@ fn find_list<'a>(
     let id = name.strip_prefix('#').and_then(|id| id.parse::<u32>().ok());
     let found = match id {
         Some(id) => call.plan.lists_with_id(id).next(),
-        None => call.plan.list_from_file(name),
+        None => call.plan.list_named(name),
     };
     found.filter(|reference| kind.includes(reference)).ok_or_else(|| kind.unknown_list_error())
 }

@@ -438,7 +438,7 @@ impl Reference {
 #[derive(Debug, Default)]
 pub struct References {
     all: Mutex<Vec<Arc<Reference>>>,
-    /// The lists of files, by name.
+    /// The lists of files, by their names without `file@` or `opt@`. A list keeps the spelling of its first use.
     files: Mutex<HashMap<String, Arc<Reference>>>,
     /// For each configuration line, the pattern lists written inline on it, as indices into `all`.
     lines: Mutex<HashMap<model::Place, Vec<usize>>>,
@@ -495,6 +495,7 @@ impl References {
         place: &model::Place,
         load: impl FnOnce() -> Result<Reference, String>,
     ) -> Result<Arc<Reference>, String> {
+        let name = list::without_prefix(name);
         let mut files = self.files.lock();
         if let Some(existing) = files.get(name) {
             existing.former_place.lock().get_or_insert_with(|| place.clone());
@@ -508,7 +509,7 @@ impl References {
 
     /// Returns the pattern list loaded from the file `name`, if any expression uses that file.
     pub fn find(&self, name: &str) -> Option<Arc<Reference>> {
-        self.files.lock().get(name).cloned()
+        self.files.lock().get(list::without_prefix(name)).cloned()
     }
 
     /// Returns the list that holds an `acl` line's inline patterns, creating it on first use. One line may be

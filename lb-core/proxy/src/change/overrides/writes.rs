@@ -8,6 +8,7 @@ use crate::base::pattern::Reference;
 use crate::model::plan::Plan;
 use haproxy_cfg_parser::model::{ActionArg, Config, Proxy};
 use haproxy_cfg_parser::raw;
+use haproxy_cfg_parser::raw::list::without_prefix;
 use lb_overrides::Key;
 use std::collections::HashSet;
 
@@ -25,7 +26,7 @@ impl WritableLists {
             if matches!(rule.action.name, "add-acl" | "del-acl" | "set-map" | "del-map")
                 && let Some(ActionArg::Str(file)) = rule.action.args.first()
             {
-                files.insert(raw::text(file).into_owned());
+                files.insert(without_prefix(&raw::text(file)).to_owned());
             }
         }
         let script = config.uses.first(|word| matches!(word.name, "lua-load" | "lua-load-per-thread"));
@@ -33,7 +34,7 @@ impl WritableLists {
     }
 
     pub(super) fn contains(&self, list: &Reference) -> bool {
-        self.has_scripts || list.file.as_ref().is_some_and(|file| self.files.contains(file))
+        self.has_scripts || list.file.as_ref().is_some_and(|file| self.files.contains(without_prefix(file)))
     }
 }
 

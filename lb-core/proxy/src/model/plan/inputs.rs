@@ -27,7 +27,7 @@ pub(super) fn base_name(word: &str) -> &str {
 
 /// Returns the path of the pattern file `name`.
 pub(crate) fn list_path(name: &str) -> ByteString {
-    name.strip_prefix("opt@").or_else(|| name.strip_prefix("file@")).unwrap_or(name).into()
+    raw::list::without_prefix(name).into()
 }
 
 impl Inputs {

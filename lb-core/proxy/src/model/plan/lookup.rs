@@ -4,6 +4,7 @@ use super::{BindSpec, Plan};
 use crate::base::pattern::Reference;
 use crate::model::proxy::{Frontend, Listener};
 use haproxy_cfg_parser::model::Proxy;
+use haproxy_cfg_parser::raw::list::without_prefix;
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::{Arc, OnceLock};
@@ -68,6 +69,12 @@ impl Plan {
     /// Returns the map or ACL list that was loaded from `file`.
     pub fn list_from_file(&self, file: &str) -> Option<&Arc<Reference>> {
         self.references.get(*self.list_files().get(file)?)
+    }
+
+    /// Returns the list of the file `name`, with or without `file@` or `opt@`, as a rule or a command may spell it.
+    pub fn list_named(&self, name: &str) -> Option<&Arc<Reference>> {
+        let path = without_prefix(name);
+        ["", "file@", "opt@"].iter().find_map(|prefix| self.list_from_file(&format!("{prefix}{path}")))
     }
 
     /// Returns the maps and ACL lists that have a file, in no particular order.

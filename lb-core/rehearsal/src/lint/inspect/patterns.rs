@@ -130,7 +130,7 @@ impl Inspector<'_> {
         };
 
         let file = first_argument(map);
-        let list = self.subject.plan.references.iter().find(|list| list.file.as_ref() == Some(&file))?;
+        let list = self.subject.plan.list_named(&file)?;
         let versions = list.versions();
         if let Some(case) = forced_case(&test.expr.converters)
             && self.is_always_read_in(&file, case)

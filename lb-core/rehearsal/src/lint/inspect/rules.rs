@@ -177,7 +177,7 @@ impl Inspector<'_> {
             call.name.starts_with("map") && call.name != "map_regm" && !call.name.ends_with("_key")
         })?;
         let file = first_argument(map);
-        let list = self.subject.plan.references.iter().find(|list| list.file.as_ref() == Some(&file))?;
+        let list = self.subject.plan.list_named(&file)?;
 
         let versions = list.versions();
         for entry in versions.entries() {
