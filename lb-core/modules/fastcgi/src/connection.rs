@@ -22,7 +22,7 @@ const CANT_MPX_CONN: u8 = 1;
 const OVERLOADED: u8 = 2;
 
 /// Number of request IDs. Some applications read them as signed.
-const ID_COUNT: usize = i16::MAX as usize;
+pub(crate) const ID_COUNT: usize = i16::MAX as usize;
 
 thread_local! {
     /// The read buffer, which a thread's connections share so that a waiting one needs none.
@@ -142,9 +142,8 @@ impl Connection {
         application: Arc<Application>,
         queries_limits: bool,
         unaccepted: Option<Unaccepted>,
+        id_offset: usize,
     ) -> Arc<Self> {
-        let id_offset =
-            application.next_id_offset.fetch_add(1, std::sync::atomic::Ordering::Relaxed) % ID_COUNT;
         let mut state = State {
             id_offset,
             io: Some(io),

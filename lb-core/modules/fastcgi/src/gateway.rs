@@ -1,7 +1,7 @@
 //! The FastCGI settings of one server, and its connections that carry several requests.
 
 use crate::accept::Unaccepted;
-use crate::connection::Connection;
+use crate::connection::{Connection, ID_COUNT};
 use crate::params::Environment;
 use crate::request::Request;
 use crate::{filter, record};
@@ -38,8 +38,8 @@ pub(crate) struct Application {
     needs_values: AtomicBool,
     is_multiplexed: AtomicBool,
     max_requests: AtomicUsize,
-    /// Incremented whenever a socket is opened or reused, so that consecutive requests have different IDs.
-    pub(crate) next_id_offset: AtomicUsize,
+    /// Incremented whenever a socket is reused, so that consecutive requests on it have different IDs.
+    next_id_offset: AtomicUsize,
     /// Number of requests whose response is complete, but whose script is still running.
     pub(crate) lingering: AtomicUsize,
     /// The connections that further requests may join.
@@ -114,13 +114,15 @@ impl Application {
         self: Arc<Self>,
         io: Io,
         unaccepted: Option<Unaccepted>,
+        id_offset: usize,
         exchange: Option<&Exchange>,
     ) -> Box<dyn Carrier> {
         let (environment, logger) = match exchange {
             Some(exchange) => filter::evaluate(exchange),
             None => (health_check_environment(&io), None),
         };
-        let connection = Connection::new(io, Arc::clone(&self), self.needs_values.load(Relaxed), unaccepted);
+        let connection =
+            Connection::new(io, Arc::clone(&self), self.needs_values.load(Relaxed), unaccepted, id_offset);
         if let Some(address_changes) = exchange.and_then(|exchange| self.sharing_key(exchange)) {
             let mut shared = self.shared.lock();
             shared.retain(|known| known.connection.strong_count() > 0);
@@ -139,12 +141,14 @@ impl Gateway for Application {
     fn open(self: Arc<Self>, io: Io, server: &Arc<Server>, exchange: Option<&Exchange>) -> Box<dyn Carrier> {
         // Without multiplexing, the connection may wait in the listen backlog until a process is free.
         let unaccepted = (self.capacity() == 1).then(|| Unaccepted::new(server));
-        self.begin(io, unaccepted, exchange)
+        self.begin(io, unaccepted, 0, exchange)
     }
 
     /// Starts a request on an idle connection from the pool.
     fn start(self: Arc<Self>, io: Io, exchange: Option<&Exchange>) -> Box<dyn Carrier> {
-        self.begin(io, None, exchange)
+        // The offset 0 is left to a socket's first request.
+        let id_offset = 1 + self.next_id_offset.fetch_add(1, Relaxed) % (ID_COUNT - 1);
+        self.begin(io, None, id_offset, exchange)
     }
 
     /// Starts a request on a multiplexed connection that already carries others.

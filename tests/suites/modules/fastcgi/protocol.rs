@@ -160,3 +160,18 @@ fn parameters_follow_those_that_the_section_sets() {
         .unwrap();
     });
 }
+
+#[test]
+fn the_first_request_of_each_connection_has_the_id_1() {
+    on_both(|mut site| {
+        let listener = start(&mut site, "no option keep-conn", "");
+        let mut open = Vec::new();
+        for _ in 0..2 {
+            let mut client = connect(site.at[0]);
+            client.write_all(b"GET /a.php HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+            let mut application = accept(&listener);
+            assert_eq!(read_request(&mut application, b"a.php").0, [0, 1]);
+            open.push((client, application));
+        }
+    });
+}
