@@ -11,6 +11,8 @@ pub(crate) enum Value<'a> {
     Bool(bool),
     Int(i64),
     Text(Cow<'a, [u8]>),
+    /// A binary sample, which need not be UTF-8.
+    Bytes(Cow<'a, [u8]>),
     List(Vec<Vec<u8>>),
 }
 
@@ -93,7 +95,7 @@ fn write_json(value: &Value<'_>, utf8: bool, out: &mut Vec<u8>) {
         Value::Null => out.extend_from_slice(b"null"),
         Value::Bool(value) => out.extend_from_slice(if *value { b"true" } else { b"false" }),
         Value::Int(number) => out.extend_from_slice(itoa::Buffer::new().format(*number).as_bytes()),
-        Value::Text(text) => write_json_string(text, utf8, out),
+        Value::Text(text) | Value::Bytes(text) => write_json_string(text, utf8, out),
         Value::List(texts) => {
             out.push(b'[');
             for (index, text) in texts.iter().enumerate() {
@@ -150,9 +152,11 @@ fn escape(byte: u8, out: &mut Vec<u8>) {
 // CBOR major types (RFC 8949 3.1).
 const UNSIGNED: u8 = 0;
 const NEGATIVE: u8 = 1;
+const BYTES: u8 = 2;
 const TEXT: u8 = 3;
 
-// Initial bytes of CBOR items (RFC 8949 appendix B). Arrays and maps have indefinite length.
+// Initial bytes of CBOR items (RFC 8949 appendix B). Byte strings, arrays and maps have indefinite length.
+const BYTES_START: u8 = 0x5f;
 const ARRAY_START: u8 = 0x9f;
 const MAP_START: u8 = 0xbf;
 const FALSE: u8 = 0xf4;
@@ -171,6 +175,14 @@ fn write_cbor(value: &Value<'_>, out: &mut Vec<u8>) {
         Value::Text(text) => {
             write_cbor_head(TEXT, text.len() as u64, out);
             out.extend_from_slice(text);
+        }
+        Value::Bytes(bytes) => {
+            out.push(BYTES_START);
+            if !bytes.is_empty() {
+                write_cbor_head(BYTES, bytes.len() as u64, out);
+                out.extend_from_slice(bytes);
+            }
+            out.push(BREAK);
         }
         Value::List(texts) => {
             out.push(ARRAY_START);

@@ -131,16 +131,18 @@ impl EncodedItem {
     }
 
     fn sample_value<'a>(&self, sample: Sample<'a>) -> Option<Value<'a>> {
+        let is_cbor = matches!(self.encoding, Encoding::Cbor { .. });
         let sample = match (self.output_type, &sample) {
             (OutputType::Text, _) => sample.cast(Type::Str)?,
             (OutputType::Int, _) => sample.cast(Type::Int)?,
             (OutputType::Bool, _) => sample.cast(Type::Bool)?,
-            (_, Sample::Bin(_)) if !self.flags.bin => sample.cast(Type::Str)?,
+            (_, Sample::Bin(_)) if !self.flags.bin && !is_cbor => sample.cast(Type::Str)?,
             _ => sample,
         };
         Some(match sample {
             Sample::Bool(value) => Value::Bool(value),
             Sample::Int(number) => Value::Int(number),
+            Sample::Bin(bytes) => Value::Bytes(bytes),
             other => Value::Text(other.into_bytes()),
         })
     }
