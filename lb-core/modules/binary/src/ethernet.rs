@@ -8,13 +8,13 @@ const VLAN_TAG_LENGTH: usize = 4;
 /// Length of a header without VLAN tags. Its last two bytes are the EtherType.
 const FIXED_LENGTH: usize = 14;
 
-/// Returns the header, including its VLAN tags. Fails if no payload follows.
+/// Returns the header, including its VLAN tags.
 pub(crate) fn header(frame: &[u8]) -> Option<&[u8]> {
     let mut length = FIXED_LENGTH;
     while frame.get(length - 2..length)? == VLAN_TAG {
         length += VLAN_TAG_LENGTH;
     }
-    if frame.len() > length { frame.get(..length) } else { None }
+    frame.get(..length)
 }
 
 /// Returns the EtherType of the payload.
