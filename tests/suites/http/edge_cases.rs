@@ -239,6 +239,8 @@ fn logs_can_be_encoded_as_json_and_cbor() -> TestResult {
     assert_eq!(log, "BF616118C8616263474554FF");
     let (_, log) = response_and_log(&lines("%{+cbor}o %(a)[bin(ff0041)] %(b:str)[bin(41)]"), request)?;
     assert_eq!(log, "BF61615F43FF0041FF61626141FF");
+    let (_, log) = response_and_log(&lines("%{+cbor}[str(abc),bytes(0,2)]"), request)?;
+    assert_eq!(log, "626162");
     let (_, log) = response_and_log(&lines("%{+E}hr %{+json}[int(3)]"), request)?;
     assert_eq!(log, r"{A #22b#22 \\c} 3");
     Ok(())

@@ -7,7 +7,7 @@ use crate::model::sample::converter::{ConverterSpec, convert, with};
 use crate::model::sample::fetch::Args;
 use std::borrow::Cow;
 
-pub(super) const ROWS: &[ConverterSpec] = &[convert("bytes", Type::Bin, Type::Bin, |args, _| {
+pub(super) const ROWS: &[ConverterSpec] = &[convert("bytes", Type::Any, Type::Bin, |args, _| {
     let start = number(args, 0)?.ok_or("missing offset")?;
     let length = number(args, 1)?;
     if matches!(start, Number::Fixed(..0)) {
@@ -22,17 +22,21 @@ pub(super) const ROWS: &[ConverterSpec] = &[convert("bytes", Type::Bin, Type::Bi
             Number::Fixed(value) => Some(*value),
             Number::Variable(key) => exchange.var(*key)?.to_int(),
         };
-        let bytes = input.into_bytes();
+        // As in HAProxy, a part of a string is a string.
+        let is_text = matches!(input, Sample::Str(_));
+        let bytes = input.into_bin()?;
         let start = usize::try_from(read(start)?).ok()?;
         // An offset past the end yields an empty sample, regardless of the length.
-        if start > bytes.len() {
-            return Some(Sample::Bin(Cow::Borrowed(b"")));
-        }
-        let end = match length {
-            Some(length) => start.saturating_add(usize::try_from(read(length)?).ok()?),
-            None => usize::MAX,
+        let part = if start > bytes.len() {
+            Cow::Borrowed(&b""[..])
+        } else {
+            let end = match length {
+                Some(length) => start.saturating_add(usize::try_from(read(length)?).ok()?),
+                None => usize::MAX,
+            };
+            slice(bytes, start, end)
         };
-        Some(Sample::Bin(slice(bytes, start, end)))
+        Some(if is_text { Sample::Str(part) } else { Sample::Bin(part) })
     })
 })];
 
