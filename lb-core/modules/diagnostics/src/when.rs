@@ -3,7 +3,7 @@
 use haproxy_cfg_parser::model::{self, Arg, Call};
 use lb_proxy::base::sample::Sample;
 use lb_proxy::compile::Context;
-use lb_proxy::model::exchange::Exchange;
+use lb_proxy::model::exchange::{Exchange, Phase};
 use lb_proxy::model::log::has_failed;
 use lb_proxy::model::sample::Expr;
 use lb_proxy::model::sample::converter::{Built, with};
@@ -19,9 +19,9 @@ pub(crate) fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     let holds: fn(&Exchange) -> bool = match name {
         "error" => has_failed,
         "normal" => |exchange| !has_failed(exchange),
-        "forwarded" => |exchange| exchange.service.is_none() && exchange.times.connected.is_some(),
+        "forwarded" => |exchange| exchange.service.is_none() && has_tried_server(exchange),
         "toapplet" => |exchange| exchange.service.is_some(),
-        "processed" => |exchange| exchange.service.is_some() || exchange.times.connected.is_some(),
+        "processed" => |exchange| exchange.service.is_some() || has_tried_server(exchange),
         "stopping" => |_| lb_wire::process::live().stopping.load(Relaxed),
         "acl" => return on_acl(args, expected, context),
         _ => {
@@ -36,6 +36,13 @@ pub(crate) fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
         return Err(format!("'{name}' takes no argument"));
     }
     with((), move |(), input, exchange| (holds(exchange) == expected).then_some(input))
+}
+
+/// Returns whether a connection to a server was attempted, with or without success.
+fn has_tried_server(exchange: &Exchange) -> bool {
+    let has_left_queue =
+        exchange.times.dequeued.is_some() && !matches!(exchange.termination.phase, Phase::Queue);
+    exchange.times.connected.is_some() || (exchange.server.is_some() && has_left_queue)
 }
 
 fn on_acl(args: &Args<'_>, expected: bool, context: &mut Context<'_>) -> Built {

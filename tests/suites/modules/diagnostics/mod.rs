@@ -36,6 +36,20 @@ fn when_and_last_entity_explain_failures() {
 }
 
 #[test]
+fn a_refused_connection_counts_as_forwarded() {
+    on_both(|mut site| {
+        site.start(
+            "listen l
+                 bind <0>
+                 retries 0
+                 http-after-response set-header x %[str(f),when(forwarded)]%[str(p),when(processed)]
+                 server s <1>",
+        );
+        assert_eq!(get(site.at[0], "/", &[]).header("x"), Some("fp"));
+    });
+}
+
+#[test]
 fn a_rejected_request_has_no_server_status() {
     on_both(|mut site| {
         let collector = Collector::on(site.at[1]);
