@@ -279,6 +279,7 @@ fn hints_of_an_evicted_response_get_their_own_entry() {
     assert_eq!(["/1", "/2", "/3"].map(|target| get(site.at[0], target, &[]).status), [200; 3]);
     let listing = site.cli("show cache");
     assert_eq!(["type:full", "type:hints"].map(|kind| listing.matches(kind).count()), [2, 1]);
+    assert_eq!(listing.matches(" hash:").count(), 3, "{listing}");
     let request = b"GET /1 HTTP/1.1\r\nhost: site.test\r\n\r\n";
     assert_eq!(round_trip(&mut connect(site.at[0]), request).unwrap().status, 103);
 }
