@@ -73,7 +73,9 @@ fn httpclient_prints_the_response_in_expert_mode() {
         assert!(site.cli(&command).contains("expert mode"));
         let output = site.cli(&format!("expert-mode on; {command}"));
         assert!(
-            ["HTTP/1.1 418", "x-name: value\r\n", "\r\n\r\nbody"].iter().all(|part| output.contains(part)),
+            ["HTTP/1.1 418 Status\n", "x-name: value\r\n", "\r\n\r\nbody"]
+                .iter()
+                .all(|part| output.contains(part)),
             "{output}"
         );
         assert_eq!(origin.requests("/path").len(), 1);

@@ -21,7 +21,7 @@ impl Head {
     /// Formats the status line and the headers as they appear on the wire.
     pub fn to_text(&self) -> String {
         let reason = self.header.get_reason_phrase().unwrap_or_default();
-        let mut text = format!("{:?} {} {reason}\r\n", self.header.version, self.status);
+        let mut text = format!("{:?} {} {reason}\n", self.header.version, self.status);
         for (name, value) in &self.header.headers {
             text += &format!("{name}: {}\r\n", value.as_bytes().escape_ascii());
         }
