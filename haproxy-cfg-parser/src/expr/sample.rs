@@ -4,7 +4,7 @@ use super::ExprContext;
 use super::args::{self, ArgError};
 use crate::context::{Cx, references};
 use crate::language::{Signature, Type, converter, fetch};
-use crate::model::{Arg, Call, Class, Expr, VarName};
+use crate::model::{Arg, Call, Class, Expr, Refusal, VarName};
 use crate::raw;
 
 /// Conditions that may follow the variable name in `set-var`.
@@ -147,6 +147,10 @@ fn converters(
         }
 
         let name = name(after);
+        // A row in the table of converters would break ACLs whose first pattern is `tr`, such as a language's code.
+        if name == "tr" {
+            return Err(ExprError::Converter(Refusal::Translation.to_string()));
+        }
         let Some(row) = converter::find(lookup_key(cx, name)) else {
             return Err(ExprError::Converter(format!("unknown converter '{name}'")));
         };

@@ -56,6 +56,8 @@ fn missing_features_are_refused_by_name() {
         ("http-request set-vars-from-map(txn,a.map)", "'http-request set-vars-from-map'"),
         ("http-request set-header a %[fs.hdng.fixed]", "'fs.hdng.fixed'"),
         ("http-request set-header a %[int(1),hdng_rej_name]", "'hdng_rej_name'"),
+        ("http-request set-header a %[path,tr(a,b)]", "'tr'"),
+        ("global\n unresolvable-server-fqdn warn", "'unresolvable-server-fqdn'"),
         ("log to audit", "'log to'"),
         ("server s <1> pha", "'pha'"),
         ("global\n filter-api default", "'filter-api'"),
@@ -140,4 +142,18 @@ fn patterns_are_counted() {
     site.cli("add map virt@m a 1;add map virt@m b 2;del map virt@m a");
     let info = site.cli("show info");
     assert!(info.contains("\nPatternsAdded: 2\nPatternsFreed: 1\n"), "{info}");
+}
+
+#[test]
+fn a_pattern_may_be_tr() {
+    Site::new().check("frontend f\n bind <0>\n http-request deny if { req.hdr(x-language) tr }").unwrap();
+}
+
+#[test]
+fn the_commands_for_filter_instances_are_refused_by_name() {
+    let site = Site::running(PROXY);
+    for command in ["show filter classes", "show filter instances"] {
+        let reply = site.cli(command);
+        assert!(reply.contains("lb has no filter instances"), "{reply}");
+    }
 }

@@ -188,6 +188,7 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("uid", Full, process::uid, "User ID to run as.", "uid 0").privileged(true).needs_new_worker(),
     row("ulimit-n", Full, process::ulimit_n, "File descriptor limit of the process.", "ulimit-n 1000").needs_new_worker(),
     row("unix-bind", Full, process::unix_bind, "Default path prefix, owner and permissions of Unix sockets.", "unix-bind mode 600").privileged(true),
+    row("unresolvable-server-fqdn", Missing, plain::word, "Whether a server's host name with a label of over 63 characters is an error.", "unresolvable-server-fqdn warn"),
     row("unsetenv", Full, environment::unsetenv, "Removes environment variables.", "unsetenv A").privileged(true),
     row("user", Full, process::user, "User to run as.", "user root").privileged(true).needs_new_worker(),
     row("warn-blocked-traffic-after", Ignored, plain::word, "Time after which a blocked thread triggers a warning.", "warn-blocked-traffic-after 100ms"),

@@ -36,6 +36,11 @@ pub(super) static UNSUPPORTED: &[Command] = &[
         "'show http-hardening' is not supported; the configuration and the manual list the profiles."
     ),
     unsupported!(
+        User,
+        ["show", "filter"],
+        "lb has no filter instances; the 'filter' lines list a proxy's filters."
+    ),
+    unsupported!(
         Admin,
         ["set", "profiling"],
         "lb has no built-in profiler; 'show activity' reports the CPU time of each thread."

@@ -57,6 +57,7 @@ const REASONS: &[ReasonEntry] = &[
     (Any, &["*set-vars-from-map"], "Samples", "use one `set-var` rule with the `map` converter for each variable"),
     (Any, &["*do-ocsp-request", "ocsp_check_err_str"], "TLS",
         "lb does not request the OCSP status of client certificates; use `crl-file`"),
+    (Any, &["unresolvable-server-fqdn"], "DNS", "remove it, and correct any host name that has a label of over 63 characters"),
     (Any, &["pha"], "TLS", "lb sends a client certificate only during the handshake"),
     (Any, &["*sslv3", "ech"], "TLS",
         "lb's TLS library does not support it"),
