@@ -218,6 +218,9 @@ pub(crate) fn parse(words: impl IntoIterator<Item = String>) -> Result<Options, 
                 let value = words.next().ok_or(CliError::Usage)?;
                 set(&mut options, value)?;
             }
+            table::FlagAction::Refuse(advice) => {
+                return Err(CliError::Invalid(format!("'-{}' is not supported by lb; {advice}.", row.name)));
+            }
             table::FlagAction::Pids { graceful } => {
                 let predecessors =
                     options.predecessors.get_or_insert(Predecessors { graceful, pids: Vec::new() });

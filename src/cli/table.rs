@@ -29,6 +29,8 @@ pub(crate) enum FlagAction {
         /// `true` for `-sf` (graceful stop), `false` for `-st`.
         graceful: bool,
     },
+    /// Fails, because lb lacks the flag. Holds the advice for the error message.
+    Refuse(&'static str),
 }
 
 const fn switch(name: &'static str, doc: Option<&'static str>, set: fn(&mut Options, &str)) -> Flag {
@@ -42,6 +44,10 @@ const fn value(
     set: fn(&mut Options, String) -> Result<(), CliError>,
 ) -> Flag {
     Flag { name, matches_prefix: true, action: FlagAction::Value(set), argument, doc: Some(doc) }
+}
+
+const fn refused(name: &'static str, advice: &'static str) -> Flag {
+    Flag { name, matches_prefix: true, action: FlagAction::Refuse(advice), argument: "", doc: None }
 }
 
 /// Accepts and ignores a flag that only affects HAProxy's internals.
@@ -168,6 +174,11 @@ pub(crate) const FLAGS: &[Flag] = &[
     }),
     switch("dF", None, |options, _| options.disabled.push("FAST-FORWARD")),
     switch("dZ", None, ignore),
+    // lb never uses the kernel's TLS.
+    switch("dT", None, ignore),
+    refused("dA", "'-dL' lists the loaded libraries"),
+    refused("dH", "'man haproxy.cfg' lists the checks of 'http-hardening'"),
+    refused("dc", "the runtime command 'show threads' lists the threads"),
     Flag {
         name: "dr",
         matches_prefix: false,

@@ -33,6 +33,14 @@ fn longer_flags_take_precedence_over_their_prefixes() {
 }
 
 #[test]
+fn haproxys_debugging_flags_do_not_select_debug_mode() {
+    assert!(!read("-dT -f a").unwrap().debug);
+    for (line, name) in [("-dHall -f a", "'-dH'"), ("-dAlibs.tar -f a", "'-dA'"), ("-dc -f a", "'-dc'")] {
+        assert!(matches!(read(line), Err(CliError::Invalid(text)) if text.contains(name)), "{line}");
+    }
+}
+
+#[test]
 fn pid_lists_end_at_the_next_flag() {
     let options = read("-sf 12 34 -f a").unwrap();
     assert_eq!(options.predecessors, Some(Predecessors { graceful: true, pids: vec![12, 34] }));

@@ -19,7 +19,7 @@ enum ArgumentKind {
 impl ArgumentKind {
     fn from_flag(flag: &Flag) -> Self {
         match flag.action {
-            FlagAction::Switch(_) => Self::Flag,
+            FlagAction::Switch(_) | FlagAction::Refuse(_) => Self::Flag,
             FlagAction::Pids { .. } => Self::Process,
             FlagAction::Value(_) if flag.argument == "<dir>" => Self::Directory,
             FlagAction::Value(_)
