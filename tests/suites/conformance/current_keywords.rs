@@ -58,6 +58,7 @@ fn missing_features_are_refused_by_name() {
         ("http-request set-header a %[int(1),hdng_rej_name]", "'hdng_rej_name'"),
         ("http-request set-header a %[path,tr(a,b)]", "'tr'"),
         ("global\n unresolvable-server-fqdn warn", "'unresolvable-server-fqdn'"),
+        ("global\n acceptable-http-response-violations short-status-code", "'short-status-code'"),
         ("log to audit", "'log to'"),
         ("server s <1> pha", "'pha'"),
         ("global\n filter-api default", "'filter-api'"),

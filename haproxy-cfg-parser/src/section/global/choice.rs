@@ -2,7 +2,7 @@
 
 use super::plain::store_tls_setting;
 use crate::context::{Args, Cx};
-use crate::model::Violations;
+use crate::model::{Refusal, Violations};
 use crate::setting::{Kind, RollbackLevel};
 use crate::value;
 
@@ -37,10 +37,18 @@ pub(crate) fn violations(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let keyword = args.get(0);
     if args.get(1).is_empty() {
         cx.error(args, 0, format!("Missing violation names for '{keyword}'."));
-    } else if !cx.reject_extra_args(args, 1)
-        && let Err(text) = Violations::ALL.edited(keyword, args.get(1))
-    {
-        cx.error(args, 1, text);
+    } else if !cx.reject_extra_args(args, 1) {
+        let list = args.get(1);
+        match Violations::NONE.edited(keyword, list) {
+            Err(text) => {
+                cx.error(args, 1, text);
+            }
+            // `all` stands for the violations that lb can accept.
+            Ok(set) if set.contains(Violations::SHORT_STATUS) && list.contains("short-status-code") => {
+                cx.refuse(Refusal::ShortStatus);
+            }
+            Ok(_) => {}
+        }
     }
 }
 
