@@ -229,3 +229,23 @@ fn the_commands_for_profiles_are_refused_by_name() {
         assert!(reply.contains(&format!("'{command}' is not supported")), "{reply}");
     }
 }
+
+#[test]
+fn an_old_client_gets_an_interim_response_only_if_that_is_accepted() {
+    let origin = Origin::start(|_| {
+        b"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n".to_vec()
+    });
+    for (list, expected) in [("http-1.0-status-1xx", "103"), ("all,-http-1.0-status-1xx", "200")] {
+        let site = Site::running(&format!(
+            "global
+                 acceptable-http-response-violations {list}
+             listen web
+                 bind <0>
+                 option accept-unsafe-violations-in-http-response
+                 {NATIVE}
+                 server app {}",
+            origin.address
+        ));
+        assert_eq!(status(site.at[0], "GET / HTTP/1.0\r\nhost: a\r\n\r\n"), expected, "{list}");
+    }
+}

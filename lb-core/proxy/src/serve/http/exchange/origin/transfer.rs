@@ -27,6 +27,7 @@ use crate::serve::http::relay::{Pump, PumpError, Waiting};
 use crate::upstream::abandoned;
 use crate::upstream::connection::Upstream;
 use crate::upstream::judgement::record_abandoned;
+use haproxy_cfg_parser::model::Violations;
 use lb_wire::clock;
 use lb_wire::http::Link;
 use lb_wire::http::defect::Defect;
@@ -42,6 +43,14 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 use tokio::time::{Sleep, sleep};
+
+/// Returns whether the client gets a server's 1xx response. An HTTP/1.0 client would take it for the final one (RFC 9110
+/// 15.2), and so gets it only if the backend accepts that violation.
+fn forwards_interim(exchange: &Exchange) -> bool {
+    exchange.request.version != Version::Http10
+        || (exchange.backend.as_ref().is_some_and(|backend| backend.options.accept_invalid_response)
+            && lb_wire::tuning::current().response_violations.contains(Violations::INTERIM_IN_HTTP10))
+}
 
 /// Reason why no response head was received.
 enum NoResponse {
@@ -413,8 +422,7 @@ impl Run<'_> {
                     return Ok(connection);
                 }
                 self.count_interim();
-                // An HTTP/1.0 client would take a 1xx response for the final one (RFC 9110 15.2).
-                if self.exchange.request.version != Version::Http10 {
+                if forwards_interim(&self.exchange) {
                     self.send_interim().await.map_err(|_| NoResponse::Aborted)?;
                 }
                 continue;
