@@ -54,6 +54,8 @@ refusals! {
         "set a fixed limit";
     DisabledHttp2Listener: "HTTP", "a 'bind' line with 'proto h2' under 'tune.h2.fe.enabled off'",
         "remove one of the two";
+    ShortStatus: "HTTP", "accepting the violation 'short-status-code'",
+        "remove it, because a status below 100 always gets 502";
     RelativeFilterOrder: "Filters", "'filter-sequence' with 'before()' or 'after()'",
         "list the filters in their order, separated by commas";
     SpoeSwitchingEvent: "Filters", "the SPOE event 'on-switching-rules'",
@@ -84,6 +86,8 @@ refusals! {
         "use the default build, which has AWS-LC";
     Digest: "Samples", "a 'digest' or 'hmac' algorithm outside MD5, RIPEMD-160, SHA-1, SHA-2 and SHA-3",
         "use one of those";
+    Translation: "Samples", "the converter 'tr'",
+        "use 'regsub', 'lower' or 'upper'";
     CbcWithAad: "Samples", "'aes_cbc_enc' or 'aes_cbc_dec' with additional authenticated data",
         "use GCM";
     QuicInitialLog: "QUIC", "'quic-initial do-log'",
