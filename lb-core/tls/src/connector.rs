@@ -373,7 +373,7 @@ impl Connector {
     }
 
     /// Performs the TLS handshake on an established connection. `sni` is the SNI, and `protocols` overrides
-    /// the configured ALPN list. `early` may be sent as 0-RTT data.
+    /// the configured ALPN list. `early` may be sent as 0-RTT data. Without `may_resume`, the handshake is a full one.
     ///
     /// Returns the TLS connection and the number of 0-RTT bytes that the server accepted.
     ///
@@ -385,10 +385,11 @@ impl Connector {
         sni: Option<&str>,
         protocols: Option<&Protocols>,
         early: &[u8],
+        may_resume: bool,
         deadline: &mut Deadline,
     ) -> Result<(Io, usize), HandshakeError> {
         self.validate_sni(sni)?;
-        let session = self.session(sni).and_then(|mut session| {
+        let session = self.session(sni, may_resume).and_then(|mut session| {
             if let Some(protocols) = protocols {
                 session.set_alpn_protos(protocols.wire())?;
             }
@@ -437,7 +438,7 @@ impl Connector {
     /// Fails if `sni` is invalid.
     pub fn quic_session(&self, sni: Option<&str>) -> Result<Ssl, Failure> {
         self.validate_sni(sni)?;
-        self.session(sni).map_err(|error| Failure::Refused(library_reason(&error)))
+        self.session(sni, true).map_err(|error| Failure::Refused(library_reason(&error)))
     }
 
     /// Validates an SNI, which may come from a client. A NUL byte is invalid. A leading dot would make OpenSSL accept a
@@ -454,7 +455,7 @@ impl Connector {
         previous.is_empty() || self.settings.alpn.as_ref().is_some_and(|protocols| protocols.has(previous))
     }
 
-    fn session(&self, sni: Option<&str>) -> Result<Ssl, ErrorStack> {
+    fn session(&self, sni: Option<&str>, may_resume: bool) -> Result<Ssl, ErrorStack> {
         let client_context = self.context.load();
         let context = match client_context.get_or_build(&self.settings, &self.certificates) {
             Ok(context) => context,
@@ -485,6 +486,7 @@ impl Connector {
         }
 
         if let Some((last_sni, latest)) = &*client_context.latest.lock()
+            && may_resume
             && self.resumes_sessions
             && last_sni.as_deref() == name
         {

@@ -1,4 +1,4 @@
-//! Sessions that a client must not resume.
+//! Sessions that a client or a health check must not resume.
 
 use super::CLOSE_REQUEST;
 use crate::support::client::Tls;
@@ -65,4 +65,24 @@ fn renewed_tickets_do_not_extend_the_lifetime() {
     let client = Tls::new(None);
     assert_eq!(visit(&site, &client, SslVersion::TLS1_3), "0");
     wait::until("another full handshake", || visit(&site, &client, SslVersion::TLS1_3) == "0");
+}
+
+/// Each resumed check would get a new ticket, and none would see that the certificate has expired.
+#[test]
+fn a_health_check_does_not_resume_a_session() {
+    let mut site = Site::new();
+    Ca::new(site.directory(), "ca.crt").issue("site.test", 2);
+    site.start(
+        "frontend f
+            bind <0> ssl crt site.test.pem
+            http-request set-var(proc.resumed) str(resumed) if { ssl_fc_is_resumed }
+            http-request set-var(proc.checks) var(proc.checks,0),add(1)
+            http-request set-var(proc.progress) str(enough) if { var(proc.checks) -m int ge 5 }
+            http-request return status 200
+        backend b
+            option httpchk
+            server s <0> ssl verify none check inter 50",
+    );
+    wait::until("five checks", || site.cli("get var proc.progress").contains("<enough>"));
+    assert!(!site.cli("get var proc.resumed").contains("<resumed>"));
 }

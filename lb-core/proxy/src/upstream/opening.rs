@@ -144,9 +144,11 @@ impl<'a> ConnectParams<'a> {
             }
         }
 
+        // A resumed handshake has no certificate, so a health check would miss that it has become invalid.
+        let may_resume = health_check.is_none();
         match tls {
             None => Ok((io, sent.saturating_sub(header_len))),
-            Some(tls) => tls.handshake(io, early_data, deadline).await.map_err(OpenError::Tls),
+            Some(tls) => tls.handshake(io, early_data, may_resume, deadline).await.map_err(OpenError::Tls),
         }
     }
 }
@@ -156,6 +158,7 @@ impl TlsParams<'_> {
         self,
         io: Io,
         early_data: &[u8],
+        may_resume: bool,
         deadline: &mut Deadline,
     ) -> Result<(Io, usize), HandshakeError> {
         let plan = crate::model::plan::current::plan();
@@ -163,8 +166,10 @@ impl TlsParams<'_> {
             // `maxsslconn` has been reached.
             return Err(lb_tls::Failure::Full.into());
         }
-        let (io, sent) =
-            self.connector.connect(io, self.name.as_deref(), self.protocols, early_data, deadline).await?;
+        let (io, sent) = self
+            .connector
+            .connect(io, self.name.as_deref(), self.protocols, early_data, may_resume, deadline)
+            .await?;
         if let Some(plan) = plan
             && let Io::Tls(tls) = &io
             && !tls.ssl().session_reused()
