@@ -3,8 +3,8 @@
 /// Declares [`HardeningCheck`] from the variant, the keyword and the description of each check.
 macro_rules! checks {
     ($($variant:ident: $name:literal, $doc:literal;)*) => {
-        /// A check that a profile can enable. The first six concern syntax that the codecs normalise, and must stay
-        /// first, because a message records them in one byte.
+        /// A check that a profile can enable. The first eight concern what a codec normalises or a profile deletes, and
+        /// must stay first, because a message records them in one byte.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum HardeningCheck {
             $(#[doc = $doc] $variant,)*
@@ -37,6 +37,10 @@ checks! {
         "Rejects a message that repeats `Content-Length`.";
     ForbiddenPayload: "reject-forbidden-payload",
         "Rejects a 1xx or 204 response that announces a body.";
+    DeleteUnderscoreHeaders: "delete-underscore-in-header-name",
+        "Deletes the headers with `_` in their name.";
+    DeleteUnregisteredHeaders: "delete-unregistered-header-fields",
+        "Deletes the headers whose name starts with `x-`.";
     LowerCaseMethod: "reject-lowercase-method",
         "Rejects a request whose method has a lower-case letter.";
     ControlCharacter: "reject-ctl-in-header-trailer",
@@ -53,12 +57,8 @@ checks! {
         "Rejects a chunked request, and a body with a method such as GET.";
     UnexpectedUpgrade: "reject-unexpected-request-upgrade",
         "Prevents upgrades to protocols other than WebSocket and WebTransport.";
-    DeleteUnderscoreHeaders: "delete-underscore-in-header-name",
-        "Deletes the headers with `_` in their name.";
     DeleteUnderscoreTrailers: "delete-underscore-in-trailer-name",
         "Deletes the trailers with `_` in their name.";
-    DeleteUnregisteredHeaders: "delete-unregistered-header-fields",
-        "Deletes the headers whose name starts with `x-`.";
     DeleteUnregisteredTrailers: "delete-unregistered-trailer-fields",
         "Deletes the trailers whose name starts with `x-`.";
     DeleteTrailers: "delete-all-trailer-fields",
@@ -66,6 +66,34 @@ checks! {
 }
 
 impl HardeningCheck {
+    /// The checks in the order of their bits in a sample such as `fs.hdng.fixed`, which is that of HAProxy 3.5.
+    const SAMPLE_ORDER: [Self; 19] = [
+        Self::DuplicateHost,
+        Self::LowerCaseMethod,
+        Self::UnderscoreInHeader,
+        Self::UnderscoreInTrailer,
+        Self::DeleteUnderscoreHeaders,
+        Self::DeleteUnderscoreTrailers,
+        Self::DeleteUnregisteredHeaders,
+        Self::DeleteUnregisteredTrailers,
+        Self::DeleteTrailers,
+        Self::Folding,
+        Self::ControlCharacter,
+        Self::LengthWithCoding,
+        Self::PaddedLength,
+        Self::DuplicateLength,
+        Self::ForbiddenPayload,
+        Self::StatusOutOfRange,
+        Self::AdvancedMethod,
+        Self::UnexpectedPayload,
+        Self::UnexpectedUpgrade,
+    ];
+
+    /// Returns each check with its bit in a sample such as `fs.hdng.fixed`, starting with the lowest.
+    pub fn with_sample_bits() -> impl Iterator<Item = (Self, i64)> {
+        Self::SAMPLE_ORDER.into_iter().enumerate().map(|(position, check)| (check, 1_i64 << position))
+    }
+
     /// Returns the check's bit in a set.
     #[inline]
     pub const fn bit(self) -> u32 {

@@ -1,7 +1,8 @@
 //! `http-hardening` profiles, and the requests that are refused without one.
 
 use crate::support::client::{Connection, get};
-use crate::support::compare::{connect, exchange, on_newer, read_until};
+use crate::support::compare::{Collector, connect, exchange, on_newer, read_until};
+use crate::support::message::response;
 use crate::support::origin::Origin;
 use crate::support::site::{NATIVE, Site};
 use std::io::Write;
@@ -218,6 +219,31 @@ fn only_the_listed_violations_are_accepted() {
             assert_eq!(status(site.at[0], &format!("{start}\r\nhost: a\r\n\r\n")), expected, "{start}");
         }
         assert!(status(site.at[0], "GET /status HTTP/1.1\r\nhost: a\r\n\r\n").ends_with("200"));
+    });
+}
+
+#[test]
+fn logs_name_the_checks_that_have_acted() {
+    let origin = Origin::start(|request| match request.header("odd") {
+        Some(_) => response(700, "", ""),
+        None => response(200, "x-a: 1\n", ""),
+    });
+    on_newer(|mut site| {
+        let collector = Collector::on(site.at[1]);
+        site.start(&format!(
+            "listen web
+                 bind <0> http-hardening untrusted
+                 {NATIVE}
+                 log <1> format raw local0
+                 log-format %[fs.hdng.fixed]/%[fs.hdng.fixed,hdng_rej_name]/%[bs.hdng.fixed,hdng_rej_name]
+                 http-response set-header fixed %[bs.hdng.fixed]
+                 server app {} http-hardening basic-web",
+            origin.address
+        ));
+        assert_eq!(get(site.at[0], "/", &[("a_b", "1")]).header("fixed"), Some("64"));
+        assert_eq!(collector.next(), "16/-/-");
+        assert_eq!(get(site.at[0], "/", &[("odd", "1")]).status, 502);
+        assert_eq!(collector.next(), "0/-/reject-out-of-range-status");
     });
 }
 

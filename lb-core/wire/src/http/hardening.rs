@@ -98,6 +98,12 @@ pub fn check_trailers(checks: Hardening, lines: &[u8]) -> Result<(), Defect> {
     Ok(())
 }
 
+/// Returns whether `check` has deleted one of the `headers`.
+pub fn has_deleted(check: Check, headers: &Headers) -> bool {
+    matches!(check, Check::DeleteUnderscoreHeaders | Check::DeleteUnregisteredHeaders)
+        && headers.has_irregularity(check)
+}
+
 /// Returns whether the trailer with the lower-case `name` must be deleted.
 pub fn deletes_trailer(checks: Hardening, name: &[u8]) -> bool {
     checks.has(Check::DeleteTrailers)
@@ -119,11 +125,17 @@ fn harden_headers(checks: Hardening, headers: &mut Headers) -> Result<(), Defect
         reject(checks, Check::UnderscoreInHeader, name.contains(&b'_'))?;
         reject(checks, Check::ControlCharacter, has_control_character(value))?;
     }
-    headers.remove_if(|name, _| {
-        (checks.has(Check::DeleteUnderscoreHeaders) && name.contains(&b'_'))
-            || (checks.has(Check::DeleteUnregisteredHeaders) && name.starts_with(b"x-"))
-    });
+    delete_headers(checks, Check::DeleteUnderscoreHeaders, headers, |name| name.contains(&b'_'));
+    delete_headers(checks, Check::DeleteUnregisteredHeaders, headers, |name| name.starts_with(b"x-"));
     Ok(())
+}
+
+/// Deletes the headers whose name `is_affected` if `check` is enabled, and records that for [`has_deleted`].
+fn delete_headers(checks: Hardening, check: Check, headers: &mut Headers, is_affected: fn(&[u8]) -> bool) {
+    if checks.has(check) && headers.iter().any(|(name, _)| is_affected(name)) {
+        headers.remove_if(|name, _| is_affected(name));
+        headers.record_irregularity(check);
+    }
 }
 
 /// Removes the protocols other than WebSocket and WebTransport from `Upgrade`. Returns whether any is left.

@@ -12,6 +12,7 @@ mod date;
 mod digest;
 mod fix;
 mod forwarded;
+mod hardening;
 pub mod hash;
 mod integer;
 mod json;
@@ -38,6 +39,7 @@ pub(super) const FAMILIES: &[&[ConverterSpec]] = &[
     curve::ROWS,
     date::ROWS,
     digest::ROWS,
+    hardening::ROWS,
     backend::ROWS,
     fix::ROWS,
     forwarded::ROWS,

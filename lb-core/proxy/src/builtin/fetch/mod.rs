@@ -11,6 +11,7 @@ mod client;
 mod constant;
 mod cookie;
 pub(crate) mod counter;
+mod hardening;
 pub(crate) mod header;
 mod hello;
 mod kernel;
@@ -51,6 +52,7 @@ pub(super) const FAMILIES: &[&[FetchSpec]] = &[
     counter::OTHERS,
     counter::ROWS,
     proxy_state::ROWS,
+    hardening::ROWS,
     header::ROWS,
     hello::ROWS,
     kernel::ROWS,
