@@ -283,18 +283,31 @@ fn the_default_length_applies_only_to_datagrams() {
 
 #[test]
 fn lines_wait_for_a_reader_that_pauses() {
+    log_to_a_pausing_reader("unix@log.sock");
+}
+
+#[test]
+fn lines_wait_for_a_datagram_server_that_pauses() {
+    log_to_a_pausing_reader("backend@logs");
+}
+
+fn log_to_a_pausing_reader(target: &str) {
     // The kernel queues far fewer datagrams.
     const COUNT: usize = 1500;
     let mut site = Site::new();
     let reader = UnixDatagram::bind(site.path("log.sock")).unwrap();
     reader.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let config = "\
-        frontend f
-            bind <0>
-            log unix@log.sock format raw local0 info
-            log-format %HP
-            http-request return";
-    site.start(config);
+    let config = format!(
+        "backend logs
+             mode log
+             server s uxdg@log.sock
+         frontend f
+             bind <0>
+             log {target} format raw local0 info
+             log-format %HP
+             http-request return"
+    );
+    site.start(&config);
     for number in 0..COUNT {
         if number == COUNT / 2 {
             site.reload(&format!("{config} status 200"));

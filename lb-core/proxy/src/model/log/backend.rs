@@ -1,19 +1,21 @@
 //! `log backend@NAME`: balances log messages over the servers of a `mode log` backend.
 
+use super::backlog::Backlog;
 use super::target::{Target, udp_socket, unix_socket};
 use crate::base::log::ring::Ring;
 use crate::model::balance::Choice;
 use crate::model::plan::{Directory, current};
 use crate::model::proxy::Backend;
-use haproxy_cfg_parser::model::{self, ServerLine};
+use haproxy_cfg_parser::ByteString;
+use haproxy_cfg_parser::model::{self, Address, Host, ServerLine};
 use haproxy_cfg_parser::setting;
-use lb_wire::net::ServerAddress;
+use lb_wire::net::{ServerAddress, abstract_name};
+use parking_lot::RwLock;
 use std::io;
-use std::net::UdpSocket;
 use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::net::{SocketAddr as UnixAddress, UnixDatagram};
+use std::os::unix::net::SocketAddr as UnixAddress;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 /// Default of `log-bufsize`.
 const DEFAULT_QUEUE_SIZE: u64 = 1 << 20;
@@ -68,10 +70,8 @@ impl ErasedDirectory for Directory {
 pub(super) struct BackendTarget {
     name: String,
     directory: Arc<dyn ErasedDirectory>,
-    // One socket per address family, opened on first use because server addresses can change.
-    ipv4: OnceLock<UdpSocket>,
-    ipv6: OnceLock<UdpSocket>,
-    unix: OnceLock<UnixDatagram>,
+    /// One socket per datagram server, opened on first use because server addresses can change.
+    sockets: RwLock<Vec<ServerSocket>>,
 }
 
 impl BackendTarget {
@@ -79,9 +79,7 @@ impl BackendTarget {
         Target::Backend(Box::new(Self {
             name: name.to_owned(),
             directory: Arc::<Directory>::clone(directory),
-            ipv4: OnceLock::new(),
-            ipv6: OnceLock::new(),
-            unix: OnceLock::new(),
+            sockets: RwLock::default(),
         }))
     }
 
@@ -120,31 +118,60 @@ impl BackendTarget {
 
         Some(match &server.log_queue {
             Some(queue) => queue.push(line),
-            None => self.send_datagram(&server.address(), line),
+            None => self.send_datagram(backend, &server.address(), line),
         })
     }
 
-    fn send_datagram(&self, address: &ServerAddress, line: &[u8]) -> io::Result<()> {
-        let sent = match address {
-            ServerAddress::Inet(to) => {
-                let slot = if to.is_ipv4() { &self.ipv4 } else { &self.ipv6 };
-                get_or_open(slot, || udp_socket(*to))?.send_to(line, to)
-            }
-            ServerAddress::Unix(path) => get_or_open(&self.unix, unix_socket)?.send_to(line, path.as_path()),
-            ServerAddress::Abstract(name) => {
-                let address = UnixAddress::from_abstract_name(lb_wire::net::abstract_name(name))?;
-                get_or_open(&self.unix, unix_socket)?.send_to_addr(line, &address)
-            }
-            ServerAddress::Unresolved(_) | ServerAddress::Reversed => Err(io::ErrorKind::WouldBlock.into()),
-        };
-        sent.map(drop)
+    /// Sends `line` to the datagram server of `backend` at `address`, or queues it.
+    fn send_datagram(&self, backend: &Backend, address: &ServerAddress, line: &[u8]) -> io::Result<()> {
+        if let Some(socket) = self.sockets.read().iter().find(|socket| socket.address == *address) {
+            return socket.send(line);
+        }
+
+        let socket = ServerSocket::open(address)?;
+        let sent = socket.send(line);
+        let servers = backend.servers.load();
+        let mut sockets = self.sockets.write();
+        // Another thread may have opened the same address meanwhile.
+        sockets.retain(|known| {
+            known.address != *address && servers.iter().any(|server| known.address == server.address())
+        });
+        sockets.push(socket);
+        sent
     }
 }
 
-fn get_or_open<T>(slot: &OnceLock<T>, open: impl FnOnce() -> io::Result<T>) -> io::Result<&T> {
-    if let Some(socket) = slot.get() {
-        return Ok(socket);
+/// The socket for a datagram server, with the messages that it has not taken yet.
+#[derive(Debug)]
+struct ServerSocket {
+    address: ServerAddress,
+    target: Arc<Target>,
+    backlog: Arc<Backlog>,
+}
+
+impl ServerSocket {
+    fn open(address: &ServerAddress) -> io::Result<Self> {
+        let (target, log_address) = match address {
+            ServerAddress::Inet(to) => (
+                Target::Udp(udp_socket(*to)?, *to),
+                Address::Inet { host: Host::Ip(to.ip()), ports: (to.port(), to.port()), offset: None },
+            ),
+            ServerAddress::Unix(path) => (
+                Target::Unix(unix_socket()?, UnixAddress::from_pathname(path.as_path())?),
+                Address::Unix(ByteString::clone(path)),
+            ),
+            ServerAddress::Abstract(name) => (
+                Target::Unix(unix_socket()?, UnixAddress::from_abstract_name(abstract_name(name))?),
+                Address::Abstract(ByteString::clone(name), false),
+            ),
+            ServerAddress::Unresolved(_) | ServerAddress::Reversed => {
+                return Err(io::ErrorKind::WouldBlock.into());
+            }
+        };
+        Ok(Self { address: address.clone(), target: Arc::new(target), backlog: Backlog::of(&log_address) })
     }
-    let socket = open()?;
-    Ok(slot.get_or_init(|| socket))
+
+    fn send(&self, line: &[u8]) -> io::Result<()> {
+        self.backlog.send_datagram(&self.target, line).map_err(|dropped| dropped.error)
+    }
 }
