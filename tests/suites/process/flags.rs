@@ -377,6 +377,7 @@ fn the_report_states_the_cost_of_differences() {
          listen l
              mode http
              bind 127.0.0.1:80 proto h2
+             log stdout local0
              log-format %[path]
              stick-table type ip size 10 nopurge
              tcp-request content reject if { req.ssl_sni a }
@@ -406,6 +407,7 @@ fn the_report_states_the_cost_of_differences() {
         "over TCP",
         "INTERNAL_ERROR",
         "#XX",
+        "len 1024",
         "sets a cookie",
         "a hit also passes",
     ] {

@@ -4,7 +4,7 @@ use crate::base::access::{Analysis, is_literal};
 use crate::compile::frontend::has_name_policy;
 use crate::compile::header_names::header_names;
 use haproxy_cfg_parser::model::{
-    ActionArg, Class, Config, InitState, KeyType, Level, Mode, Place, Proxy, Rule, StickTable, Word,
+    ActionArg, Address, Class, Config, InitState, KeyType, Level, Mode, Place, Proxy, Rule, StickTable, Word,
 };
 use haproxy_cfg_parser::setting;
 
@@ -213,6 +213,28 @@ pub(super) const DIFFERENCES: &[Difference] = &[
         subject: "Logging",
         text: "a relayed message's line breaks become spaces",
         places: |config| uses(config, |word| word.name == "log-forward"),
+    },
+    Difference {
+        subject: "Logging",
+        text: "only datagrams are cut at 1,024 bytes; to cut every line as HAProxy does, add 'len 1024'",
+        places: |config| {
+            let of_proxies = config.proxies.iter().flat_map(|proxy| &proxy.logs);
+            let of_forwards = config.log_forwards.iter().flat_map(|forward| &forward.logs);
+            let logs = config.global.logs.iter().chain(of_proxies).chain(of_forwards);
+
+            let mut places = Vec::new();
+            for log in logs.filter(|log| log.max_len.is_none()) {
+                let may_be_stream = matches!(
+                    log.address,
+                    Some(Address::Standard(_) | Address::Fd(_) | Address::Ring(_) | Address::Other(..))
+                );
+                // Proxies inherit the lines of their `defaults` section.
+                if may_be_stream && !places.contains(&log.place) {
+                    places.push(log.place.clone());
+                }
+            }
+            places
+        },
     },
     Difference {
         subject: "FastCGI",
