@@ -6,6 +6,7 @@
 
 use super::dynamic::{DeleteBlocker, message_without_location};
 use super::{Options, backend, frontend, registry};
+use crate::base::pattern::References;
 use crate::model::plan::{Context, Plan, guid};
 use crate::model::proxy::Backend;
 use haproxy_cfg_parser::model::{Mode, Proxy};
@@ -93,6 +94,7 @@ fn insert(plan: &Plan, proxy: &Proxy, defaults: &str, previous: Option<&Plan>) -
 
     let mut context = Context::new(&plan.config, Some(proxy));
     context.directory = Arc::clone(&plan.directory);
+    context.references = Arc::new(References::sharing(&plan.references));
     context.store = Arc::clone(&plan.store);
     context.resolvers.clone_from(&plan.resolvers);
     context.rings.clone_from(&plan.rings);
@@ -107,11 +109,11 @@ fn insert(plan: &Plan, proxy: &Proxy, defaults: &str, previous: Option<&Plan>) -
     if let Some(error) = context.diagnostics.iter().find(|finding| finding.severity == Severity::Alert) {
         return Err(message_without_location(&error.message));
     }
-    // A backend added at runtime cannot use ACL patterns or maps. Runtime API commands refer to those by
-    // numeric ID, and IDs are only assigned when the whole configuration is compiled.
-    if !context.references.finish().is_empty() {
+    // The plan's lists are fixed, so no command or edit would reach another file.
+    let new_lists = context.references.finish();
+    if let Some(file) = new_lists.iter().find_map(|list| list.file.as_deref()) {
         return Err(format!(
-            "Defaults section '{defaults}' uses ACL patterns or maps, which dynamic backends do not support."
+            "Defaults section '{defaults}' uses the list '{file}', which no rule of a frontend or backend has loaded."
         ));
     }
 

@@ -5,9 +5,39 @@ mod levels;
 mod proxies;
 
 use crate::support::client::get;
-use crate::support::compare::on_both;
+use crate::support::compare::{on_both, on_newer};
 use crate::support::{message::response, origin::Origin};
 use lb_harness::wait;
+
+#[test]
+fn an_added_backend_shares_the_lists_of_its_defaults() {
+    on_newer(|mut site| {
+        site.write("words.map", "/a file\n");
+        site.start(
+            "frontend f
+                 bind <0>
+                 use_backend %[req.hdr(backend)]
+             defaults profile
+                 mode http
+                 timeout connect 5s
+                 timeout server 5s
+                 http-request deny if { path -u 7 /denied }
+                 http-request return status 200 hdr word %[path,map(words.map)]
+             backend written from profile",
+        );
+        let ask = |path: &str| get(site.at[0], path, &[("backend", "added")]);
+
+        site.cli("add map words.map /b before; add acl #7 /before");
+        assert_eq!(site.cli("add backend added from profile").trim(), "New backend registered.");
+        site.cli("publish backend added; add map words.map /c after; add acl #7 /after");
+        for (path, word) in [("/a", "file"), ("/b", "before"), ("/c", "after")] {
+            assert_eq!(ask(path).header("word"), Some(word));
+        }
+        for path in ["/denied", "/before", "/after"] {
+            assert_eq!(ask(path).status, 403, "{path}");
+        }
+    });
+}
 
 #[test]
 fn dynamic_cookies_can_be_changed_at_run_time() {

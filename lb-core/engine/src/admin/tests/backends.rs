@@ -17,7 +17,7 @@ async fn backends_are_added_and_deleted() {
         defaults t from d
             mode tcp
         defaults r from d
-            http-request deny if { src 10.0.0.0/8 }
+            http-request deny if { src -f virt@banned }
         frontend f from d
             bind 127.0.0.1:80
             use_backend b if { nbsrv(c) eq 0 }
@@ -36,7 +36,7 @@ async fn backends_are_added_and_deleted() {
         ("add backend n/m from d", "character '/' is not permitted in backend name 'n/m'."),
         (
             "add backend n from r",
-            "Defaults section 'r' uses ACL patterns or maps, which dynamic backends do not support.",
+            "Defaults section 'r' uses the list 'virt@banned', which no rule of a frontend or backend has loaded.",
         ),
         (
             "add backend b from d",

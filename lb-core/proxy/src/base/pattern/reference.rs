@@ -292,6 +292,12 @@ impl Reference {
         self.configured.get_or_init(|| self.versions().clone())
     }
 
+    fn has_configured_keys(&self, keys: &[String]) -> bool {
+        let current = self.versions();
+        let versions = self.configured.get().unwrap_or(&*current);
+        versions.entries().map(|entry| &*entry.key).eq(keys.iter().map(String::as_str))
+    }
+
     /// Returns true only if no edit has begun.
     pub(super) fn is_as_configured(&self) -> bool {
         self.configured.get().is_none()
@@ -443,12 +449,23 @@ pub struct References {
     /// For each configuration line, the pattern lists written inline on it, as indices into `all`.
     lines: Mutex<HashMap<model::Place, Vec<usize>>>,
     fixed_ids: Mutex<HashSet<u32>>,
+    /// The lists of the running plan, which are reused and never added to `all`.
+    running: Vec<Arc<Reference>>,
     pub(crate) cache: Arc<ListCache>,
 }
 
 impl References {
     pub(crate) fn with_cache(cache: ListCache) -> Self {
         Self { cache: Arc::new(cache), ..Self::default() }
+    }
+
+    /// Creates a registry that reuses the `lists` of the running plan, so that their edits reach an added backend.
+    pub(crate) fn sharing(lists: &[Arc<Reference>]) -> Self {
+        Self { running: lists.iter().filter(|list| !list.is_unused()).cloned().collect(), ..Self::default() }
+    }
+
+    fn running_file(&self, name: &str) -> Option<Arc<Reference>> {
+        self.running.iter().find(|list| list.file.as_deref().map(list::without_prefix) == Some(name)).cloned()
     }
 
     /// Returns the shared pattern list of the file `name`. On first use, calls `read` to load the patterns
@@ -496,6 +513,9 @@ impl References {
         load: impl FnOnce() -> Result<Reference, String>,
     ) -> Result<Arc<Reference>, String> {
         let name = list::without_prefix(name);
+        if let Some(running) = self.running_file(name) {
+            return Ok(running);
+        }
         let mut files = self.files.lock();
         if let Some(existing) = files.get(name) {
             existing.former_place.lock().get_or_insert_with(|| place.clone());
@@ -509,7 +529,8 @@ impl References {
 
     /// Returns the pattern list loaded from the file `name`, if any expression uses that file.
     pub fn find(&self, name: &str) -> Option<Arc<Reference>> {
-        self.files.lock().get(list::without_prefix(name)).cloned()
+        let name = list::without_prefix(name);
+        self.running_file(name).or_else(|| self.files.lock().get(name).cloned())
     }
 
     /// Returns the list that holds an `acl` line's inline patterns, creating it on first use. One line may be
@@ -537,15 +558,11 @@ impl References {
         let mut lines = self.lines.lock();
         let indexes = lines.entry(place.clone()).or_default();
         let is_same = |existing: &&Arc<Reference>| {
-            existing.title == title
-                && existing.is_bare == is_bare
-                && existing
-                    .versions()
-                    .entries()
-                    .map(|entry| &*entry.key)
-                    .eq(patterns.iter().map(String::as_str))
+            existing.title == title && existing.is_bare == is_bare && existing.has_configured_keys(patterns)
         };
-        if let Some(existing) = indexes.iter().filter_map(|index| all.get(*index)).find(is_same) {
+        let running = self.running.iter().filter(|list| list.file.is_none() && list.place == *place);
+        let known = indexes.iter().filter_map(|index| all.get(*index)).chain(running).find(is_same);
+        if let Some(existing) = known {
             return Arc::clone(existing);
         }
 

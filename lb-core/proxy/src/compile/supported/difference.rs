@@ -294,7 +294,7 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         subject: "Runtime API",
-        text: "map and ACL commands require 'level admin'; HAProxy 3.2 accepts them at any level, with a \
+        text: "commands that change maps and ACLs require 'level admin'; HAProxy 3.2 accepts them at any level, with a \
                warning",
         places: |config| {
             let sockets = config.global.stats_sockets.iter().map(|socket| &socket.bind);
