@@ -92,9 +92,8 @@ impl Environment {
         let path_info = self.overridden(b"PATH_INFO").unwrap_or(&script.path_info);
         let address =
             |address: Option<SocketAddr>| address.map(|address| address.ip().to_string()).unwrap_or_default();
-        let port = |address: Option<SocketAddr>| {
-            address.map(|address| address.port().to_string()).unwrap_or_default()
-        };
+        // A port must be a number, also for a Unix socket (RFC 3875 4.1.15).
+        let port = |address: Option<SocketAddr>| address.map_or(0, |address| address.port()).to_string();
         put(b"GATEWAY_INTERFACE", b"CGI/1.1");
         put(b"DOCUMENT_ROOT", root);
         put(b"SCRIPT_NAME", &script.name);

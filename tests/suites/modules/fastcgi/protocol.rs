@@ -7,6 +7,7 @@ use crate::support::{TIMEOUT, site::Site};
 use lb_harness::wait;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::net::UnixStream;
 
 const END_REQUEST: u8 = 3;
 const STDOUT: u8 = 6;
@@ -173,5 +174,15 @@ fn the_first_request_of_each_connection_has_the_id_1() {
             assert_eq!(read_request(&mut application, b"a.php").0, [0, 1]);
             open.push((client, application));
         }
+    });
+}
+
+#[test]
+fn a_unix_socket_has_the_port_zero() {
+    on_both(|mut site| {
+        let listener = start(&mut site, "", "\n bind unix@front.sock");
+        let mut client = UnixStream::connect(site.path("front.sock")).unwrap();
+        client.write_all(b"GET /a.php HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+        assert!(read_request(&mut accept(&listener), b"SERVER_PORT0").1);
     });
 }
