@@ -45,12 +45,17 @@ pub(super) async fn confirm<W: Waiter>(
         if let Some(entry) = waiter.entry() {
             entry.enter(Stage::Queue);
         }
-        let limit = remaining.unwrap_or(REVIEW_INTERVAL);
+        let head_start = server.first_check_head_start();
+        let limit = head_start.or(remaining).unwrap_or(REVIEW_INTERVAL);
         let check = server.wait_for_first_check(is_bound);
         let ended = waiter.wait_watching_client(backend, Phase::Queue, Some(limit), check).await?;
         // No task checks a retired server.
         if ended.is_none() && server.retired.load(Relaxed) {
             return Ok(true);
+        }
+        // The request may need another server, whose check must not begin only when this one has ended or is overdue.
+        if ended.is_none() && head_start.is_some() {
+            backend.servers.review_first_checks();
         }
     }
 

@@ -402,3 +402,25 @@ fn a_silent_server_is_not_used_before_the_others_are_checked() {
     )));
     assert_eq!(reached(&site, &[]), "primary");
 }
+
+#[test]
+fn a_slow_first_check_starts_the_others_before_it_is_overdue() {
+    let slow = Member::start("slow", Check::Hang);
+    let other = Member::start("other", Check::Pass);
+    let site = Site::running(&format!(
+        "listen l
+             bind <0>
+             balance first
+             option httpchk GET /check
+             default-server check inter 1h maxconn 10
+             server slow {slow}
+             server other {other}"
+    ));
+
+    thread::scope(|scope| {
+        let request = scope.spawn(|| get(site.at[0], "/", &[]).body);
+        wait::until("the other server is checked", || !other.origin.connections().is_empty());
+        slow.set(Check::Pass);
+        assert_eq!(request.join().unwrap(), b"slow");
+    });
+}

@@ -17,6 +17,8 @@ use tokio::sync::Notify;
 
 /// Time for which requests wait for a first check before it is *overdue*.
 const MAX_WAIT: Duration = Duration::from_secs(2);
+/// Time for which requests wait for one first check before they start those of the backend's other servers.
+const HEAD_START: Duration = Duration::from_millis(250);
 
 /// The effect of a server's first check on requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,8 +137,18 @@ impl Server {
         if needed_since.load(Relaxed) == 0 {
             needed_since.store(clock::millis(), Relaxed);
         }
-        let waited = Duration::from_millis(clock::since(needed_since));
-        MAX_WAIT.checked_sub(waited).filter(|remaining| !remaining.is_zero())
+        self.remaining_of(MAX_WAIT)
+    }
+
+    /// Returns the time until the other first checks of the backend must start too, or `None` if it has passed.
+    /// It counts from the first call of [`Self::hasten_first_check`].
+    pub(crate) fn first_check_head_start(&self) -> Option<Duration> {
+        self.remaining_of(HEAD_START)
+    }
+
+    fn remaining_of(&self, limit: Duration) -> Option<Duration> {
+        let waited = Duration::from_millis(clock::since(&self.first_check.needed_since));
+        limit.checked_sub(waited).filter(|remaining| !remaining.is_zero())
     }
 
     /// Makes the next health check a first check. Without an `init-state`, the server is unchecked until then.
