@@ -269,6 +269,10 @@ impl CheckLoop<'_> {
             }
             if is_first {
                 server.finish_first_check(probe);
+                // A backend without a working server must not count as up for `nbsrv` or for a push's trial.
+                if !probe.agent && server.state() == Operational::Stopped {
+                    config.backend.servers.hasten_next_first_check();
+                }
             }
 
             if early {

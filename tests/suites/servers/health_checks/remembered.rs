@@ -424,3 +424,10 @@ fn a_slow_first_check_starts_the_others_before_it_is_overdue() {
         assert_eq!(request.join().unwrap(), b"slow");
     });
 }
+
+#[test]
+fn a_failed_first_check_starts_the_next_without_a_request() {
+    let broken = Member::start("broken", Check::Fail);
+    let site = Site::running(&rarely_checked(&format!("server-template s 4 {broken} check")));
+    wait_for_status(&site, "BACKEND", "DOWN");
+}

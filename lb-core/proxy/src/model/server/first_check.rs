@@ -248,6 +248,15 @@ impl Server {
 }
 
 impl ServerList {
+    /// Starts the first check of one unchecked server ahead of the schedule.
+    pub fn hasten_next_first_check(&self) {
+        let servers = self.load();
+        let mut unchecked = servers.iter().filter(|server| server.is_unchecked() && server.usable());
+        if let Some(probe) = unchecked.find_map(|server| server.check.as_deref()) {
+            probe.hasten_first_check();
+        }
+    }
+
     /// Withholds or releases the servers whose first checks are overdue.
     pub(crate) fn review_first_checks(&self) {
         self.review(true);
