@@ -205,6 +205,17 @@ fn failures_roll_back_and_denials_only_on_request() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_trial_does_not_wait_for_the_schedule_of_first_checks() {
+    let (site, text) = start();
+    let checked =
+        format!("backend first\n server one {} check inter 1h\nbackend app\n server one", site.at[1]);
+    let working = format!("backend app\n server one {}", site.at[1]);
+    let broken = text.replace(&working, &format!("{checked} {} check inter 1h", site.at[2]));
+    push(&site, &broken, "--watch 5", 1, "app");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn outlier_ejection_does_not_hide_a_broken_server() {
     let (site, text) = start();
     let _visitors = Visitors::start(site.at[0]);

@@ -54,6 +54,13 @@ pub fn load_overrides(
     };
     let forced = version.map(|version| version.written_keys(plan)).unwrap_or_default();
     active_plan.load(plan, kind, forced, restore_tls);
+
+    // A trial may end before the first checks are due, and must learn whether each backend has a working server.
+    if matches!(kind, LoadKind::Version(_)) {
+        for backend in plan.backends.load().iter() {
+            backend.servers.hasten_next_first_check();
+        }
+    }
 }
 
 impl VersionLoad {
