@@ -175,6 +175,33 @@ fn commands_reach_and_wait_for_other_nodes() {
 }
 
 #[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_purged_server_keeps_its_name_until_the_holder_has_deleted_it() {
+    let gate = Arc::new(Mutex::new(()));
+    let closed = gate.lock().unwrap();
+    let passage = Arc::clone(&gate);
+    let origin = Origin::start(move |_| {
+        drop(passage.lock());
+        b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok".to_vec()
+    });
+    let (machines, vip) = three_nodes(&format!(" server a {}\n", origin.address));
+    let third = &machines[2];
+    let addition = format!("lb ctl add server web/a {}", origin.address);
+
+    let request = std::thread::spawn(move || try_get(vip, TIMEOUT));
+    wait::until("the request", || !origin.requests("/").is_empty());
+    third.wait_for("lb ctl purge server web/a", 0, "Server");
+    for machine in &machines {
+        machine.expect(&addition, 1, "");
+    }
+
+    drop(closed);
+    assert_eq!(request.join().unwrap().as_deref(), Some("ok"));
+    third.expect("lb ctl wait 60s srv-unknown web/a", 0, "Done.");
+    third.wait_for(&addition, 0, "New server registered.");
+}
+
+#[test]
 #[ignore = "a measurement: `just bench report LB management`"]
 fn query_times() {
     let ([first, _second, third], _) = three_nodes(

@@ -17,6 +17,7 @@ pub use table::{TableValue, set_table_entry};
 
 use super::Context;
 use super::confirm::{Route, Unconfirmed, confirm};
+use super::deletion::check_name_is_free;
 use audit::{Origin, Record};
 use lb_proxy::change::{
     ActivePlan, Authority, CANNOT_BE_UNDONE, COMMIT_TIMEOUT, CheckChange, CommitError, Request, find_list,
@@ -159,6 +160,11 @@ pub(super) async fn execute_until(
         && let Some(reason) = catch_up_error
     {
         return Err(CommitError::NotCommitted(reason.to_owned()).into());
+    }
+    if is_shared {
+        for change in &changes {
+            check_name_is_free(active_plan, authority, change).await.map_err(AdminError::Invalid)?;
+        }
     }
 
     let has_stored_tls_file = changes.iter().any(|change| {

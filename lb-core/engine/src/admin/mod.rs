@@ -8,6 +8,7 @@ pub mod broadcast;
 mod command;
 mod confirm;
 pub(crate) mod console;
+mod deletion;
 mod execute;
 mod line;
 pub mod management;

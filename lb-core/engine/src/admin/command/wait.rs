@@ -108,6 +108,8 @@ fn wait(call: &Call<'_>) -> Result<Outcome, String> {
 const DONE: &str = "Done.";
 /// Start of the message of [`WaitError::Failed`]. It must not change, because other nodes match it.
 const FAILED_PREFIX: &str = "Failed. ";
+/// Start of the message of [`WaitError::Expired`], which other nodes match too.
+pub(in crate::admin) const EXPIRED_PREFIX: &str = "Wait delay expired. ";
 
 /// The reason why a wait has ended without its condition.
 #[derive(Debug, thiserror::Error)]
@@ -116,7 +118,7 @@ pub enum WaitError {
     #[error("{FAILED_PREFIX}{0}")]
     Failed(String),
     /// The delay has passed. The text names the remaining obstacle.
-    #[error("Wait delay expired. {0}")]
+    #[error("{EXPIRED_PREFIX}{0}")]
     Expired(String),
     /// The wait has failed or expired on another node.
     #[error("{message} (on {node})")]
