@@ -190,7 +190,7 @@ fn a_purged_server_keeps_its_name_until_the_holder_has_deleted_it() {
 
     let request = std::thread::spawn(move || try_get(vip, TIMEOUT));
     wait::until("the request", || !origin.requests("/").is_empty());
-    third.wait_for("lb ctl purge server web/a", 0, "Server");
+    third.wait_for("lb ctl purge server web/a", 0, "Server scheduled for purge.");
     for machine in &machines {
         machine.expect(&addition, 1, "");
     }

@@ -1,10 +1,16 @@
 //! The `purge` commands, which delete servers and backends as soon as their connections have ended.
 
 use super::{Call, Command, Outcome, dynamic, ids};
+use crate::admin::deletion::delaying_node;
 use lb_proxy::change::{CheckChange, backend, find};
 use lb_proxy::compile::Plan;
 use lb_wire::change::Change;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// Time for the other nodes to report which deletions are complete. The rest count as scheduled.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) const ALL_SERVERS: Command = Command::admin(
     &["purge", "all", "servers"],
@@ -30,10 +36,10 @@ pub(super) const SERVER: Command = Command::admin(
 fn one_server(call: &Call<'_>) -> Result<Outcome, String> {
     let (proxy, server) = dynamic::names(call)?;
     let server = ids::server_name(call.plan, &proxy, &server);
-    let change = Change::DeleteServer { backend: proxy.clone(), server: server.clone() };
-    purge(call, vec![change], move |plan| match find(plan, &proxy, &server) {
-        Ok(_) => "Server scheduled for purge.".to_owned(),
-        Err(_) => "Server deleted.".to_owned(),
+    let change = Change::DeleteServer { backend: proxy, server };
+    purge(call, vec![change], |removed| match removed {
+        0 => "Server scheduled for purge.".to_owned(),
+        _ => "Server deleted.".to_owned(),
     })
 }
 
@@ -49,9 +55,8 @@ fn all_servers(call: &Call<'_>) -> Result<Outcome, String> {
     names.retain(|name| deletion(name).admit(call.plan).is_ok());
     let changes = names.iter().map(deletion).collect();
 
-    purge(call, changes, move |plan| {
-        let scheduled = names.iter().filter(|name| find(plan, &proxy, name).is_ok()).count();
-        let removed = names.len() - scheduled;
+    purge(call, changes, move |removed| {
+        let scheduled = names.len() - removed;
         let skipped = total - names.len();
         format!(
             "Servers backend iteration performed: {removed} removed, {scheduled} scheduled, {skipped} skipped."
@@ -64,22 +69,47 @@ fn whole_backend(call: &Call<'_>) -> Result<Outcome, String> {
         return Err("Usage: purge backend <name>.".into());
     }
     let name = ids::backend_name(call.plan, call.arg(0));
-    let change = Change::DeleteBackend { backend: name.clone() };
-    purge(call, vec![change], move |plan| match plan.backends.find(&name) {
-        Some(_) => "Backend scheduled for purge.".to_owned(),
-        None => "Backend deleted.".to_owned(),
+    let change = Change::DeleteBackend { backend: name };
+    purge(call, vec![change], |removed| match removed {
+        0 => "Backend scheduled for purge.".to_owned(),
+        _ => "Backend deleted.".to_owned(),
     })
 }
 
-/// Requests the deletions. `report` describes what remains on this node once they are committed.
+/// Requests the deletions. `report` receives the number that are complete on this node and on the serving ones.
 fn purge(
     call: &Call<'_>,
     changes: Vec<Change>,
-    report: impl FnOnce(&Plan) -> String + Send + 'static,
+    report: impl FnOnce(usize) -> String + Send + 'static,
 ) -> Result<Outcome, String> {
     if !call.shared && call.context.authority.is_shared() {
         return Err("Nothing was changed: 'purge' cannot be limited to one node. Use 'del' instead.".into());
     }
     let active_plan = Arc::clone(&call.context.active_plan);
-    Ok(Outcome::Purge(changes, Box::pin(async move { Ok(report(&active_plan.plan())) })))
+    let authority = Arc::clone(&call.context.authority);
+    let deletions = changes.clone();
+    let output = async move {
+        let deadline = Instant::now() + REPORT_TIMEOUT;
+        let mut removed = 0;
+        for deletion in &deletions {
+            if remains(&active_plan.plan(), deletion) {
+                continue;
+            }
+            let node = delaying_node(&active_plan, &*authority, deletion, Duration::ZERO);
+            if matches!(timeout_at(deadline, node).await, Ok(None)) {
+                removed += 1;
+            }
+        }
+        Ok(report(removed))
+    };
+    Ok(Outcome::Purge(changes, Box::pin(output)))
+}
+
+/// Returns whether `plan` still has the server or backend that `deletion` names.
+fn remains(plan: &Plan, deletion: &Change) -> bool {
+    match deletion {
+        Change::DeleteServer { backend, server } => find(plan, backend, server).is_ok(),
+        Change::DeleteBackend { backend } => plan.backends.find(backend).is_some(),
+        _ => false,
+    }
 }
