@@ -111,8 +111,8 @@ fn processes_have_identifiers() {
     assert_ne!(master, worker);
     assert!(site.cli("show info").contains(&format!("\nMaster_id: {master}\nWorker_id: {worker}\n")));
 
-    // `nbthread` needs a new worker.
-    site.reload(&format!("global\n nbthread 2\n worker-id edge-1\n{frontend}"));
+    // `node` needs a new worker.
+    site.reload(&format!("global\n node other\n worker-id edge-1\n{frontend}"));
     wait::until("the new worker", || identifier("worker") == "edge-1");
     assert_eq!(identifier("master"), master);
     assert_eq!(site.cli("show env HAPROXY_WORKER_ID").trim(), "HAPROXY_WORKER_ID=edge-1");

@@ -127,7 +127,7 @@ fn mistakes_are_errors() {
     let site = Site::new();
     for (line, message) in [
         ("request comp-res,spoe", "this section has no filter 'spoe'"),
-        ("request comp-res:before(cache)", "this section has no filter 'comp-res:before(cache)'"),
+        ("request comp-res:before(cache)", "with 'before()' or 'after()' is not supported"),
         ("request comp-res,comp-res", "filter 'comp-res' is listed twice"),
         ("response comp-res", "must list the filter 'cache'"),
         ("both comp-res", "expects 'request' or 'response'"),
