@@ -28,12 +28,12 @@ pub(super) static UNSUPPORTED: &[Command] = &[
     unsupported!(
         Admin,
         ["set", "http-hardening"],
-        "'set http-hardening' is not supported; edit the 'http-hardening' section and reload."
+        "lb changes no profile at run time; edit the 'http-hardening' section and reload."
     ),
     unsupported!(
         User,
         ["show", "http-hardening"],
-        "'show http-hardening' is not supported; the configuration and the manual list the profiles."
+        "lb has no 'show http-hardening'; the configuration and the manual list the profiles."
     ),
     unsupported!(
         User,
