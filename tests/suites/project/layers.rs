@@ -95,7 +95,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "state urgency sys",
         ],
     ),
-    ("lb-core/overrides", &["owner", "queue table written", "record", "key value"]),
+    ("lb-core/overrides", &["owner", "queue table written", "order record", "key value"]),
     (
         "lb-core/wire",
         &[
