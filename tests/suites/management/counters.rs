@@ -41,9 +41,9 @@ fn clear_counters_all_resets_the_protocol_counters() {
     let mut client = TcpStream::connect(site.at[0]).unwrap();
     client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
     let shows = |text: &str| site.cli("show stat typed").contains(text);
-    wait::until("the HTTP/2 session", || shows(".h2sess.1:MCPV:u64:1\n"));
+    wait::until("the HTTP/2 session", || shows(".h2sess.1:MCP:u64:1\n"));
     site.cli("clear counters all");
-    assert!(shows(".h2sess.1:MCPV:u64:0\n") && shows(".h1sess.1:MCPV:u64:0\n"));
+    assert!(shows(".h2sess.1:MCP:u64:0\n") && shows(".h1sess.1:MCP:u64:0\n"));
 }
 
 #[test]

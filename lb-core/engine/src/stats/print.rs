@@ -146,8 +146,7 @@ fn typed_row(row: &Row<'_>, totals: &Totals, style: Style, out: &mut String) {
 }
 
 pub(super) fn typed(tags: Tags, value: &Value, doc: &str, style: Style, out: &mut String) {
-    // The fourth letter means "volatile". HAProxy's `P` marks a counter that `shm-stats-file` can keep.
-    let _ = write!(out, "{}V:{}:{}", tags.letters(), value.type_name(), value.text(style.float));
+    let _ = write!(out, "{}:{}:{}", tags.letters(), value.type_name(), value.text(style.float));
     write_description(doc, style, out);
     out.push('\n');
 }

@@ -135,10 +135,7 @@ mod tests {
                         e,dns,0,7,0,0,0,0,0,0,0,0,0,0,0,0,0,0,\n";
         assert!(lines.starts_with(expected), "{lines}");
         let typed = print(true, false);
-        assert!(
-            typed.starts_with("N.0.id:CGPV:str:d\nN.1.pid:CGPV:str:dns\nN.2.sent:MGPV:u64:0\n"),
-            "{typed}"
-        );
+        assert!(typed.starts_with("N.0.id:CGP:str:d\nN.1.pid:CGP:str:dns\nN.2.sent:MGP:u64:0\n"), "{typed}");
         let first = "[[{\"field\":{\"pos\":0,\"name\":\"id\"},\"tags\":{\"origin\":\"Config\",\"nature\":\"Gauge\",\
                      \"scope\":\"Process\"},\"value\":{\"type\":\"str\",\"value\":\"d\"}},";
         assert!(print(false, true).starts_with(first), "{}", print(false, true));

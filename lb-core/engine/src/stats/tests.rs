@@ -339,16 +339,16 @@ fn values_match_haproxy() {
 
 /// Columns that later versions of HAProxy print and 2.6 does not.
 const NEWER: [&str; 10] = [
-    ".srid.1:MGPV:u32:0",
-    ".req_other.1:MCPV:u64:0",
-    ".h3sess.1:MCPV:u64:0",
-    ".h3req.1:MCPV:u64:0",
-    ".cache_hint_hits.1:MCPV:u64:0",
-    ".sess_other.1:MCPV:u64:0",
-    ".h1sess.1:MCPV:u64:0",
-    ".h1req.1:MCPV:u64:0",
-    ".h2sess.1:MCPV:u64:0",
-    ".h2req.1:MCPV:u64:0",
+    ".srid.1:MGP:u32:0",
+    ".req_other.1:MCP:u64:0",
+    ".h3sess.1:MCP:u64:0",
+    ".h3req.1:MCP:u64:0",
+    ".cache_hint_hits.1:MCP:u64:0",
+    ".sess_other.1:MCP:u64:0",
+    ".h1sess.1:MCP:u64:0",
+    ".h1req.1:MCP:u64:0",
+    ".h2sess.1:MCP:u64:0",
+    ".h2req.1:MCP:u64:0",
 ];
 
 #[test]
@@ -360,8 +360,7 @@ fn typed_lines_match_haproxy() {
         let newer = NEWER.iter().any(|end| line.ends_with(end));
         // The recording lacks the columns of the protocol modules.
         let newer = newer || [".h1_", ".h2_", ".ssl_"].iter().any(|prefix| line.contains(prefix));
-        // It also lacks the fourth letter of the tags.
-        assert!(newer || theirs.contains(&shape(&line.replacen("V:", ":", 1))), "{line}");
+        assert!(newer || theirs.contains(&shape(line)), "{line}");
     }
 }
 
@@ -450,7 +449,7 @@ fn info_has_the_fields_hatop_needs() {
     }
     assert!(text.contains("\nUptime: 0d 0h00m00s\nUptime_sec: 0\n"), "{text}");
     let typed = print_info(&plan(), &process(), Style { typed: true, desc: true, ..Style::default() });
-    assert!(typed.starts_with("0.Name.1:POSV:str:HAProxy:\"Product name\"\n"), "{typed}");
+    assert!(typed.starts_with("0.Name.1:POS:str:HAProxy:\"Product name\"\n"), "{typed}");
     let float = print_info(&plan(), &process(), Style { float: true, ..Style::default() });
     assert!(float.contains("\nUptime_sec: 0.0"), "{float}");
 }

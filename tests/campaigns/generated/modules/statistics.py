@@ -29,8 +29,7 @@ def figures(text: str) -> Figures:
         yield from of_json(text)
     elif TYPED_LINE.match(text):
         for place, name, tags, value in TYPED_LINE.findall(text):
-            # HAProxy 3.2 lacks the fourth letter of the tags.
-            yield figure(name, place, value, tags[:3] + tags[tags.index(":"):])
+            yield figure(name, place, value, tags)
     elif text.startswith("Name:"):
         for name, value in re.findall(r"(?m)^([^:\n]+): ?(.*)", text):
             yield figure(name, "process", value)
