@@ -293,9 +293,20 @@ fn node_that_cannot_load_the_accepted_version_reports_it_and_retries() {
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn new_node_keeps_the_edit_that_the_others_run() {
+    assert_new_node_keeps("edited");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn new_node_keeps_an_edit_that_has_reverted_a_push() {
+    assert_new_node_keeps("one");
+}
+
+/// Gives all nodes the file that responds with `word` after a push, and reinstalls one of them.
+fn assert_new_node_keeps(word: &str) {
     let mut fleet = Fleet::start(&[]);
     fleet.push_ok(0, &fleet.config("two", ""), "--watch 1");
-    let edited = fleet.config("edited", "");
+    let edited = fleet.config(word, "");
     for index in members() {
         fleet.kill(index);
         fs::write(fleet.file(index), &edited).unwrap();
@@ -312,7 +323,7 @@ fn new_node_keeps_the_edit_that_the_others_run() {
         fs::read_to_string(fleet.data_dir(2).join("config.mark"))
             .is_ok_and(|record| record.contains(r#""done":true"#))
     });
-    fleet.assert_runs("edited", &edited);
+    fleet.assert_runs(word, &edited);
 }
 
 #[test]

@@ -41,6 +41,13 @@ impl NodeFiles {
         Self { version: tree.clone(), loaded, disk }
     }
 
+    /// Replaces all states of the files `names` with those in `other`.
+    pub(crate) fn take_files(&mut self, other: &Self, names: &[String]) {
+        self.version = overlay(&self.version, &select(&other.version, names));
+        self.loaded = overlay(&self.loaded, &select(&other.loaded, names));
+        self.disk = overlay(&self.disk, &select(&other.disk, names));
+    }
+
     /// Returns the node's files after a failed trial, which has changed them from `before` to `after`. An edit that was
     /// made during the trial stays on the disk.
     pub(crate) fn restore(&self, lists: &Lists, before: &Self, after: &Self) -> Self {

@@ -53,6 +53,8 @@ pub struct ConfigFile {
     loaded: Loaded,
     /// The contents of the edits that were reported last, which the receiver of a change may fetch.
     reported: RefCell<Vec<Blob>>,
+    /// The files in which [`Self::adopt_edits`] has found this node to be ahead of the version with that digest.
+    adopted: RefCell<Option<(Digest, Vec<String>)>>,
 }
 
 /// What `lb cluster push` needs in order to decide which files it sends.
@@ -91,6 +93,7 @@ impl ConfigFile {
             archive,
             loaded: Loaded::default(),
             reported: RefCell::default(),
+            adopted: RefCell::default(),
         };
         // After a failure, the next start tries again.
         _ = file.complete_installation();

@@ -116,6 +116,7 @@ impl ConfigFile {
         if !bases.is_empty() {
             self.archive.amend_original(&bases)?;
         }
+        self.adopted.replace(Some((digest.clone(), bases.into_keys().collect())));
         Ok(())
     }
 

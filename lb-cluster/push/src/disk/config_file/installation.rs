@@ -160,13 +160,20 @@ impl ConfigFile {
         }
 
         let lists = &self.loaded.usage.lists;
-        let mut current = self.node_files(document.files.keys())?;
-        current.version = self.base_for(&current, &document)?;
+        let own = self.node_files(document.files.keys())?;
+        let mut current = NodeFiles { version: self.base_for(&own, &document)?, ..own.clone() };
         let installed = self.status()?.installed;
         let includes_recorded = document.recorded.as_ref().is_some_and(|recorded| recorded.base == installed);
         let mut before = current.clone();
         if includes_recorded {
             before = current.with_recorded(lists, &self.archive.tree(&document.before)?);
+        }
+        // An edit that follows the version may look like one that the version has replaced.
+        if let Some((adopted, names)) = &*self.adopted.borrow()
+            && adopted == digest
+        {
+            current.take_files(&own, names);
+            before.take_files(&own, names);
         }
 
         let mut read = Replacements::new();
