@@ -252,7 +252,7 @@ fn the_commands_for_profiles_are_refused_by_name() {
     let site = Site::running("frontend web\n bind <0>");
     for command in ["show http-hardening", "set http-hardening"] {
         let reply = site.cli(command);
-        assert!(reply.contains(&format!("'{command}' is not supported")), "{reply}");
+        assert!(reply.contains(&format!("lb has no '{command}'")), "{reply}");
     }
 }
 

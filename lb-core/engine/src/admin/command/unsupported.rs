@@ -28,7 +28,7 @@ pub(super) static UNSUPPORTED: &[Command] = &[
     unsupported!(
         Admin,
         ["set", "http-hardening"],
-        "lb changes no profile at run time; edit the 'http-hardening' section and reload."
+        "lb has no 'set http-hardening'; edit the 'http-hardening' section and reload."
     ),
     unsupported!(
         User,
