@@ -128,7 +128,10 @@ impl Event {
                     // If this node lacks the source's last edit, the value that others have is the newer one.
                     let newer_source = source.filter(|source| source.newest != loaded.source);
                     let date = newer_source.map_or(0, |source| source.date);
-                    Record::new(loaded.previous, date.min(loaded.previous_at.unwrap_or(date)))
+                    let record = Record::new(loaded.previous, date.min(loaded.previous_at.unwrap_or(date)));
+                    // An earlier load of the same value on another node was not this edit.
+                    let quiet_since = loaded.previous_at.filter(|time| *time < loaded.date).unwrap_or(0);
+                    Record { quiet_since, ..record }
                 });
                 let first_loaded = source.and_then(|source| source.edit_date(loaded.source));
                 // The source of a forced edit may be unchanged.

@@ -173,7 +173,9 @@ impl Owner {
             || match &winner {
                 Winner::Command(_) => has_new_files || occasion == Occasion::Load,
                 Winner::Rule(value) => {
-                    let is_rebuilt = key.is_in_tls_store() || !value.positions().is_empty();
+                    let has_places =
+                        matches!(value, Value::Entries { .. }) && self.rule(key).is_some_and(Slot::is_shared);
+                    let is_rebuilt = key.is_in_tls_store() || has_places;
                     has_new_files || (occasion == Occasion::Load && is_rebuilt)
                 }
                 // The report may have restored an entry of a cleared list.

@@ -46,7 +46,8 @@ fn check_agreement(network: &Network, model: &Cluster, nodes: [usize; 2]) {
 
 /// Checks that two nodes with the same files have the entries of the map in one order. The order of an ACL has no effect.
 fn check_order(network: &Network, model: &Cluster, nodes: [usize; 2]) {
-    let is_compared = |name: Name| nodes.iter().all(|node| !model.is_own(*node, name));
+    let is_compared =
+        |name: Name| !model.has_own_place(name) && nodes.iter().all(|node| !model.is_own(*node, name));
     let compared = Vec::from_iter(PATTERNS.into_iter().filter(|key| is_compared(Name::Entry(ROUTES, key))));
     let [one, other] = nodes.map(|node| network.nodes[node].plan.lists.borrow()[ROUTES].clone());
     // A node that has only reread a file lacks the order of that file.

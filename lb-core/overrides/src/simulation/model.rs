@@ -43,6 +43,8 @@ pub struct Cluster {
     pub cleared: BTreeSet<Word>,
     /// The servers and lists that have had a write for one node.
     written_locally: BTreeSet<Word>,
+    /// The names that such a write has deleted.
+    moved_locally: BTreeSet<Name>,
     /// Each key's value after its last edit.
     newest: BTreeMap<Name, Configured>,
     /// Each list's content after its last edit.
@@ -80,6 +82,7 @@ impl Cluster {
             loaded_lists: vec![files.lists.clone(); size],
             cleared: BTreeSet::new(),
             written_locally: BTreeSet::new(),
+            moved_locally: BTreeSet::new(),
             newest: Name::all().map(|name| (name, files.configured(name))).collect(),
             newest_lists: files.lists.clone(),
             overrides: Vec::new(),
@@ -124,6 +127,11 @@ impl Cluster {
             && self.cleared.iter().all(|list| self.loaded_lists[one][list] == self.loaded_lists[other][list])
     }
 
+    /// Returns whether a write for one node may have moved the entry `name`, even if it has since restored its value.
+    pub fn has_own_place(&self, name: Name) -> bool {
+        self.moved_locally.contains(&name)
+    }
+
     /// Returns whether `node` may differ in `name` from the nodes that have the same files.
     pub fn is_own(&self, node: usize, name: Name) -> bool {
         let is_related = |it: &&Override| it.name == name || it.name == Name::Line(name.object());
@@ -144,6 +152,7 @@ impl Cluster {
         }
         if kind == Kind::Unrecorded || only_on.is_some() {
             self.written_locally.insert(name.object());
+            self.moved_locally.extend((setting == Setting::Absent).then_some(name));
         }
         // A reload takes an `@local` value over a rule's for the loss of that write.
         let has_rule = self.overrides.iter().any(|it| it.name == name && it.kind == Kind::Rule);

@@ -2,12 +2,9 @@
 
 use super::*;
 use crate::record::{Effect, Loaded};
-use crate::{Digest, Override, Value};
+use crate::{Override, UNSET, Value};
 use fastrand::Rng;
 use std::collections::BTreeSet;
-
-/// The digest of a key that the list's file lacks.
-const UNSET: Digest = 1;
 
 fn table() -> Table {
     let mut table = Table::default();
@@ -156,4 +153,23 @@ fn a_decoded_table_is_equal_and_has_the_same_indexes() {
 
     let from_json: Table = serde_json::from_slice(&serde_json::to_vec(&table).unwrap()).unwrap();
     assert!(from_json == table);
+}
+
+#[test]
+fn an_earlier_start_with_the_same_value_does_not_backdate_an_edit() {
+    let removal = |member, previous_at, date| Event::Load {
+        key: key(1),
+        loaded: Loaded {
+            member,
+            previous: 2,
+            previous_at,
+            digest: UNSET,
+            source: 3,
+            date,
+            effect: Effect::Edit,
+        },
+    };
+    let mut table = table();
+    commit(&mut table, 1, vec![removal(1, Some(200), 300), removal(2, None, 100)]).unwrap();
+    assert_eq!(table.get(&key(1)).unwrap().date_on(1), 300);
 }
