@@ -8,6 +8,7 @@ use lb_proxy::change::CheckChange;
 use lb_proxy::compile::{Options, Plan};
 use lb_wire::change::{Change, PatternEdit, ServerState};
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use std::fmt::Write;
 use std::path::Path;
 use std::sync::Arc;
@@ -146,6 +147,7 @@ fn config() -> ProptestConfig {
     ProptestConfig {
         cases: cases.unwrap_or(400),
         failure_persistence: None,
+        rng_seed: RngSeed::Fixed(1),
         max_shrink_iters: 100_000,
         max_shrink_time: 60_000,
         ..ProptestConfig::default()
@@ -226,6 +228,8 @@ fn lagging_node_clears_health_override_after_maintenance() {
     assert_converges(vec![health("s", 0), state("s", Maint), state("s", Drain), state("s", Ready)], 1)
         .unwrap();
     assert_converges(vec![add, state("n", Ready), health("n", 0), state("n", Maint), state("n", Ready)], 3)
+        .unwrap();
+    assert_converges(vec![state("s", Maint), state("s", Ready), health("s", 0), state("s", Ready)], 1)
         .unwrap();
     assert_converges(vec![state("t", Ready), health("t", 0), state("t", Maint), state("t", Ready)], 2)
         .unwrap();

@@ -329,6 +329,8 @@ impl Step {
         let order = match assignment.key {
             Key::Versions(_) => (0, 0),
             Key::Cleared(_) => (1, 0),
+            // A server in maintenance ignores a forced health, which may be older than the last command for its state.
+            Key::Server { field: ServerField::Health, .. } => (3, stamp),
             _ => (2, stamp),
         };
         Self { order, assignment, is_displaced: false }
