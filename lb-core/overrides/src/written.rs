@@ -44,8 +44,16 @@ pub(crate) enum Status {
     Waiting,
     /// A command with `@local` has replaced the value, which other nodes still need.
     Overwritten,
-    /// The write can never be in force again. It is kept so that no peer brings it back.
+    /// A command or an edit has ended the write on all nodes. It is kept so that no peer brings it back.
     Ended,
+    /// A reload with `reload-state file` has ended the write on this node only.
+    Discarded,
+}
+
+impl Status {
+    pub(crate) fn has_ended(self) -> bool {
+        matches!(self, Self::Ended | Self::Discarded)
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -63,7 +71,7 @@ impl Slot {
 
     /// Returns whether the slot only keeps older copies from returning.
     fn is_tombstone(&self) -> bool {
-        self.status == Status::Ended || (self.written.is_created && self.written.value == Value::Absent)
+        self.status.has_ended() || (self.written.is_created && self.written.value == Value::Absent)
     }
 }
 
@@ -115,7 +123,7 @@ impl Slots {
 
     pub(crate) fn set_status(&mut self, key: &Key, status: Status) {
         let Some((slot, _)) = self.slots.get_mut(key) else { return };
-        if status == Status::Ended && !slot.is_shared() {
+        if status.has_ended() && !slot.is_shared() {
             self.remove(key);
             return;
         }

@@ -30,6 +30,9 @@ const MESSAGE_SIZE: usize = 32 << 10;
 /// yet to learn that from the log. No key has this tag.
 const UPGRADED: &[u8] = &[127];
 
+/// Starts the messages that list writes which have ended, as pairs of a key and a version. No key has this tag.
+const ENDED: &[u8] = &[126];
+
 pub(crate) struct Writes {
     absences: Absences,
     /// Whether no node of lb 0.8 is left, which knows fewer keys, and whose hashes of the files mean something else.
@@ -51,7 +54,9 @@ struct Sent {
 pub(crate) enum Cursor {
     #[default]
     Start,
-    After(Key),
+    AfterWrite(Key),
+    /// All writes have been sent, and those that have ended follow.
+    Ended(Bound<Key>),
     End,
 }
 
@@ -98,28 +103,39 @@ impl Writes {
 
     /// Returns the next message of a full sync, or `None` once it is complete.
     pub(crate) fn encode_sync(&self, active_plan: &ActivePlan, cursor: &mut Cursor) -> Option<Vec<u8>> {
-        let position = std::mem::replace(cursor, Cursor::End);
-        let start = match &position {
-            Cursor::Start => Bound::Unbounded,
-            Cursor::After(key) => Bound::Excluded(key),
-            Cursor::End => return None,
-        };
-
         let mut message = Vec::new();
+        while message.is_empty() {
+            *cursor = match cursor {
+                Cursor::Start => self.append_writes(active_plan, Bound::Unbounded, &mut message),
+                Cursor::AfterWrite(key) => {
+                    self.append_writes(active_plan, Bound::Excluded(key), &mut message)
+                }
+                Cursor::Ended(start) => append_ended(active_plan, start.as_ref(), &mut message),
+                Cursor::End => return None,
+            };
+        }
+        Some(message)
+    }
+
+    /// Fills `message` with the writes from `start` on, and returns where the sync continues.
+    fn append_writes(&self, active_plan: &ActivePlan, start: Bound<&Key>, message: &mut Vec<u8>) -> Cursor {
         active_plan.owner(|owner| {
             for (key, written, configured) in owner.writes_from(start) {
-                self.append(&mut message, Sent { key: key.clone(), written: written.clone(), configured });
+                self.append(message, Sent { key: key.clone(), written: written.clone(), configured });
                 if message.len() >= MESSAGE_SIZE {
-                    *cursor = Cursor::After(key.clone());
-                    break;
+                    return Cursor::AfterWrite(key.clone());
                 }
             }
-        });
-        (!message.is_empty()).then_some(message)
+            if self.is_upgraded.load(Relaxed) { Cursor::Ended(Bound::Unbounded) } else { Cursor::End }
+        })
     }
 
     /// Applies the newer writes in a message from the node `sender`. Returns `None` at the first malformed one.
     pub(crate) fn merge(&self, active_plan: &ActivePlan, sender: u64, mut message: &[u8]) -> Option<()> {
+        if let Some(ended) = message.strip_prefix(ENDED) {
+            return merge_ended(active_plan, ended);
+        }
+
         let has_digests = message.starts_with(UPGRADED);
         message = message.strip_prefix(UPGRADED).unwrap_or(message);
         active_plan.with_owner(|owner, plan| {
@@ -172,4 +188,32 @@ impl Writes {
         // The owner has only writes that can be encoded.
         message.extend(postcard::to_allocvec(&sent).unwrap_or_default());
     }
+}
+
+/// Fills `message` with the ended writes from `start` on, and returns where the sync continues.
+fn append_ended(active_plan: &ActivePlan, start: Bound<&Key>, message: &mut Vec<u8>) -> Cursor {
+    active_plan.owner(|owner| {
+        for (key, version) in owner.ended_from(start) {
+            if message.is_empty() {
+                message.extend(ENDED);
+            }
+            message.extend(postcard::to_allocvec(&(key, version)).unwrap_or_default());
+            if message.len() >= MESSAGE_SIZE {
+                return Cursor::Ended(Bound::Excluded(key.clone()));
+            }
+        }
+        Cursor::End
+    })
+}
+
+/// Ends the writes that `message` lists. Returns `None` if it is malformed.
+fn merge_ended(active_plan: &ActivePlan, mut message: &[u8]) -> Option<()> {
+    let mut ended = Vec::new();
+    while !message.is_empty() {
+        let (write, rest) = postcard::take_from_bytes(message).ok()?;
+        ended.push(write);
+        message = rest;
+    }
+    active_plan.with_owner(|owner, plan| owner.end_writes(plan, ended));
+    Some(())
 }

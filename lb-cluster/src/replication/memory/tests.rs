@@ -171,6 +171,23 @@ fn command_overrides_an_earlier_write_that_arrives_late() {
 }
 
 #[test]
+fn node_that_has_missed_a_forgotten_deletion_ends_its_write() {
+    let (holder, cut_off, mut table) = start_pair();
+    holder.writes.set_upgraded();
+    holder.write("/a", Value::Entry(None));
+    holder.send_batch_to(&cut_off);
+
+    holder.command(&mut table, &PatternEdit::Delete { key: "/a".into() });
+    table.commit(&Update { now: u64::MAX, ..Update::default() }).unwrap();
+    holder.follow(&table, &[]);
+    cut_off.follow(&table, &[]);
+    assert!(cut_off.has("/a"));
+
+    holder.sync_to(&cut_off);
+    assert!(!cut_off.has("/a"));
+}
+
+#[test]
 fn result_of_a_command_does_not_overtake_it() {
     let (holder, standby, mut table) = start_pair();
     holder.write("/a", Value::Entry(None));

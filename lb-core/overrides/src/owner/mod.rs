@@ -196,6 +196,10 @@ impl Owner {
         keys.extend(Vec::from_iter(replaced.flat_map(|key| self.keys_within(key))));
         let were_hidden = Vec::from_iter(keys.iter().map(|key| self.hides(key)));
 
+        for key in &keys {
+            self.reopen_after_backdating(key, &table);
+        }
+
         self.clock = self.clock.max(table.latest());
         self.table = table;
         for ticket in committed {

@@ -153,7 +153,7 @@ impl Owner {
         }
         if occasion == Occasion::Load && is_intact && !has_new_files && !is_stale {
             // A reload with `reload-state file` keeps no value.
-            self.check_rule(site, key, Status::Ended);
+            self.check_rule(site, key, Status::Discarded);
         }
 
         let winner = self.winner(self.rule(key), record.as_ref(), parent.as_deref(), now);
@@ -240,7 +240,7 @@ impl Owner {
         parent: Option<&Record>,
     ) {
         let is_rule = matches!(winner, Winner::Rule(_));
-        if let Some(slot) = self.written.get(key).filter(|slot| slot.status != Status::Ended) {
+        if let Some(slot) = self.written.get(key).filter(|slot| !slot.status.has_ended()) {
             let stamp = slot.written.version.stamp;
             let has_gone =
                 record.is_some_and(Record::is_vacant) && self.table.get(key).is_some_and(|it| it.is_absent());

@@ -5,7 +5,7 @@ use super::reconcile::Occasion;
 use super::{Owner, Site};
 use crate::record::Effect;
 use crate::written::{Slot, Status};
-use crate::{ABSENT, Digest, Key, Stamp, Value, Version, Written};
+use crate::{ABSENT, Digest, Key, Stamp, Table, Value, Version, Written};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
@@ -100,8 +100,43 @@ impl Owner {
     /// Iterates over the writes that a node needs when it connects, in the order of their keys.
     pub fn writes_from(&self, start: Bound<&Key>) -> impl Iterator<Item = (&Key, &Written, Digest)> {
         let slots = self.written.iter_from(start);
-        let needed = slots.filter(|(_, slot)| slot.is_shared() && slot.status != Status::Ended);
+        let needed = slots.filter(|(_, slot)| slot.is_shared() && !slot.status.has_ended());
         needed.map(|(key, slot)| (key, &slot.written, self.shared_digest(key, slot)))
+    }
+
+    /// Iterates over the writes that have ended for a reason which the table has forgotten, in the order of their keys. A
+    /// node that was cut off meanwhile can learn of their end only from another node.
+    pub fn ended_from(&self, start: Bound<&Key>) -> impl Iterator<Item = (&Key, Version)> {
+        let slots = self.written.iter_from(start);
+        let ended = slots.filter(|(key, slot)| slot.status == Status::Ended && self.table.get(key).is_none());
+        ended.map(|(key, slot)| (key, slot.written.version))
+    }
+
+    /// Ends the writes up to the versions that another node's [`Self::ended_from`] has returned.
+    pub fn end_writes(&mut self, site: &dyn Site, ended: Vec<(Key, Version)>) {
+        let mut keys = BTreeSet::new();
+        for (key, version) in ended {
+            let slot = self.written.get(&key).filter(|slot| slot.is_shared());
+            let Some(slot) = slot.filter(|slot| slot.written.version <= version) else { continue };
+            if slot.status == Status::Applied {
+                self.stale_keys.insert(key.clone());
+            }
+            self.written.set_status(&key, Status::Ended);
+            keys.insert(key);
+        }
+        self.reconcile(site, keys, Occasion::Merge);
+    }
+
+    /// Reopens the write of `key` if the edit that has ended it is older than the write in `table`. A node that returns may
+    /// commit an edit before the node that has loaded it first.
+    pub(super) fn reopen_after_backdating(&mut self, key: &Key, table: &Table) {
+        let Some(slot) = self.written.get(key).filter(|slot| slot.status == Status::Ended) else { return };
+        let is_edited_since = |table: &Table| {
+            table.get(key).map(|record| record.date_on_all(table.members()) >= slot.written.version.stamp)
+        };
+        if is_edited_since(&self.table) == Some(true) && is_edited_since(table) == Some(false) {
+            self.written.set_status(key, Status::Waiting);
+        }
     }
 
     /// Returns what this node's files set for `key`. While an edit of it is queued, a receiver would date that too early.

@@ -77,7 +77,7 @@ pub struct History {
     discards_changes: bool,
     /// The list of which a version is being prepared, with the entries so far.
     prepared: Option<(Word, Lines)>,
-    /// Whether a node was cut off or lagging at the last wait.
+    /// Whether a node was lagging, or lacked a rule's write, at the last wait.
     has_waited_apart: bool,
     blind_spots: BlindSpots,
     /// The descriptions of the steps so far.
@@ -169,8 +169,8 @@ impl History {
     }
 
     fn wait(&mut self, _: usize) -> Option<()> {
-        // A running node that misses all ten minutes of an idle record keeps the rule's write that it has ended.
-        let is_apart = self.network.cut_off.is_some() || self.network.lagging.is_some();
+        // An idle record defeats older writes for ten minutes. A write that no other node has seen can be later.
+        let is_apart = self.network.has_withheld_writes || self.network.lagging.is_some();
         if std::mem::replace(&mut self.has_waited_apart, is_apart) && is_apart {
             return None;
         }

@@ -38,6 +38,12 @@ fn nodes_follow_the_extended_model() {
     play_seeds(Scope::Extended);
 }
 
+#[test]
+fn write_outlasts_an_older_edit_that_a_returning_node_commits_first() {
+    let attempts = Vec::from_iter(0..ATTEMPT_COUNT);
+    assert_eq!(play(204_927, Scope::Extended, &attempts).err().map(|failure| failure.message), None);
+}
+
 fn play_seeds(scope: Scope) {
     let first = env_number("LB_SIM_SEED").unwrap_or(0);
     let count = env_number("LB_SIM_COUNT").unwrap_or(DEFAULT_SEED_COUNT);

@@ -177,6 +177,11 @@ impl Network {
                 let writes =
                     writes.map(|(key, written, digest)| (key.clone(), written.clone(), digest)).collect();
                 self.receive(to, &writes);
+
+                let ended = self.nodes[from].owner.ended_from(Bound::Unbounded);
+                let ended = ended.map(|(key, version)| (key.clone(), version)).collect();
+                let Node { owner, plan, .. } = &mut self.nodes[to];
+                owner.end_writes(plan, ended);
             }
         }
     }
