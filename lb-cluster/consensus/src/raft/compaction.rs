@@ -1,13 +1,15 @@
-//! Returns disk space once a burst of changes is over.
+//! Removes obsolete data from the disk: once a burst of changes is over, and some time after each change of the overrides.
 //!
 //! openraft takes a snapshot only after a number of entries, and keeps a number of entries. A quiet cluster would thus
-//! store the burst's last snapshot and entries for good, even if everything in them has ended since.
+//! store the burst's last snapshot and entries for good, even if everything in them has ended since. That includes
+//! the deleted entries of maps, which may be secrets.
 
 use super::encoding::encoded_size;
-use super::{Machine, Raft};
+use super::{Machine, Raft, Replica};
 use crate::runtime::{run_blocking, sleep, timeout};
 use crate::store::Writer;
 use openraft::async_runtime::WatchReceiver;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Time without a new entry after which the followers have caught up, and the disk is unlikely to be needed.
@@ -19,6 +21,21 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 /// disk that needs longer than this for one write keeps its free pages.
 const MAX_WRITE_TIME: Duration = Duration::from_millis(40);
 const MAX_SHRINK_ATTEMPTS: usize = 5;
+/// Interval of [`erase_periodically`].
+pub(super) const ERASE_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Purges the log after each `interval` in which the overrides have changed, so that only their current values are stored.
+pub(super) async fn erase_periodically(raft: Raft, replica: Arc<Replica>, interval: Duration) {
+    let mut purged_change = 0;
+    loop {
+        sleep(interval).await;
+        let (last_change, index) = replica.look(|state, index| (state.last_change_index(), index));
+        // After a timeout, the next interval tries again.
+        if last_change > purged_change && timeout(SNAPSHOT_TIMEOUT, purge(&raft, index)).await.is_ok() {
+            purged_change = last_change;
+        }
+    }
+}
 
 /// Purges the log and shrinks the file whenever the log is quiet and most of the stored data is obsolete.
 pub(super) async fn compact_when_quiet(raft: Raft, machine: Machine, writer: Writer) {

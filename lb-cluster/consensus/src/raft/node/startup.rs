@@ -155,6 +155,11 @@ impl Node {
             let compactor =
                 compaction::compact_when_quiet(this.raft.clone(), this.machine.clone(), this.writer.clone());
             this.tasks.spawn(compactor);
+            this.tasks.spawn(compaction::erase_periodically(
+                this.raft.clone(),
+                this.machine.replica(),
+                compaction::ERASE_INTERVAL,
+            ));
         }
         this.spawn_membership_tasks(replica, &settings);
         let listener = ListenerConfig {
