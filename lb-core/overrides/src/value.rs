@@ -34,12 +34,21 @@ pub enum Value {
     File(Vec<u8>),
 }
 
-/// The DNS record that a server uses.
+/// The DNS record that a server uses. lb 0.8 knows the variants up to `Service`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DnsSlot {
     Address(IpAddr),
     /// The target and the port of an SRV record.
     Service(String, u16),
+    /// Like `Service`, with all that a node without DNS needs in order to use the server.
+    ResolvedService {
+        target: String,
+        port: u16,
+        ip: IpAddr,
+        /// The weight that the record gives the server.
+        weight: u32,
+        priority: Option<u16>,
+    },
 }
 
 impl Value {

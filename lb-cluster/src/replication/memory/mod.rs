@@ -63,6 +63,7 @@ impl Writes {
     /// Records that the cluster has a table of overrides.
     pub(crate) fn set_upgraded(&self) {
         self.is_upgraded.store(true, Relaxed);
+        lb_proxy::model::written::set_upgraded();
     }
 
     /// Records that this node and `peer` had each other's writes at `time`. Takes no lock.

@@ -25,6 +25,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 
+/// How the log describes the origin of a borrowed address.
+const LEADER_SOURCE: &str = "the cluster's leader";
+
 /// A server whose address is resolved through DNS.
 #[derive(Clone, Debug)]
 pub(super) struct ResolvedServer {
@@ -34,6 +37,9 @@ pub(super) struct ResolvedServer {
     assigned_ip: Option<IpAddr>,
     /// The SRV record assigned to the server.
     slot: SrvSlot,
+    /// The server's weight according to that record.
+    weight: u32,
+    priority: Option<u16>,
     /// Whether the address came from the SRV response's additional section, so that it needs no
     /// query of its own.
     is_from_additional: bool,
@@ -51,6 +57,8 @@ impl ResolvedServer {
             // No lookup of an inherited target is running yet. The flag makes `resolve_srv_target` start one if needed.
             is_from_additional: record.is_some(),
             slot: SrvSlot { record, free_since: None },
+            weight: 1,
+            priority: None,
         }
     }
 
@@ -67,24 +75,72 @@ impl ResolvedServer {
         written::share_dns_slot(&self.backend.name, &self.server.name, slot);
     }
 
-    /// Gives the server the address that it has on the leader, unless it has one from another source, such as
-    /// `init-addr`. The server's name must not have been resolved yet.
+    /// Returns the server's SRV record in the form in which the leader shares it.
+    fn service_slot(&self) -> Option<DnsSlot> {
+        let (target, port) = self.slot.record.clone()?;
+        Some(match self.server.address().ip() {
+            Some(ip) => {
+                DnsSlot::ResolvedService { target, port, ip, weight: self.weight, priority: self.priority }
+            }
+            None => DnsSlot::Service(target, port),
+        })
+    }
+
+    /// Returns whether the server has an address from another source than this task, such as `init-addr`.
+    fn has_other_address(&self) -> bool {
+        self.server.address().ip().is_some_and(|ip| Some(ip) != self.assigned_ip)
+    }
+
+    /// Gives the server the address that it has on the leader, unless it has one from another source. The server's name
+    /// must not have been resolved yet.
     pub(super) fn borrow_address(&mut self, families: Families) {
         match self.leader_slot() {
-            Some(DnsSlot::Address(ip)) if families.accepts(ip) => {
-                let current = self.server.address().ip();
-                if current.is_none() || current == self.assigned_ip {
-                    self.assign_ip(ip, "the cluster's leader");
-                }
+            Some(DnsSlot::Address(ip)) if families.accepts(ip) && !self.has_other_address() => {
+                self.assign_ip(ip, LEADER_SOURCE);
             }
             _ => self.drop_borrowed_address("No IP for server "),
         }
     }
 
-    /// Undoes [`Self::borrow_address`].
+    /// Like [`Self::borrow_address`], for a server that follows an SRV name.
+    pub(super) fn borrow_service(&mut self, families: Families) {
+        match self.leader_slot() {
+            Some(DnsSlot::ResolvedService { target, port, ip, weight, priority })
+                if families.accepts(ip) && !self.has_other_address() =>
+            {
+                set_hostname(&self.server, Some(&target));
+                self.slot.record = Some((target, port));
+                // The target has no lookup of its own.
+                self.is_from_additional = true;
+                self.set_srv_values(weight, priority);
+                self.assign_address(SocketAddr::new(ip, port), LEADER_SOURCE);
+            }
+            _ => self.drop_borrowed_address("entry removed from SRV record"),
+        }
+    }
+
+    /// Undoes [`Self::borrow_address`] or [`Self::borrow_service`].
     pub(super) fn drop_borrowed_address(&mut self, cause: &str) {
-        if self.assigned_ip.is_some() && self.assigned_ip == self.server.address().ip() {
+        if self.assigned_ip.is_none() || self.assigned_ip != self.server.address().ip() {
+            return;
+        }
+        if self.slot.record.is_some() {
+            // A borrowed record has no lookup to end.
+            release_srv_record(self, cause);
+        } else {
             self.mark_unresolved(cause);
+        }
+    }
+
+    /// Gives the server the tier and the weight of its SRV record, as far as its options allow.
+    fn set_srv_values(&mut self, weight: u32, priority: Option<u16>) {
+        self.weight = weight;
+        self.priority = priority;
+        if is_auto(&self.server.config, setting::TIER) {
+            self.server.set_listing(&Listing { tier: priority, ..Listing::default() });
+        }
+        if !self.server.config.resolve.ignore_weight {
+            self.server.set_weight(weight);
         }
     }
 
@@ -314,12 +370,12 @@ pub(super) fn assign_srv_records(
             let Some(follower) = group.get_mut(index) else { continue };
             let change = match assignment {
                 Assignment::Keep(_, service) => {
-                    apply_srv_values(&follower.server, &service, priority(&service), &weighted);
+                    apply_srv_values(follower, &service, priority(&service), &weighted);
                     resolve_srv_target(follower, &service, true)
                 }
                 Assignment::Release(_) => release_srv_record(follower, "entry removed from SRV record"),
                 Assignment::Assign(_, service) => {
-                    apply_srv_values(&follower.server, &service, priority(&service), &weighted);
+                    apply_srv_values(follower, &service, priority(&service), &weighted);
                     take_srv_record(follower, &service)
                 }
             };
@@ -329,9 +385,7 @@ pub(super) fn assign_srv_records(
         }
 
         for follower in group {
-            follower.share_slot(
-                follower.slot.record.clone().map(|(target, port)| DnsSlot::Service(target, port)),
-            );
+            follower.share_slot(follower.service_slot());
         }
     }
     changes
@@ -344,7 +398,7 @@ fn take_leader_services(group: &mut [&mut ResolvedServer], records: &[Service]) 
     let mut wanted = Vec::new();
     for follower in group.iter() {
         let service = match follower.leader_slot() {
-            Some(DnsSlot::Service(target, port)) => {
+            Some(DnsSlot::Service(target, port) | DnsSlot::ResolvedService { target, port, .. }) => {
                 records.iter().find(|record| record.target == target && record.port == port)
             }
             _ => None,
@@ -394,20 +448,15 @@ pub(super) fn release_srv_record(follower: &mut ResolvedServer, cause: &str) -> 
 
 /// Sets the server's tier and weight. `weighted` has the priorities of the records whose weight is not 0.
 fn apply_srv_values(
-    server: &Arc<Server>,
+    follower: &mut ResolvedServer,
     service: &Service,
     priority: Option<u16>,
     weighted: &HashSet<Option<u16>>,
 ) {
-    let has_tier = is_auto(&server.config, setting::TIER);
-    if has_tier {
-        server.set_listing(&Listing { tier: priority, ..Listing::default() });
-    }
-    if !server.config.resolve.ignore_weight {
-        // Servers that all have weight 0 are equal (RFC 2782).
-        let has_weights = if has_tier { weighted.contains(&priority) } else { !weighted.is_empty() };
-        server.set_weight(if has_weights { service.server_weight() } else { 1 });
-    }
+    let has_tier = is_auto(&follower.server.config, setting::TIER);
+    // Servers that all have weight 0 are equal (RFC 2782).
+    let has_weights = if has_tier { weighted.contains(&priority) } else { !weighted.is_empty() };
+    follower.set_srv_values(if has_weights { service.server_weight() } else { 1 }, priority);
 }
 
 #[cfg(test)]

@@ -291,7 +291,7 @@ impl Task {
                     last_valid: now,
                     last_complete: None,
                     is_resolved: false,
-                    may_borrow: !self.has_resolved && kind != QueryKind::Service,
+                    may_borrow: !self.has_resolved,
                     followers: Vec::new(),
                     shortages: RaisedSet::default(),
                     rule_lookups: Vec::new(),

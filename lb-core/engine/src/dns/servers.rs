@@ -59,7 +59,11 @@ impl Task {
     fn borrow_addresses(&mut self) {
         for (_, name) in self.names.iter_mut().filter(|(_, name)| name.may_borrow) {
             for follower in &mut name.followers {
-                follower.borrow_address(self.families);
+                if name.kind == QueryKind::Service {
+                    follower.borrow_service(self.families);
+                } else {
+                    follower.borrow_address(self.families);
+                }
             }
         }
     }

@@ -23,6 +23,8 @@ pub(crate) const MAX_MARKS: usize = 1_000_000;
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 static IS_LEADER: AtomicBool = AtomicBool::new(false);
 static HAS_CAUGHT_UP: AtomicBool = AtomicBool::new(false);
+/// Whether no node of lb 0.8 is left, which cannot decode [`DnsSlot::ResolvedService`].
+static IS_UPGRADED: AtomicBool = AtomicBool::new(false);
 static PENDING: LazyLock<Mutex<Pending>> = LazyLock::new(Mutex::default);
 /// Whether a mark has been stored since [`take`] began.
 static HAS_MARKS: AtomicBool = AtomicBool::new(false);
@@ -80,6 +82,11 @@ impl Marks {
 /// Starts marking writes.
 pub fn enable() {
     IS_ENABLED.store(true, Relaxed);
+}
+
+/// Records that no node of lb 0.8 is left.
+pub fn set_upgraded() {
+    IS_UPGRADED.store(true, Relaxed);
 }
 
 /// Records that this node has the commands and records that the cluster had when the node started.
@@ -189,6 +196,12 @@ pub fn dns_slot(backend: &str, server: &str) -> Option<DnsSlot> {
 
 /// On the leader, makes the other nodes give a server the same DNS record, or none.
 pub fn share_dns_slot(backend: &str, server: &str, slot: Option<DnsSlot>) {
+    let slot = match slot {
+        Some(DnsSlot::ResolvedService { target, port, .. }) if !IS_UPGRADED.load(Relaxed) => {
+            Some(DnsSlot::Service(target, port))
+        }
+        slot => slot,
+    };
     if Cause::Task.is_shared() && dns_slot(backend, server) != slot {
         store_dns_slot(backend, server, slot);
         mark(Cause::Task, false, || Key::DnsSlot { backend: backend.to_owned(), server: server.to_owned() });

@@ -217,6 +217,52 @@ fn a_restarted_node_gives_each_dns_slot_the_same_machine() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_node_that_restarts_without_dns_uses_the_leaders_srv_records() {
+    let dns = NameServer::start().unwrap();
+    let publish = |host: u8| {
+        dns.a("host.test", DnsReply::Addresses(vec![IpAddr::from([127, 0, 1, host])]));
+        dns.srv("_web._tcp.test", DnsReply::Services(vec![(768, 8001, "host.test".to_owned())]));
+    };
+    publish(1);
+    let lines = format!(
+        "
+            server-template web 1 _web._tcp.test resolvers dns resolve-prefer ipv4 init-addr none
+        resolvers dns
+            nameserver local {}
+            timeout resolve 100ms
+            hold refused 1h\n",
+        dns.address()
+    );
+    let mut trio = Trio::start_with(|_| lines.clone());
+    let wait_for_address = |trio: &Trio, ip: &str| {
+        for index in members() {
+            wait::for_value(format!("{ip} 3 host.test 8001"), || {
+                let server = row(trio, index, "@local show servers state b", " web1 ");
+                let words: Vec<_> = server.split(' ').collect();
+                // The address, weight, host name and port.
+                [4, 7, 17, 18].map(|at| words[at]).join(" ")
+            });
+        }
+    };
+    wait_for_address(&trio, "127.0.1.1");
+
+    // The leader shares a target's address after its next SRV response.
+    let queries = dns.queries("_web._tcp.test");
+    wait::until("further resolutions", || dns.queries("_web._tcp.test") > queries + 20);
+
+    dns.srv("_web._tcp.test", DnsReply::Refused);
+    dns.a("host.test", DnsReply::Refused);
+    dns.aaaa("host.test", DnsReply::Refused);
+    let follower = members().find(|index| *index != trio.leader()).unwrap();
+    restart(&mut trio, follower);
+    wait_for_address(&trio, "127.0.1.1");
+
+    publish(2);
+    wait_for_address(&trio, "127.0.1.2");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn shutdown_sessions_waits_for_a_paused_node() {
     /// Exceeds the timeout of one query between nodes.
     const PAUSE: Duration = Duration::from_millis(1200);
