@@ -2,6 +2,7 @@
 
 use crate::Member;
 use lb_wire::change::Change;
+use lb_wire::change::tls::LinesName;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -189,11 +190,10 @@ impl Key {
             | Self::Published(backend) => Self::backend_source(backend),
             Self::Frontend(name) | Self::FrontendMaxconn(name) => Self::frontend_source(name),
             Self::Variable(_) | Self::Limit(_) => Self::global_source(),
-            // The lines for one certificate are named `line CERTIFICATE in list PATH`.
-            Self::Tls(name) => {
-                let line = name.strip_prefix("line ").and_then(|rest| rest.split_once(" in "));
-                Self::tls_source(line.map_or(name.as_str(), |(_, list)| list))
-            }
+            Self::Tls(name) => match LinesName::parse(name) {
+                Some(lines) => Self::tls_source(&lines.file_name()),
+                None => Self::tls_source(name),
+            },
             Self::Secret(_) | Self::MissedPurge(_) | Self::Source(_) => return None,
         })
     }
@@ -312,5 +312,17 @@ impl ServerField {
             Self::CheckTarget => "check-target",
             Self::AgentTarget => "agent-target",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_of_a_crt_list_have_that_list_as_their_source() {
+        let name = LinesName { certificate: "sign in page.pem", list: "/etc/sites" }.to_string();
+        assert_eq!(name, "line sign in page.pem in list /etc/sites");
+        assert_eq!(Key::Tls(name).source(), Some(Key::tls_source("list /etc/sites")));
     }
 }

@@ -7,17 +7,6 @@ use lb_wire::change::tls::Kind;
 use std::sync::Arc;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Returns the [`FileCopy::key`] of the lines for `certificate` in the crt-list `path`.
-pub(super) fn key(path: &str, certificate: &str) -> String {
-    format!("line {certificate} in list {path}")
-}
-
-/// Reverses [`key`].
-pub(super) fn split_key(key: &str) -> Option<(&str, &str)> {
-    let (certificate, path) = key.strip_prefix("line ")?.split_once(" in list ")?;
-    Some((path, certificate))
-}
-
 /// Hashes the texts of `lines`. Their places do not count, because an edit of other lines moves them.
 pub(super) fn hash(lines: &[(usize, String)]) -> u64 {
     let mut hasher = Xxh3::new();

@@ -9,7 +9,7 @@ use super::super::pair::{self, CertificateDraft, CertificateError, CompanionFile
 use super::super::tickets::Seeds;
 use super::super::updates::UpdateConflict;
 use super::{Files, Store, StoredCertificate, lines};
-use lb_wire::change::tls::{Edit, Kind, Secret};
+use lb_wire::change::tls::{Edit, Kind, LinesName, Secret};
 use openssl::error::ErrorStack;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -105,7 +105,9 @@ impl FileCopy {
             Content::Tickets(_) => TICKETS,
             Content::AllowsJwt(_) => JWT,
             Content::Gone(kind) => kind_name(*kind),
-            Content::Lines { certificate, .. } => return lines::key(&self.name, certificate),
+            Content::Lines { certificate, .. } => {
+                return LinesName { certificate, list: &self.name }.to_string();
+            }
         };
         key(kind, &self.name)
     }
@@ -175,8 +177,8 @@ impl Store {
 
     /// Returns the hash of the file with this [`FileCopy::key`] on this node's disk, or 0 if there is none.
     pub fn file_hash(&self, key: &str) -> u64 {
-        match lines::split_key(key) {
-            Some((path, certificate)) => self.hash_of_loaded_lines(path, certificate),
+        match LinesName::parse(key) {
+            Some(LinesName { certificate, list }) => self.hash_of_loaded_lines(list, certificate),
             None => self.file_hashes.lock().get(key).copied().unwrap_or(0),
         }
     }
@@ -278,8 +280,8 @@ impl Store {
     }
 
     fn copy_by_key(&self, files: &Files, key: &str) -> Option<FileCopy> {
-        if let Some((path, certificate)) = lines::split_key(key) {
-            return self.copy_of_lines(files, path, certificate);
+        if let Some(LinesName { certificate, list }) = LinesName::parse(key) {
+            return self.copy_of_lines(files, list, certificate);
         }
         let (word, name) = key.split_once(' ')?;
         if word == LIST {

@@ -43,6 +43,33 @@ pub enum Kind {
     Revoked,
 }
 
+/// The lines that a crt-list has for one certificate. Nodes store and exchange this as text, among the names of TLS files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LinesName<'a> {
+    pub certificate: &'a str,
+    /// The path of the crt-list.
+    pub list: &'a str,
+}
+
+impl<'a> LinesName<'a> {
+    /// Reverses `to_string`. Returns `None` for the name of a whole file.
+    pub fn parse(name: &'a str) -> Option<Self> {
+        let (certificate, list) = name.strip_prefix("line ")?.split_once(" in list ")?;
+        Some(Self { certificate, list })
+    }
+
+    /// Returns the name of the whole crt-list.
+    pub fn file_name(self) -> String {
+        format!("list {}", self.list)
+    }
+}
+
+impl fmt::Display for LinesName<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "line {} in list {}", self.certificate, self.list)
+    }
+}
+
 /// Text that may contain a private key. Its `Debug` output shows only the length.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret(pub String);
