@@ -13,9 +13,9 @@ mod renewal;
 pub(crate) use port_test::{PortTest, request_port_test};
 
 use crate::replication::commands::Handle;
-use crate::state::Member;
-use crate::status::Observer;
+use crate::state::{Difference, How, Member};
 use crate::status::overview::{Description, Findings, NoAnswer, Overview};
+use crate::status::{Observer, config};
 use crate::transport::join::Application;
 use async_trait::async_trait;
 use error::ManagementError;
@@ -100,7 +100,7 @@ impl Management {
         Ok(node.manager_link(member.clone()))
     }
 
-    pub(crate) fn commands(self: &Arc<Self>) -> [Command; 3] {
+    pub(crate) fn commands(self: &Arc<Self>) -> [Command; 4] {
         [
             self.command(
                 &["cluster", "invite"],
@@ -108,6 +108,16 @@ impl Management {
                 "create the token with which a node joins, or cancel it",
                 Level::Admin,
                 |this, args| async move { this.invite(&args).await.map_err(String::from) },
+            ),
+            self.command(
+                &["show", "cluster", "config"],
+                "show cluster config [json]",
+                "show the sections and files that differ between nodes",
+                Level::User,
+                |this, args| async move {
+                    let tls_files = this.tls_differences().await;
+                    config::show(&this.observer, &args, tls_files).await.map_err(String::from)
+                },
             ),
             self.command(
                 &["show", "cluster", "invitations"],
@@ -194,6 +204,28 @@ impl Management {
         serde_json::from_str(&decode::<String>(&answer).ok()?).ok()
     }
 
+    /// Returns the TLS files that have other contents on the nodes that respond.
+    async fn tls_differences(&self) -> Vec<Difference> {
+        let own_files = self.observer.files.tls_files();
+        let report = self.observer.report();
+        let mut queries = Vec::new();
+        for node in &report.nodes {
+            if node.name != report.node && node.reachable != Some(false) {
+                queries.push(self.tls_differences_of(&node.name, &own_files));
+            }
+        }
+        join_all(queries).await.concat()
+    }
+
+    async fn tls_differences_of(&self, name: &str, own_files: &BTreeMap<String, u64>) -> Vec<Difference> {
+        let Ok(mut link) = self.link(name) else { return Vec::new() };
+        let files = query_other_tls_files(&mut link, own_files).await;
+        files
+            .into_iter()
+            .map(|section| Difference { node: name.to_owned(), section, how: How::Differs })
+            .collect()
+    }
+
     async fn overview(&self) -> Overview {
         self.overview_with(&Query::Problems).await
     }
@@ -236,15 +268,7 @@ impl Management {
             findings.problems.push(Problem::warning(codes::ONE_WAY, name, text));
         }
 
-        if !own_files.is_empty() {
-            let files: BTreeMap<String, u64> =
-                call(&mut link, &Message::TlsFiles, ANSWER_TIMEOUT).await.unwrap_or_default();
-            for (file, hash) in files {
-                if own_files.get(&file).is_some_and(|own| *own != hash) {
-                    findings.other_files.push(file);
-                }
-            }
-        }
+        findings.other_files = query_other_tls_files(&mut link, own_files).await;
         if let Ok(Some(hash)) = call::<Option<u64>>(&mut link, &Message::TextHash, ANSWER_TIMEOUT).await {
             findings.has_same_text = self.observer.files.text_hash() == Some(hash);
         }
@@ -265,6 +289,17 @@ fn status_problem(problem: &OpenProblem, node: &str) -> Problem {
 pub(crate) async fn query_defects(mut link: ManagerLink) -> Option<Defects> {
     let findings: Findings = call(&mut link, &Message::Findings, ANSWER_TIMEOUT).await.ok()?;
     Some(findings.defects)
+}
+
+/// Returns those of `own_files` that have other contents on another node, or none if it does not respond.
+async fn query_other_tls_files(link: &mut ManagerLink, own_files: &BTreeMap<String, u64>) -> Vec<String> {
+    if own_files.is_empty() {
+        return Vec::new();
+    }
+    let mut files: BTreeMap<String, u64> =
+        call(link, &Message::TlsFiles, ANSWER_TIMEOUT).await.unwrap_or_default();
+    files.retain(|file, hash| own_files.get(file).is_some_and(|own| *own != *hash));
+    files.into_keys().collect()
 }
 
 async fn query_description(link: &mut ManagerLink) -> Result<Description, NoAnswer> {

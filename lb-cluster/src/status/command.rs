@@ -1,9 +1,7 @@
 //! The table of cluster runtime API commands, and the handlers of `show cluster`,
 //! `show cluster events` and `cluster step-down`.
 
-use super::{
-    CommandError, NodeRole, Observer, Report, alone, config, health, maintenance, membership, step_down,
-};
+use super::{CommandError, NodeRole, Observer, Report, alone, health, maintenance, membership, step_down};
 use crate::events::Event;
 use haproxy_cfg_parser::model::Level;
 use lb_engine::extension::{Command, Run};
@@ -110,12 +108,6 @@ pub(super) fn all(observer: &Observer) -> Vec<Command> {
             |observer, args| text_or_json(args, || Ok(routes_text(observer)), || routes_json(observer)),
         ),
         command(
-            &["show", "cluster", "config"],
-            "show cluster config [json]",
-            "show the proxy sections that differ between nodes",
-            |observer, args| text_or_json(args, || config::text(observer), || config::as_json(observer)),
-        ),
-        command(
             &["show", "cluster", "health"],
             "show cluster health [json]",
             "show each server's health verdict, checking node and per-node results",
@@ -146,7 +138,7 @@ fn ready(text: String) -> ResponseFuture {
 }
 
 /// Renders the response as text, or as JSON if the argument is `json`.
-fn text_or_json(
+pub(super) fn text_or_json(
     args: &[String],
     text: impl Fn() -> CommandResult,
     json: impl Fn() -> CommandResult,

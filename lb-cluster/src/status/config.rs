@@ -1,6 +1,6 @@
-//! `show cluster config`: reports which proxy sections differ between nodes.
+//! `show cluster config`: reports which sections and files differ between nodes.
 
-use super::command::json;
+use super::command::{json, text_or_json};
 use super::{CommandError, Observer};
 use crate::state::{Difference, How};
 use lb_push::Files;
@@ -131,9 +131,21 @@ impl ConfigComparison {
     }
 }
 
-/// Formats the text output of `show cluster config`.
-pub(super) fn text(observer: &Observer) -> Result<String, CommandError> {
-    let ConfigComparison { node, known, unknown, differences, pushed } = ConfigComparison::new(observer);
+/// Returns the output of `show cluster config`. The Raft log has no hashes of TLS files, so the caller supplies the
+/// differences in those.
+pub(crate) async fn show(
+    observer: &Observer,
+    args: &[String],
+    tls_files: Vec<Difference>,
+) -> Result<String, CommandError> {
+    let mut comparison = ConfigComparison::new(observer);
+    comparison.differences.extend(tls_files);
+    let response = text_or_json(args, || Ok(text(comparison.clone())), || json(&comparison))?;
+    response.await
+}
+
+fn text(comparison: ConfigComparison) -> String {
+    let ConfigComparison { node, known, unknown, differences, pushed } = comparison;
     let mut out = format!("node: {node}\nknown: {}\n", known.join(" "));
     if !unknown.is_empty() {
         let _ = writeln!(out, "unknown: {}", unknown.join(" "));
@@ -159,10 +171,5 @@ pub(super) fn text(observer: &Observer) -> Result<String, CommandError> {
         };
         let _ = writeln!(out, "{node} {how} {section}");
     }
-    Ok(out)
-}
-
-/// Formats the JSON output of `show cluster config`.
-pub(super) fn as_json(observer: &Observer) -> Result<String, CommandError> {
-    json(&ConfigComparison::new(observer))
+    out
 }

@@ -4,7 +4,7 @@
 mod address;
 mod alone;
 mod command;
-mod config;
+pub(crate) mod config;
 mod error;
 mod health;
 mod maintenance;

@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum wait for the node's state. The outcome of the push is printed at most this much later.
-const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum wait for the node's state, which a silent peer can delay by 800 ms. The outcome of the push is printed at most
+/// this much later.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Width to which the line is padded, so that it covers the previous one.
 const LINE_WIDTH: usize = 50;
 

@@ -78,6 +78,7 @@ fn committed_certificate_is_served_by_all_nodes() {
     std::fs::copy(newer, &file).unwrap();
     trio.reload(0);
     wait::for_value("newer.test", || served_name(at[0]));
+    trio.wait_for_output(1, "show cluster config", &format!("lb1 differs certificate {}\n", file.display()));
 
     // The private key must not be in any node's Raft log.
     let key = new.split("PRIVATE KEY-----").nth(1).unwrap().trim().as_bytes()[40..80].to_vec();

@@ -67,7 +67,7 @@ codes! { OF_CLUSTER:
     TOO_MANY_NODES = "too-many-nodes": "Remove nodes with 'lb cluster remove-node NODE', or replace them with witnesses.";
     VERSIONS_DIFFER = "versions-differ": "Upgrade the nodes for which 'lb cluster status' shows the older version.";
     TOO_OLD = "too-old": "Upgrade all nodes to 0.8 first, or stop them all and then start this version.";
-    FILES_DIFFER = "files-differ": "Distribute the intended files with 'lb cluster push'. Except for TLS files, 'lb ctl show cluster config' lists the differences.";
+    FILES_DIFFER = "files-differ": "Distribute the intended files with 'lb cluster push'. 'lb ctl show cluster config' lists the differences.";
     OLDER_FILES = "older-files": "Run 'lb cluster push' with the current files, or copy them to that node and reload.";
     OTHER_VERSION = "other-version": "Correct what keeps the node from loading the version, or return to the previous one with 'lb cluster rollback'.";
     ONE_WAY = "one-way": "On the node that accepts no connection, check the cluster's port with 'ss -ltn' and 'nft list ruleset'.";
