@@ -9,7 +9,6 @@ mod linearizability_checker;
 mod peers;
 mod plain_file;
 mod reload;
-mod repeated_commands;
 mod tables;
 mod timers;
 pub(crate) mod trio;

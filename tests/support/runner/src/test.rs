@@ -37,7 +37,6 @@ const CPU_BOUND: &[&str] = &[
     "haproxy_cfg_parser::suites::messages::haproxy",
     "lb_cluster::health::tests::simulation::",
     "lb_cluster::suites::sim::",
-    "cluster::replication::repeated_commands::",
     "http::message_path::matrix::",
     "modules::discovery::edge_cases::ten_thousand",
     "modules::quic::limits::stalled_uploads",
