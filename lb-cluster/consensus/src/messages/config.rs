@@ -105,9 +105,9 @@ pub enum ConfigRequest {
     ///
     /// Response: the `Piece` that starts at the given byte offset.
     LocalEdits(usize),
-    /// Downloads the receiver's record of which runtime edits of ACL and map files are in force.
+    /// From lb 0.8: requests a record of runtime edits that this version does not keep.
     ///
-    /// Response: the `Piece` that starts at the given byte offset.
+    /// Response: `Closed`.
     ListHistory(usize),
     /// Downloads the report on the receiver's last rollback: the number of the version that it undid, and its messages
     /// for the operator about what the rollback discarded.

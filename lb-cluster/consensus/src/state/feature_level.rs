@@ -25,11 +25,7 @@ impl FeatureLevel {
     pub(crate) const BASE: Self = Self(0);
     /// Edits of pattern lists may name an ACL by its `-u` ID.
     pub const V0_4: Self = Self(1);
-    /// One log entry may hold a batch of changes.
-    pub const V0_6: Self = Self(2);
-    /// A change may start or end a timer.
-    pub const V0_8: Self = Self(3);
-    /// The table of overrides replaces the journal.
+    /// The table of overrides replaces the journal. lb 0.8 advertises the level below.
     pub const V0_9: Self = Self(4);
     /// The level of this version.
     pub const CURRENT: Self = Self::V0_9;
