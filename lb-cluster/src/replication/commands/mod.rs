@@ -325,6 +325,10 @@ impl Authority for CommandReplicator {
         true
     }
 
+    fn has_older_member(&self) -> bool {
+        self.handle.shared.has_older_member()
+    }
+
     fn reserve(&self, kind: Kind, size: usize) -> Applied {
         let stays_in_memory = kind == Kind::Certificate || self.handle.shared.has_older_member();
         let limit = if stays_in_memory {

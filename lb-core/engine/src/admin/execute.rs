@@ -31,6 +31,9 @@ use std::time::Instant;
 /// The remedy for a change that cannot be replicated.
 const LOCAL_HINT: &str = "Prefix a command with '@local' to change this node only.";
 
+/// The options for which lb 0.8 rejects an `add server` command.
+const NEWER_SERVER_OPTIONS: [&str; 3] = ["http-hardening", "no-pha", "renegotiate"];
+
 /// Who requests changes, and for which nodes.
 pub struct Actor<'a> {
     /// The socket or user, for the audit on other nodes.
@@ -149,6 +152,9 @@ pub(super) async fn execute_until(
     let plan = active_plan.plan();
     let is_shared = !actor.is_local && authority.is_shared();
     validate(&plan, actor.role, &changes)?;
+    if is_shared && authority.has_older_member() {
+        check_known_to_older_members(&changes, timing).map_err(AdminError::Invalid)?;
+    }
     active_plan
         .owner(|owner| changes.iter().try_for_each(|change| purge::check_not_undone(owner, &plan, change)))
         .map_err(AdminError::Invalid)?;
@@ -196,6 +202,21 @@ pub(super) async fn execute_until(
 
     if let Some(route) = route {
         confirm(authority, route).await?;
+    }
+    Ok(())
+}
+
+/// Checks that a node of lb 0.8 would carry out `changes` as this one does.
+fn check_known_to_older_members(changes: &[Change], timing: Timing) -> Result<(), String> {
+    if timing == Timing::WhenIdle {
+        return Err("Nothing was changed: 'purge' needs all nodes to be upgraded. Use 'del' instead.".into());
+    }
+    for change in changes {
+        if let Change::AddServer { words, .. } = change
+            && let Some(option) = words.iter().find(|word| NEWER_SERVER_OPTIONS.contains(&word.as_str()))
+        {
+            return Err(format!("Nothing was changed: '{option}' needs all nodes to be upgraded."));
+        }
     }
     Ok(())
 }

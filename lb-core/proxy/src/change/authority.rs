@@ -80,6 +80,11 @@ pub trait Authority: Send + Sync {
         false
     }
 
+    /// Returns whether a member of the cluster still runs lb 0.8.
+    fn has_older_member(&self) -> bool {
+        false
+    }
+
     /// Checks that a TLS file of `size` bytes can reach the other nodes, before a command changes it.
     ///
     /// # Errors

@@ -74,6 +74,9 @@ fn wait(call: &Call<'_>) -> Result<Outcome, String> {
             Err("Missing server name (<backend>/<server>).".into())
         }
         "be-unknown" if call.arg(2).is_empty() => Err("Missing backend name.".into()),
+        "srv-unknown" | "be-unknown" if call.shared && call.context.authority.has_older_member() => {
+            Err(format!("'{}' needs all nodes to be upgraded, or the prefix '@local'.", call.arg(1)))
+        }
         "srv-unknown" => {
             let (proxy, server) = call.arg(2).split_once('/').ok_or("Require 'backend/server'.")?;
             let proxy = ids::backend_name(call.plan, proxy);

@@ -17,6 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 #[derive(Default)]
 struct Cluster {
     stale: bool,
+    has_older_member: bool,
     proposals: Mutex<Vec<(Change, Requester)>>,
 }
 
@@ -41,6 +42,10 @@ impl Authority for Cluster {
 
     fn is_shared(&self) -> bool {
         true
+    }
+
+    fn has_older_member(&self) -> bool {
+        self.has_older_member
     }
 }
 
@@ -172,4 +177,23 @@ async fn stale_reads_carry_a_warning_where_the_format_allows() {
     );
     assert!(!run_line(&context, true, "show servers state").await.contains("old"));
     assert_eq!(run_line(&context, true, "@local get weight b/s").await, "1 (initial 1)\n\n");
+}
+
+#[tokio::test]
+async fn commands_that_an_older_member_lacks_are_refused() {
+    let cluster = Arc::new(Cluster { has_older_member: true, ..Cluster::default() });
+    let context = site(&cluster);
+    for line in [
+        "purge server b/s",
+        "purge all servers b",
+        "wait 1 srv-unknown b/x",
+        "wait 1 be-unknown x",
+        "add server b/n 127.0.0.1:2 http-hardening strict",
+    ] {
+        let answer = run_line(&context, true, line).await;
+        assert!(answer.contains("needs all nodes to be upgraded"), "{line}: {answer}");
+    }
+    assert!(cluster.proposals.lock().unwrap().is_empty());
+    assert_eq!(run_line(&context, true, "@local wait 1 srv-unknown b/x").await, "Done.\n\n");
+    assert_eq!(run_line(&context, true, "add server b/n 127.0.0.1:2").await, "New server registered.\n\n");
 }
