@@ -32,6 +32,8 @@ pub enum Value {
     },
     /// The encoded content of a TLS file or a secret. The table has only files without a private key.
     File(Vec<u8>),
+    /// The server or backend exists as the files declare it, because its deletion was cancelled.
+    Declared,
 }
 
 /// The DNS record that a server uses.

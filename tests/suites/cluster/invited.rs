@@ -190,6 +190,17 @@ fn a_purged_server_keeps_its_name_until_the_holder_has_deleted_it() {
 
     let request = std::thread::spawn(move || try_get(vip, TIMEOUT));
     wait::until("the request", || !origin.requests("/").is_empty());
+    third.wait_for("lb ctl set weight web/a 7", 0, "");
+    third.wait_for("lb ctl purge server web/a", 0, "Server scheduled for purge.");
+
+    // Only the holder still has the server, and its cancellation restores it on the other nodes.
+    let has_server = |index: &usize| machines[*index].try_run("lb ctl get weight web/a").0 == 0;
+    let holder = (0..machines.len()).find(has_server).unwrap();
+    machines[holder].expect("lb ctl enable server web/a", 0, "");
+    for machine in &machines {
+        machine.wait_for("lb ctl get weight web/a", 0, "7 (initial 1)");
+    }
+
     third.wait_for("lb ctl purge server web/a", 0, "Server scheduled for purge.");
     for machine in &machines {
         machine.expect(&addition, 1, "");

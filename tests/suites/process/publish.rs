@@ -43,7 +43,7 @@ fn switching_rules_skip_unpublished_backends() {
 
     assert_eq!(response_body(), "a");
     assert_eq!(run("unpublish backend a"), "Backend unpublished.\n\n");
-    assert_eq!(run("unpublish backend a"), "Backend already unpublished.\n\n");
+    assert_eq!(run("unpublish backend a"), "Backend unpublished.\n\n");
     assert_eq!(response_body(), "b");
     assert_eq!(
         run("unpublish backend b;unpublish backend d"),

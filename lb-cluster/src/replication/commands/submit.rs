@@ -134,7 +134,9 @@ impl Handle {
             }
         }
 
-        let writes = self.draft(owner, plan, Command { deadline: request.ends_at, ..Command::new(&changes) });
+        let command = Command { deadline: request.ends_at, ..Command::new(&changes) };
+        let mut writes = purge::cancel(owner, plan, &changes);
+        writes.extend(self.draft(owner, plan, command));
         Ok(Drafted { changes, writes })
     }
 

@@ -155,9 +155,12 @@ pub(super) async fn execute_until(
     if is_shared && authority.has_older_member() {
         check_known_to_older_members(&changes, timing).map_err(AdminError::Invalid)?;
     }
-    active_plan
-        .owner(|owner| changes.iter().try_for_each(|change| purge::check_not_undone(owner, &plan, change)))
-        .map_err(AdminError::Invalid)?;
+    if authority.is_shared() {
+        let is_replicated = is_shared && !authority.has_older_member();
+        active_plan
+            .owner(|owner| purge::check_cancellable(owner, &plan, &changes, is_replicated))
+            .map_err(AdminError::Invalid)?;
+    }
     if timing.ends_at().is_some() && (changes.len() != 1 || !changes.iter().all(Change::is_shared)) {
         return Err(AdminError::Invalid(CANNOT_BE_UNDONE.to_owned()));
     }

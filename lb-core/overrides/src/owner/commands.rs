@@ -85,7 +85,7 @@ impl Owner {
     }
 
     /// Adds what the files set for `key` to a write.
-    fn complete(&self, site: &dyn Site, key: Key, mut entry: Override) -> Event {
+    pub(super) fn complete(&self, site: &dyn Site, key: Key, mut entry: Override) -> Event {
         let configured = site.digest(&key);
         entry.repeats = self.is_in_files(site, &key, &entry.value).then_some(configured);
 

@@ -1,12 +1,14 @@
 //! One node's view of the overrides: the committed table, its own uncommitted events, and what rules have written.
 //!
 //! - `commands` turns changes into writes.
+//! - `cancel` undoes a deletion that still waits for connections to end.
 //! - `load` turns a start or a reload into edits.
 //! - `rules` takes the writes that stay in memory.
 //! - `reconcile` gives the running proxy the values that are in force.
 //! - `places` keeps the entries of maps in order.
 //! - `saved` passes the state to the disk or to a new worker.
 
+mod cancel;
 mod commands;
 mod load;
 mod places;

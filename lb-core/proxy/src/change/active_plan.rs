@@ -193,7 +193,10 @@ impl ActivePlan {
         let result = self.with_owner(|owner, plan| {
             let result = match deadline {
                 Some(_) => apply_temporarily(owner, plan, Command { deadline, ..Command::new(changes) }),
-                None => changes.iter().try_for_each(|change| apply_and_record(owner, plan, change)),
+                None => changes.iter().try_for_each(|change| {
+                    cancel_purges(owner, plan, change)?;
+                    apply_and_record(owner, plan, change)
+                }),
             };
             // The engine commits the edits, because it knows whether they are on trial.
             owner.commit_alone(plan, true);
@@ -247,9 +250,19 @@ fn apply_temporarily(owner: &mut Owner, plan: &Plan, command: Command<'_>) -> Ap
             return Err(super::CANNOT_BE_UNDONE.to_owned());
         }
     }
-    let events = owner.draft(plan, command);
+    let mut events = purge::cancel(owner, plan, command.changes);
+    events.extend(owner.draft(plan, command));
     owner.enqueue(plan, events);
     owner.take_refusals().pop().map_or(Ok(()), |(_, reason)| Err(reason))
+}
+
+fn cancel_purges(owner: &mut Owner, plan: &Plan, change: &Change) -> Applied {
+    let events = purge::cancel(owner, plan, std::slice::from_ref(change));
+    if !events.is_empty() {
+        change.check(plan)?;
+        owner.enqueue(plan, events);
+    }
+    Ok(())
 }
 
 fn delete_when_idle(owner: &mut Owner, plan: &Plan, change: &Change) -> Applied {

@@ -6,7 +6,7 @@
 //! - `site` reads and assigns the values that the owner of the overrides decides.
 //! - `active_plan` holds that owner, and `load` tells it about new files.
 //! - `overrides` lists the differences between a plan and its files.
-//! - `purge` validates the deletions that wait for connections to end.
+//! - `purge` validates and cancels the deletions that wait for connections to end.
 //! - `import` has the hashes with which releases up to 0.8 have stored commands.
 
 mod active_plan;

@@ -1,12 +1,13 @@
-//! Validates *purges*: deletions of servers and backends that wait until the connections have ended.
+//! Validates and cancels *purges*: deletions of servers and backends that wait until the connections have ended.
 //!
 //! A purge is stored as an ordinary deletion, which every node's [`Owner`] repeats until it succeeds.
 
-use super::{Applied, CheckChange, backend, find};
+use super::{Applied, CheckChange, added_server, backend, find};
 use crate::compile::{self, DeleteBlocker};
 use crate::model::plan::Plan;
-use lb_overrides::{Key, Owner, ServerField};
-use lb_wire::change::{Change, ServerState};
+use haproxy_cfg_parser::model::{Address, Host};
+use lb_overrides::{Event, Key, Owner, ServerField, Value};
+use lb_wire::change::Change;
 
 /// Like [`CheckChange::check`], for a deletion that may wait.
 ///
@@ -43,23 +44,81 @@ pub fn is_backend_pending(owner: &Owner, plan: &Plan, backend: &str) -> bool {
     owner.is_deleting(plan, &Key::Backend(backend.to_owned()))
 }
 
-/// Checks that `change` returns nothing to service that a purge is about to delete.
+/// Returns the writes that cancel the purges which `changes` contradict. They must precede the writes of `changes`.
+pub fn cancel(owner: &mut Owner, plan: &Plan, changes: &[Change]) -> Vec<Event> {
+    let mut events = Vec::new();
+    for key in cancelled_by(owner, plan, changes) {
+        let presence = addition(plan, &key).map_or(Value::Declared, Value::setting);
+        events.extend(owner.draft_cancellation(plan, &key, presence));
+    }
+    events
+}
+
+/// Checks that the other nodes of a cluster, which may have completed the purges that `changes` cancel, can undo them.
+/// `is_replicated` is whether those nodes would receive the writes of [`cancel`].
 ///
 /// # Errors
-/// Names the command that waits for the deletion.
-pub fn check_not_undone(owner: &Owner, plan: &Plan, change: &Change) -> Applied {
-    match change {
-        Change::State { state: ServerState::Maint | ServerState::Disabled, .. } => Ok(()),
-        Change::State { backend, server, .. } if is_server_pending(owner, plan, backend, server) => {
-            Err(format!(
-                "The server is being deleted. Add it again after 'wait TIME srv-unknown {backend}/{server}'."
-            ))
+/// Names the remedy.
+pub fn check_cancellable(owner: &Owner, plan: &Plan, changes: &[Change], is_replicated: bool) -> Applied {
+    let keys = cancelled_by(owner, plan, changes);
+    let is_own = |key: &Key| owner.command(key).is_some_and(|entry| entry.is_local);
+    if keys.iter().all(|key| is_replicated && (is_own(key) || can_be_recreated(plan, key))) {
+        return Ok(());
+    }
+    Err("Nothing was changed: the deletion can no longer be cancelled on the other nodes. Add the server or \
+         backend again once it is gone."
+        .to_owned())
+}
+
+/// Returns the backends and servers whose pending purges `changes` cancel. A backend precedes its servers.
+fn cancelled_by(owner: &Owner, plan: &Plan, changes: &[Change]) -> Vec<Key> {
+    let mut keys = Vec::new();
+    if !owner.has_delayed_deletions() {
+        return keys;
+    }
+    for change in changes {
+        let (backend, server) = match change {
+            Change::State { backend, server, .. } => (backend, Some(server)),
+            Change::Publish { backend, .. } | Change::AddServer { backend, .. } => (backend, None),
+            _ => continue,
+        };
+        let line = server.map(|server| Key::server(backend, server, ServerField::Line));
+        for key in [Some(Key::Backend(backend.clone())), line].into_iter().flatten() {
+            let is_deleted = owner.command(&key).is_some_and(|entry| entry.value == Value::Absent);
+            // A backend's purge replaces those of its servers, but not the commands that this node has applied.
+            let is_pending = match &key {
+                Key::Server { server, .. } => is_server_pending(owner, plan, backend, server),
+                _ => is_backend_pending(owner, plan, backend),
+            };
+            if is_deleted && is_pending && !keys.contains(&key) {
+                keys.push(key);
+            }
         }
-        Change::Publish { backend, published: true } | Change::AddServer { backend, .. }
-            if is_backend_pending(owner, plan, backend) =>
-        {
-            Err(format!("The backend is being deleted. Add it again after 'wait TIME be-unknown {backend}'."))
+    }
+    keys
+}
+
+/// Returns the command that has created the server or backend `key`, or `None` if no command has.
+fn addition(plan: &Plan, key: &Key) -> Option<Change> {
+    match key {
+        Key::Server { backend, server, .. } => {
+            let words = added_server(plan, backend, server)?;
+            Some(Change::AddServer { backend: backend.clone(), server: server.clone(), words })
         }
-        _ => Ok(()),
+        Key::Backend(name) => {
+            let found = plan.backends.find(name)?;
+            found.section.as_deref().map(|section| plan.backend_addition(section))
+        }
+        _ => None,
+    }
+}
+
+/// Returns whether a node can create the server or backend `key` without a reload.
+fn can_be_recreated(plan: &Plan, key: &Key) -> bool {
+    match key {
+        Key::Server { backend, server, .. } => find(plan, backend, server).is_ok_and(|found| {
+            !found.discovered && !matches!(found.config.address, Address::Inet { host: Host::Name(_), .. })
+        }),
+        _ => addition(plan, key).is_some(),
     }
 }

@@ -25,9 +25,6 @@ fn set_published(call: &Call<'_>, published: bool) -> Result<Outcome, String> {
     }
     let found = backend(call.plan, &ids::backend_name(call.plan, call.arg(0)))?;
     let word = if published { "published" } else { "unpublished" };
-    if found.is_published() == published && !call.shared {
-        return Ok(Outcome::Info(format!("Backend already {word}.")));
-    }
     let change = Change::Publish { backend: found.name.clone(), published };
     Ok(Outcome::ChangeWithMessage(change, format!("Backend {word}.")))
 }

@@ -12,9 +12,8 @@ async fn expect(context: &Context, steps: &[(&str, &str)]) {
     }
 }
 
-#[tokio::test]
-async fn a_backend_is_purged_after_its_servers_and_can_be_added_again() {
-    let context = compiled(
+fn site() -> Context {
+    compiled(
         "defaults d
             mode http
             timeout client 5s
@@ -22,8 +21,21 @@ async fn a_backend_is_purged_after_its_servers_and_can_be_added_again() {
             timeout connect 5s
         frontend f from d
             bind 127.0.0.1:80
-            use_backend %[path]\n",
-    );
+            use_backend %[path]
+        backend declared from d
+            server s 127.0.0.1:1\n",
+    )
+}
+
+fn set_connections(context: &Context, backend: &str, server: &str, count: u32) {
+    let server = lb_proxy::change::find(&context.active_plan.plan(), backend, server).unwrap();
+    server.served.store(count, Relaxed);
+    context.active_plan.with_owner(|owner, plan| owner.advance(plan));
+}
+
+#[tokio::test]
+async fn a_backend_is_purged_after_its_servers_and_can_be_added_again() {
+    let context = site();
     let additions = [
         ("add backend b from d", "New backend registered."),
         ("add server b/idle 127.0.0.1:1", "New server registered."),
@@ -31,8 +43,7 @@ async fn a_backend_is_purged_after_its_servers_and_can_be_added_again() {
         ("publish backend b", "Backend published."),
     ];
     expect(&context, &additions).await;
-    let busy = lb_proxy::change::find(&context.active_plan.plan(), "b", "busy").unwrap();
-    busy.served.store(1, Relaxed);
+    set_connections(&context, "b", "busy", 1);
     let while_busy = [
         ("purge server b/x", "No such server."),
         ("wait 1 srv-unknown b/busy", "Failed. Server not scheduled for purge."),
@@ -42,18 +53,13 @@ async fn a_backend_is_purged_after_its_servers_and_can_be_added_again() {
         ("purge all servers b", "Servers backend iteration performed: 1 removed, 1 scheduled, 0 skipped."),
         ("wait 1 srv-unknown b/idle", "Done."),
         ("wait 1 srv-unknown b/busy", "Wait delay expired. The server still has connections."),
-        (
-            "enable server b/busy",
-            "The server is being deleted. Add it again after 'wait TIME srv-unknown b/busy'.",
-        ),
         ("wait 1 be-unknown b", "Failed. Backend not scheduled for purge."),
         ("purge backend b", "Backend scheduled for purge."),
         ("wait 1 be-unknown b", "Wait delay expired. The backend still has connections."),
     ];
     expect(&context, &while_busy).await;
 
-    busy.served.store(0, Relaxed);
-    context.active_plan.with_owner(|owner, plan| owner.advance(plan));
+    set_connections(&context, "b", "busy", 0);
     let afterwards = [
         ("wait 1 be-unknown b", "Done."),
         ("add backend b from d", "New backend registered."),
@@ -62,4 +68,53 @@ async fn a_backend_is_purged_after_its_servers_and_can_be_added_again() {
         ("purge backend b", "Backend deleted."),
     ];
     expect(&context, &afterwards).await;
+}
+
+#[tokio::test]
+async fn setting_the_state_cancels_a_purge_and_keeps_the_other_settings() {
+    for (name, command) in [("s", "disable"), ("s", "enable"), ("added", "disable"), ("added", "enable")] {
+        let context = site();
+        expect(&context, &[("add server declared/added 127.0.0.1:2", "New server registered.")]).await;
+        set_connections(&context, "declared", name, 1);
+        let weight = format!("set weight declared/{name} 7");
+        let purge = format!("purge server declared/{name}");
+        let state = format!("{command} server declared/{name}");
+        let wait = format!("wait 1 srv-unknown declared/{name}");
+        let steps = [
+            (weight.as_str(), ""),
+            (purge.as_str(), "Server scheduled for purge."),
+            (state.as_str(), ""),
+            (wait.as_str(), "Failed. Server not scheduled for purge."),
+        ];
+        expect(&context, &steps).await;
+
+        set_connections(&context, "declared", name, 0);
+        let server = lb_proxy::change::find(&context.active_plan.plan(), "declared", name).unwrap();
+        assert_eq!((server.weight(), server.in_maintenance()), (7, command == "disable"), "{state}");
+        expect(&context, &[(purge.as_str(), "Server deleted.")]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_cancelled_purge_of_a_backend_keeps_those_of_its_other_servers() {
+    for (command, answer, weight) in [
+        ("publish backend declared", "Backend published.", "No such server."),
+        ("unpublish backend declared", "Backend unpublished.", "No such server."),
+        ("enable server declared/s", "", "7 (initial 1)"),
+    ] {
+        let context = site();
+        set_connections(&context, "declared", "s", 1);
+        let steps = [
+            ("set weight declared/s 7", ""),
+            ("unpublish backend declared", "Backend unpublished."),
+            ("purge server declared/s", "Server scheduled for purge."),
+            ("purge backend declared", "Backend scheduled for purge."),
+            (command, answer),
+            ("wait 1 be-unknown declared", "Failed. Backend not scheduled for purge."),
+        ];
+        expect(&context, &steps).await;
+
+        set_connections(&context, "declared", "s", 0);
+        expect(&context, &[("get weight declared/s", weight), ("show backend", "# name\ndeclared")]).await;
+    }
 }

@@ -13,7 +13,7 @@ use crate::compile;
 use crate::model::plan::Plan;
 use crate::model::proxy::Backend;
 use crate::model::sample::{VarKey, stage_process_variables};
-use haproxy_cfg_parser::model::{Mode, Scope};
+use haproxy_cfg_parser::model::{Mode, Proxy, Scope};
 use haproxy_cfg_parser::setting;
 use lb_wire::change::{Change, FrontendState, Target, Timer, Value};
 use std::collections::{BTreeMap, HashMap};
@@ -159,16 +159,21 @@ impl Plan {
             }
         }
         for section in self.backends.load().iter().filter_map(|backend| backend.section.as_ref()) {
-            // An added backend has the place of its `defaults` section.
-            let defaults = self.config.defaults.iter().find(|defaults| defaults.place == section.place);
-            changes.push(Change::AddBackend {
-                backend: section.name.clone(),
-                defaults: defaults.map(|defaults| defaults.name.clone()).unwrap_or_default(),
-                http: Some(section.mode == Mode::Http),
-                guid: section.get(setting::PROXY_GUID).map(str::to_owned),
-            });
+            changes.push(self.backend_addition(section));
         }
         changes
+    }
+
+    /// Returns the change that has added the backend with this `section`.
+    pub(super) fn backend_addition(&self, section: &Proxy) -> Change {
+        // An added backend has the place of its `defaults` section.
+        let defaults = self.config.defaults.iter().find(|defaults| defaults.place == section.place);
+        Change::AddBackend {
+            backend: section.name.clone(),
+            defaults: defaults.map(|defaults| defaults.name.clone()).unwrap_or_default(),
+            http: Some(section.mode == Mode::Http),
+            guid: section.get(setting::PROXY_GUID).map(str::to_owned),
+        }
     }
 }
 

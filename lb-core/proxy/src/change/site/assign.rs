@@ -161,12 +161,13 @@ fn set_entries(
 fn assign_setting(plan: &Plan, assignment: &Assignment) -> Assigned {
     let Assignment { key, value, is_new, is_from_rule, .. } = assignment;
     let is_held = value.as_ref().is_some_and(|value| holds(plan, key, value));
+    let replacement = value.as_ref().filter(|value| **value != Value::Declared);
     match (key, value) {
         (Key::Server { field: ServerField::Line, .. } | Key::Backend(_), _) if is_held => Ok(()),
         (Key::Server { backend, server, field: ServerField::Line }, _) => {
-            replace_server(plan, backend, server, value.as_ref())
+            replace_server(plan, backend, server, replacement)
         }
-        (Key::Backend(name), _) => replace_backend(plan, name, value.as_ref()),
+        (Key::Backend(name), _) => replace_backend(plan, name, replacement),
         (_, None) => Ok(()),
         (_, Some(Value::FromAgent(change))) => apply_report(plan, change),
         // An operator's value stays when the agent goes, even if the agent has reported the same.

@@ -80,7 +80,13 @@ pub(super) fn holds(plan: &Plan, key: &Key, value: &Value) -> bool {
         }
         (Key::Cleared(list), ..) => find_list(plan, list).is_ok_and(|list| list.is_inherited()),
         (Key::Backend(name), Value::Absent, _) => plan.backends.find(name).is_none(),
+        (Key::Backend(name), Value::Declared, _) => {
+            plan.backends.find(name).is_some_and(|backend| backend.section.is_none())
+        }
         (Key::Backend(name), ..) => plan.backends.find(name).is_some_and(|backend| backend.section.is_some()),
+        (Key::Server { backend, server, .. }, Value::Declared, _) => {
+            find(plan, backend, server).is_ok_and(|found| !found.is_added())
+        }
         (Key::Server { backend, server, .. }, Value::Absent, _) => find(plan, backend, server).is_err(),
         (Key::Server { backend, server, .. }, _, Some(change)) => {
             find(plan, backend, server).is_ok_and(|found| server_holds(&found, key, change))
