@@ -128,7 +128,7 @@ impl CommandReplicator {
             match item {
                 Override::Permanent(change) => changes.push(change),
                 Override::Broadcast(words) => broadcast::share_setting(&words),
-                Override::Temporary(..) | Override::Unreplayable(_) => {}
+                Override::Temporary(..) | Override::Purge(_) | Override::Unreplayable(_) => {}
             }
         }
         let timers = std::mem::take(&mut plan.inheritance().timers);

@@ -20,6 +20,11 @@ pub(super) fn line(plan: &Plan, item: &Override) -> String {
             let prefixed = |command: Words| [words(&[FOR_PREFIX, &seconds]), command].concat();
             commands(plan, change).into_iter().map(prefixed).collect()
         }
+        Override::Purge(Change::DeleteServer { backend, server }) => {
+            vec![words(&["purge", "server", &format!("{backend}/{server}")])]
+        }
+        Override::Purge(Change::DeleteBackend { backend }) => vec![words(&["purge", "backend", backend])],
+        Override::Purge(change) => commands(plan, change),
         Override::Broadcast(command) => vec![command.clone()],
         Override::Unreplayable(description) => return comment(description),
     };

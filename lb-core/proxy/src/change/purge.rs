@@ -2,7 +2,7 @@
 //!
 //! A purge is stored as an ordinary deletion, which every node's [`Owner`] repeats until it succeeds.
 
-use super::{Applied, CheckChange, added_server, backend, find};
+use super::{Applied, CheckChange, Override, added_server, backend, find};
 use crate::compile::{self, DeleteBlocker};
 use crate::model::plan::Plan;
 use haproxy_cfg_parser::model::{Address, Host};
@@ -42,6 +42,32 @@ pub fn is_server_pending(owner: &Owner, plan: &Plan, backend: &str, server: &str
 /// Returns whether a backend is deleted as soon as its connections end.
 pub fn is_backend_pending(owner: &Owner, plan: &Plan, backend: &str) -> bool {
     owner.is_deleting(plan, &Key::Backend(backend.to_owned()))
+}
+
+/// Appends the pending purges to `overrides`, in place of the maintenance that they have caused.
+pub fn add_pending(owner: &Owner, plan: &Plan, overrides: &mut Vec<Override>) {
+    if !owner.has_delayed_deletions() {
+        return;
+    }
+    overrides.retain(|item| match item {
+        Override::Permanent(Change::State { backend, server, .. })
+        | Override::Temporary(Change::State { backend, server, .. }, _) => {
+            !is_server_pending(owner, plan, backend, server)
+        }
+        _ => true,
+    });
+    for found in plan.backends.load().iter() {
+        for server in found.servers.load().iter() {
+            if is_server_pending(owner, plan, &found.name, &server.name) {
+                let deletion =
+                    Change::DeleteServer { backend: found.name.clone(), server: server.name.clone() };
+                overrides.push(Override::Purge(deletion));
+            }
+        }
+        if is_backend_pending(owner, plan, &found.name) {
+            overrides.push(Override::Purge(Change::DeleteBackend { backend: found.name.clone() }));
+        }
+    }
 }
 
 /// Returns the writes that cancel the purges which `changes` contradict. They must precede the writes of `changes`.

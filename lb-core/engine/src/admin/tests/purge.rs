@@ -118,3 +118,19 @@ async fn a_cancelled_purge_of_a_backend_keeps_those_of_its_other_servers() {
         expect(&context, &[("get weight declared/s", weight), ("show backend", "# name\ndeclared")]).await;
     }
 }
+
+#[tokio::test]
+async fn show_changes_lists_pending_purges() {
+    let context = site();
+    set_connections(&context, "declared", "s", 1);
+    let steps = [
+        ("unpublish backend declared", "Backend unpublished."),
+        ("purge server declared/s", "Server scheduled for purge."),
+        ("purge backend declared", "Backend scheduled for purge."),
+    ];
+    expect(&context, &steps).await;
+
+    let changes = run_as(&context, Level::Admin, "show changes\n").await;
+    let lines = Vec::from_iter(changes.lines().filter(|line| line.contains("declared")));
+    assert_eq!(lines, ["unpublish backend declared", "purge server declared/s", "purge backend declared"]);
+}

@@ -27,6 +27,8 @@ pub enum Override {
     Permanent(Change),
     /// A change with the time until it is undone.
     Temporary(Change, Duration),
+    /// A deletion that waits for the connections to end.
+    Purge(Change),
     /// The words of a broadcast command, which has no [`Change`].
     Broadcast(Vec<String>),
     /// A description of state that no command reproduces.

@@ -42,7 +42,7 @@ impl Plan {
 
 fn object_and_setting(item: &Override) -> Option<(String, &str)> {
     let change = match item {
-        Override::Permanent(change) | Override::Temporary(change, _) => change,
+        Override::Permanent(change) | Override::Temporary(change, _) | Override::Purge(change) => change,
         Override::Broadcast(words) => {
             return match &words[..] {
                 [_, setting, kind, name, ..] if kind == "backend" => {

@@ -2,8 +2,8 @@
 
 use super::{Call, Command, Outcome};
 use crate::admin::{management, render};
-use lb_proxy::change::Override;
 use lb_proxy::change::timers::timers;
+use lb_proxy::change::{Override, purge};
 use lb_proxy::model::service::pieces_of;
 use std::sync::Arc;
 
@@ -24,7 +24,11 @@ fn show(call: &Call<'_>) -> Outcome {
     let tls_files = store.map(|store| store.edited_tls_files(&active_plan)).unwrap_or_default();
     // Comparing a large list with its file would stall a traffic thread.
     let derived = management::run(async move {
-        active_plan.with_owner(|owner, plan| (active_plan.plan(), plan.overrides(timers(owner, plan))))
+        active_plan.with_owner(|owner, plan| {
+            let mut overrides = plan.overrides(timers(owner, plan));
+            purge::add_pending(owner, plan, &mut overrides);
+            (active_plan.plan(), overrides)
+        })
     });
 
     Outcome::DeferredChunks(Box::pin(async move {
