@@ -1,9 +1,6 @@
 //! Finds the deletions that are complete on this node, but still wait for connections on a node that serves clients.
 
-use super::Invocation;
-use super::command::wait::EXPIRED_PREFIX;
-use super::remote::{self, Query};
-use haproxy_cfg_parser::model::Level;
+use super::command::wait::RemoteWait;
 use lb_overrides::{Key, Value};
 use lb_proxy::change::{ActivePlan, Authority};
 use lb_wire::change::Change;
@@ -42,7 +39,6 @@ pub(super) async fn delaying_node(
     change: &Change,
     delay: Duration,
 ) -> Option<String> {
-    let peers = authority.peers()?;
     let key = Key::of(change)?;
     let is_deleted_everywhere = active_plan.owner(|owner| {
         owner.command(&key).is_some_and(|entry| entry.value == Value::Absent && !entry.is_local)
@@ -52,15 +48,18 @@ pub(super) async fn delaying_node(
     }
 
     let (condition, name) = wait_condition(change)?;
-    let millis = delay.as_millis().max(1).to_string();
-    let words = vec!["@local".to_owned(), "wait".to_owned(), millis, condition.to_owned(), name];
-    let query = Query::Command(Invocation::new(words, Level::Operator));
+    busy_node(authority, &[condition.to_owned(), name], delay).await
+}
+
+/// Returns another serving node on which connections keep the `condition` of `wait` false for `delay`.
+async fn busy_node(authority: &dyn Authority, condition: &[String], delay: Duration) -> Option<String> {
+    let peers = authority.peers()?;
     for node in peers.nodes() {
         if node.is_local || !node.is_serving {
             continue;
         }
-        let response = remote::query::<Result<String, String>>(&peers, &node.name, &query).await;
-        if matches!(&response, Ok(Err(text)) if text.starts_with(EXPIRED_PREFIX)) {
+        let response = RemoteWait::query(&peers, &node.name, condition, delay).await;
+        if matches!(response, Ok(RemoteWait::Expired(_))) {
             return Some(node.name);
         }
     }

@@ -9,7 +9,7 @@ use crate::admin::{Context, Invocation};
 use futures_util::future::{BoxFuture, try_join_all};
 use haproxy_cfg_parser::model::Level;
 use lb_overrides::{Key, ServerField};
-use lb_proxy::change::peers::Peers;
+use lb_proxy::change::peers::{Peers, QueryError};
 use lb_proxy::change::{NOT_FOUND_PREFIX, backend, find, purge};
 use lb_proxy::compile::{DeleteBlocker, backend_removable, removable};
 use lb_proxy::model::server::Server;
@@ -112,7 +112,7 @@ const DONE: &str = "Done.";
 /// Start of the message of [`WaitError::Failed`]. It must not change, because other nodes match it.
 const FAILED_PREFIX: &str = "Failed. ";
 /// Start of the message of [`WaitError::Expired`], which other nodes match too.
-pub(in crate::admin) const EXPIRED_PREFIX: &str = "Wait delay expired. ";
+const EXPIRED_PREFIX: &str = "Wait delay expired. ";
 
 /// The reason why a wait has ended without its condition.
 #[derive(Debug, thiserror::Error)]
@@ -228,10 +228,12 @@ fn poll_until(
 /// Another node's response to `wait`. It arrives as the command's text, which is all that a node of 0.8 sends.
 #[derive(serde::Deserialize)]
 #[serde(from = "Result<String, String>")]
-enum RemoteWait {
+pub(in crate::admin) enum RemoteWait {
     Done,
     /// The node lacks the server or backend, so it has nothing to wait for.
     NotFound,
+    /// The server or backend still has connections on the node.
+    Expired(String),
     Failed(String),
 }
 
@@ -240,8 +242,23 @@ impl From<Result<String, String>> for RemoteWait {
         let Err(text) = response else { return Self::Done };
         match text.strip_prefix(FAILED_PREFIX) {
             Some(reason) if reason.starts_with(NOT_FOUND_PREFIX) => Self::NotFound,
+            None if text.starts_with(EXPIRED_PREFIX) => Self::Expired(text.trim_end().to_owned()),
             _ => Self::Failed(text.trim_end().to_owned()),
         }
+    }
+}
+
+impl RemoteWait {
+    /// Runs `wait` with the arguments `delay` and `condition` on `node` alone.
+    pub(in crate::admin) async fn query(
+        peers: &Arc<dyn Peers>,
+        node: &str,
+        condition: &[String],
+        delay: Duration,
+    ) -> Result<Self, QueryError> {
+        let words =
+            [&["@local".into(), "wait".into(), delay.as_millis().max(1).to_string()], condition].concat();
+        remote::query(peers, node, &Query::CommandWhenCurrent(Invocation::new(words, Level::Operator))).await
     }
 }
 
@@ -254,12 +271,11 @@ async fn wait_on(
 ) -> Result<String, WaitError> {
     loop {
         let remaining = deadline.saturating_duration_since(Instant::now());
-        let words =
-            [&["@local".into(), "wait".into(), remaining.as_millis().max(1).to_string()], condition].concat();
-        let query = Query::CommandWhenCurrent(Invocation::new(words, Level::Operator));
-        let error = match remote::query::<RemoteWait>(peers, node, &query).await {
+        let error = match RemoteWait::query(peers, node, condition, remaining).await {
             Ok(RemoteWait::Done | RemoteWait::NotFound) => return Ok(String::new()),
-            Ok(RemoteWait::Failed(message)) => return Err(WaitError::Remote { node: node.into(), message }),
+            Ok(RemoteWait::Expired(message) | RemoteWait::Failed(message)) => {
+                return Err(WaitError::Remote { node: node.into(), message });
+            }
             Err(error) => error,
         };
 
