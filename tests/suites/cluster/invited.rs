@@ -159,6 +159,7 @@ fn commands_reach_and_wait_for_other_nodes() {
     for machine in [&first, &second, &third] {
         machine.wait_for("lb ctl @sum show stat", 0, "\nweb,a,0,0,1,1,");
         machine.expect("lb ctl wait 300ms srv-removable web/a", 1, "Wait delay expired");
+        machine.expect("lb ctl del server web/a", 1, "Server still has connections");
     }
     drop(closed);
     third.expect("lb ctl wait 60s srv-removable web/a", 0, "Done.");

@@ -1,7 +1,7 @@
-//! Finds the deletions that are complete on this node, but still wait for connections on a node that serves clients.
+//! Finds the connections that delay the deletion of a server or backend on another node that serves clients.
 
 use super::command::wait::RemoteWait;
-use lb_overrides::{Key, Value};
+use lb_overrides::{Key, ServerField, Value};
 use lb_proxy::change::{ActivePlan, Authority};
 use lb_wire::change::Change;
 use std::time::Duration;
@@ -11,6 +11,34 @@ use tokio::time::timeout;
 const NAME_WAIT: Duration = Duration::from_millis(500);
 /// Time for all nodes to respond. It leaves a part of the command's deadline for the commit.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Checks that no serving node has connections to the server or backend that `change` deletes. That node would keep it
+/// after the response.
+pub(super) async fn check_is_idle(
+    active_plan: &ActivePlan,
+    authority: &dyn Authority,
+    change: &Change,
+) -> Result<(), String> {
+    let (condition, reason) = match change {
+        Change::DeleteServer { backend, server } => {
+            // On the other nodes, a server on loopback is another one, which stays.
+            let key = Key::server(backend, server, ServerField::State);
+            if active_plan.owner(|owner| owner.command(&key).is_some_and(|entry| entry.is_local)) {
+                return Ok(());
+            }
+            (["srv-removable".to_owned(), format!("{backend}/{server}")], "Server still has connections")
+        }
+        Change::DeleteBackend { backend } => {
+            (["be-removable".to_owned(), backend.clone()], "Backend still has streams")
+        }
+        _ => return Ok(()),
+    };
+    match timeout(CHECK_TIMEOUT, busy_node(authority, &condition, Duration::ZERO)).await {
+        Ok(Some(node)) => Err(format!("{reason} attached to it, cannot remove it. (on {node})")),
+        // The confirmation of the change reports a node that does not respond.
+        Ok(None) | Err(_) => Ok(()),
+    }
+}
 
 /// Checks that no serving node still has the deleted server or backend whose name `change` reuses. That node could not
 /// use the new one before the old connections have ended.

@@ -17,7 +17,7 @@ pub use table::{TableValue, set_table_entry};
 
 use super::Context;
 use super::confirm::{Route, Unconfirmed, confirm};
-use super::deletion::check_name_is_free;
+use super::deletion::{check_is_idle, check_name_is_free};
 use audit::{Origin, Record};
 use lb_proxy::change::{
     ActivePlan, Authority, CANNOT_BE_UNDONE, COMMIT_TIMEOUT, CheckChange, CommitError, Request, find_list,
@@ -170,8 +170,9 @@ pub(super) async fn execute_until(
     {
         return Err(CommitError::NotCommitted(reason.to_owned()).into());
     }
-    if is_shared {
+    if is_shared && timing != Timing::WhenIdle {
         for change in &changes {
+            check_is_idle(active_plan, authority, change).await.map_err(AdminError::Invalid)?;
             check_name_is_free(active_plan, authority, change).await.map_err(AdminError::Invalid)?;
         }
     }
