@@ -154,6 +154,17 @@ async fn kill_ends_only_uninterruptible_waits() {
     assert_eq!(answers.2, "Done.\n\nKilled 1 job.\n\n");
 }
 
+#[tokio::test(start_paused = true)]
+async fn uninterruptible_jobs_are_limited() {
+    let context = context();
+    let run = |line| run_as(&context, Level::Admin, line);
+    let job = "wait -u 1h\n";
+    let answers = tokio::join!(run(job), run(job), run(job), run("wait 1s;wait -u 1s\n"));
+    assert_eq!(answers.2, "Done.\n\n");
+    assert_eq!(answers.3, "Done.\n\nCannot start a new uninterruptible job.\n\n");
+    assert_eq!(run(job).await, "Done.\n\n");
+}
+
 #[tokio::test]
 async fn privilege_levels_are_enforced() {
     for (level, input, denied) in [

@@ -10,6 +10,9 @@ pub(super) const KILL: Command =
 /// The response of a command that `kill` has ended.
 pub(in crate::admin) const KILLED: &str = "Killed.";
 
+/// Maximum number of concurrent jobs, as in HAProxy. A job occupies its connection even if the client has gone.
+const MAX_JOBS: usize = 3;
+
 /// The engine's jobs. Each holds a receiver.
 #[derive(Default)]
 struct Jobs(watch::Sender<()>);
@@ -19,8 +22,12 @@ struct Jobs(watch::Sender<()>);
 pub(in crate::admin) struct Job(watch::Receiver<()>);
 
 impl Job {
-    pub(in crate::admin) fn start(context: &Context) -> Self {
-        Self(context.active_plan.engine_state::<Jobs>().0.subscribe())
+    /// Returns `None` if [`MAX_JOBS`] are running.
+    pub(in crate::admin) fn start(context: &Context) -> Option<Self> {
+        let jobs = context.active_plan.engine_state::<Jobs>();
+        // Subscribe before counting, so that concurrent starts cannot exceed the limit.
+        let job = Self(jobs.0.subscribe());
+        (jobs.0.receiver_count() <= MAX_JOBS).then_some(job)
     }
 
     /// Waits until the job is killed, or the engine is gone. Cancel safe.

@@ -48,7 +48,7 @@ fn wait_as_job_if_requested(call: &Call<'_>) -> Result<Outcome, String> {
         outcome => return Ok(outcome),
     };
 
-    let mut job = Job::start(call.context);
+    let mut job = Job::start(call.context).ok_or("Cannot start a new uninterruptible job.")?;
     Ok(Outcome::DeferredInfo(Box::pin(async move {
         tokio::select! {
             result = waiting => result,

@@ -102,7 +102,10 @@ fn events(call: &Call<'_>) -> Outcome {
 
     let position = if options.skips_old { ring.end() } else { 0 };
     if options.waits || options.is_uninterruptible {
-        let job = options.is_uninterruptible.then(|| Job::start(call.context));
+        let job = if options.is_uninterruptible { Job::start(call.context) } else { None };
+        if options.is_uninterruptible && job.is_none() {
+            return Outcome::Error("Cannot start a new uninterruptible job".into());
+        }
         return Outcome::Watch(RingSubscription { ring: Arc::clone(ring), position, options, job });
     }
     Outcome::Dump(String::from_utf8_lossy(&read(ring, position, options).0).into_owned())
