@@ -103,13 +103,17 @@ fn cleartext_http2_can_be_disabled() {
 fn processes_have_identifiers() {
     let frontend = "frontend f
              bind <0>
-             http-request return status 200 hdr master %[master_id] hdr worker %[worker_id]";
+             stats uri /stats
+             stats show-node
+             http-request return status 200 hdr master %[master_id] hdr worker %[worker_id] if { path / }";
     let site = Site::running(frontend);
     let identifier = |name: &str| get(site.at[0], "/", &[]).header(name).unwrap().to_owned();
     let master = identifier("master");
     let worker = identifier("worker");
     assert_ne!(master, worker);
     assert!(site.cli("show info").contains(&format!("\nMaster_id: {master}\nWorker_id: {worker}\n")));
+    let line = format!("<b>master-id = </b> {master}; <b>worker-id = </b> {worker}<br>");
+    assert!(get(site.at[0], "/stats", &[]).text().contains(&line));
 
     // `node` needs a new worker.
     site.reload(&format!("global\n node other\n worker-id edge-1\n{frontend}"));

@@ -211,7 +211,20 @@ impl Html {
 
         // The CSV has neither value, so Datadog and Netdata search the page for HAProxy's wording.
         let _ = writeln!(out, "</dl><p>\n<b>uptime = </b> {};", read("Uptime").text(false));
-        let _ = writeln!(out, "idle = {} %</p></section>", read("Idle_pct").text(false));
+        let _ = writeln!(out, "idle = {} %</p>", read("Idle_pct").text(false));
+
+        // The identifiers belong to `stats show-node`, and have HAProxy's wording too.
+        let mut identifiers = Vec::new();
+        for (label, name) in [("master-id", "Master_id"), ("worker-id", "Worker_id")] {
+            let value = read(name);
+            if self.page.node.is_some() && value != Value::None {
+                identifiers.push(format!("<b>{label} = </b> {}", escaped(&value.text(false))));
+            }
+        }
+        if !identifiers.is_empty() {
+            let _ = writeln!(out, "<p>{}<br></p>", identifiers.join("; "));
+        }
+        out.push_str("</section>\n");
     }
 
     /// Writes the scope filter and the links to other views.
