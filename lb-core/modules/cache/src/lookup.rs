@@ -90,8 +90,15 @@ struct Miss {
     stage: Stage,
     /// The response headers as the server sent them, before any rule changed them. Kept for revalidation.
     original: Option<StoredHeaders>,
-    /// The response to store, and the cache that `cache-store` named.
-    draft: Option<(Draft, Arc<Cache>)>,
+    /// The response to store, once for each cache that a `cache-store` rule has named.
+    copies: Vec<PendingCopy>,
+}
+
+/// A response on its way into one cache.
+struct PendingCopy {
+    draft: Draft,
+    cache: Arc<Cache>,
+    /// Present while the body is arriving and fits into the cache.
     body: Option<IncomingBody>,
 }
 
@@ -136,9 +143,12 @@ impl Miss {
             refresh: None,
             stage: Stage::AwaitingResponse,
             original: None,
-            draft: None,
-            body: None,
+            copies: Vec::new(),
         }
+    }
+
+    fn is_collecting_body(&self) -> bool {
+        self.copies.iter().any(|copy| copy.body.is_some())
     }
 
     /// Suspends the request until another one releases `lock`. All waits together last at most `timeout`.
@@ -509,20 +519,23 @@ impl FilterState for Lookup {
     }
 
     fn on_stream(&mut self, _: Side, _: &mut Exchange) -> Access {
-        self.finish_fill(None);
+        self.finish_fill(|_| None);
         Access::None
     }
 
     fn on_data(&mut self, chunk: Chunk<'_>, _: &mut Vec<u8>, _: &mut Exchange) -> Flow {
         let Some(miss) = &mut self.miss else { return Flow::Pass };
-        let Some(body) = &mut miss.body else { return Flow::Pass };
+        if !miss.is_collecting_body() {
+            return Flow::Pass;
+        }
 
-        let fits = body.append(chunk.data);
-        if !fits {
-            self.finish_fill(None);
-        } else if chunk.boundary == Boundary::End {
-            let complete = miss.body.take().map(IncomingBody::finish);
-            self.finish_fill(complete);
+        for copy in &mut miss.copies {
+            if copy.body.as_mut().is_some_and(|body| !body.append(chunk.data)) {
+                copy.body = None;
+            }
+        }
+        if chunk.boundary == Boundary::End || !miss.is_collecting_body() {
+            self.finish_fill(|body| body.map(IncomingBody::finish));
         }
         Flow::Pass
     }
@@ -538,12 +551,15 @@ impl FilterState for Lookup {
         if chunk.boundary == Boundary::End
             && !trailers.is_empty()
             && let Some(miss) = &mut self.miss
-            && let Some((draft, _)) = &mut miss.draft
+            && !miss.copies.is_empty()
         {
-            draft.trailers = Some(trailers.as_slice().into());
+            for copy in &mut miss.copies {
+                copy.draft.trailers = Some(trailers.as_slice().into());
+            }
             let lines = trailers.split(|byte| *byte == b'\n');
             if lines.filter_map(|line| line.split(|byte| *byte == b':').next()).any(head::sets_cookie) {
-                miss.draft = None;
+                miss.copies.clear();
+                self.finish_fill(|_| None);
             }
         }
         Poll::Ready(self.on_data(chunk, out, exchange))
@@ -555,9 +571,9 @@ impl FilterState for Lookup {
             miss.fetch.record_failure();
         }
         // If a rule replaced the server's response, the expired object is outdated nevertheless.
-        if miss.body.is_none() && miss.stage.is_definitive() {
-            miss.draft = None;
-            self.finish_fill(None);
+        if !miss.is_collecting_body() && miss.stage.is_definitive() {
+            miss.copies.clear();
+            self.finish_fill(|_| None);
         }
         // Release the lock on this URL now, to wake the requests that wait for it. Draining the client's
         // connection may still take a while.

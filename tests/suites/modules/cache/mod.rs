@@ -708,6 +708,23 @@ fn early_hints_precede_a_miss() {
 }
 
 #[test]
+fn each_cache_store_rule_stores_the_response_if_it_fits() {
+    let origin = Counting::start(|_, _| response(200, FRESH, &"x".repeat(2000)));
+    let rules = "http-response cache-store small
+                 http-response cache-store other";
+    let caches = "cache small
+                 total-max-size 1
+                 max-object-size 1000
+             cache other
+                 total-max-size 1";
+    let site = Site::threaded(&format!("{caches}\n{}", origin.config("", rules)));
+    get(site.at[0], "/", &[]);
+    wait::until("both copies", || site.cli("show cache").matches("expire:").count() == 2);
+    get(site.at[0], "/", &[]);
+    assert_eq!(origin.count(), 1);
+}
+
+#[test]
 fn purge_removes_responses_including_those_in_flight() {
     let origin = Counting::with_headers(FRESH);
     let site = Site::threaded(&origin.config("", ""));

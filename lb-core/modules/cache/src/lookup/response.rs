@@ -13,7 +13,7 @@
 //! served stale again, but a fresh one may stay until it expires. A response is *definitive* if its status shows the
 //! current state of the resource, as 200 and 404 do, but 429 and 500 do not.
 
-use super::{Lookup, Miss, SERVICE_NAME, Stage};
+use super::{Lookup, Miss, PendingCopy, SERVICE_NAME, Stage};
 use crate::cache::{Cache, IncomingBody};
 use crate::collapse::Fill;
 use crate::conditional;
@@ -131,7 +131,7 @@ impl Lookup {
                 cache.invalidate(&self.key);
             }
         }
-        if !self.permissions.store || miss.draft.is_some() {
+        if !self.permissions.store || miss.copies.iter().any(|copy| Arc::ptr_eq(&copy.cache, cache)) {
             return;
         }
 
@@ -164,6 +164,11 @@ impl Lookup {
             _ => None,
         };
 
+        let original = match miss.copies.first() {
+            Some(first) => first.draft.original.as_ref().map(|headers| StoredHeaders::new(headers.iter())),
+            None => miss.original.take(),
+        };
+
         let draft = Draft {
             key: self.key.clone(),
             route: self.route,
@@ -173,36 +178,38 @@ impl Lookup {
                 reason => Some(reason.into()),
             },
             headers: StoredHeaders::of_response(&response.headers, &miss.connection_options),
-            original: miss.original.take(),
+            original,
             trailers,
             lifetime,
             version: miss.fetch.version,
             received_at: exchange.times.response.unwrap_or_else(Instant::now),
         };
-        miss.draft = Some((draft, Arc::clone(cache)));
+        miss.copies.push(PendingCopy { draft, cache: Arc::clone(cache), body: None });
     }
 
     /// Starts storing the response, if a `cache-store` rule has accepted it.
     pub(super) fn prepare_response(&mut self, exchange: &Exchange) -> Access {
         let Some(miss) = &mut self.miss else { return Access::None };
-        let body = match (&miss.draft, exchange.response.framing) {
-            (None, _) => None,
-            (Some(_), _) if miss.stage == Stage::Revalidated => {
-                miss.stale.as_ref().map(|stale| stale.body.clone())
-            }
+        let body = match exchange.response.framing {
+            _ if miss.stage == Stage::Revalidated => miss.stale.as_ref().map(|stale| stale.body.clone()),
             // The response has no body. Cache it as empty only if the request is still a GET: a rule may have
             // changed the method to HEAD.
-            (Some(_), Framing::None) => (exchange.request.method() == Method::Get).then(Bytes::new),
-            (Some((_, cache)), Framing::Length(length)) if length > cache.settings.max_object_size as u64 => {
+            Framing::None => (exchange.request.method() == Method::Get).then(Bytes::new),
+            framing => {
+                for PendingCopy { cache, body, .. } in &mut miss.copies {
+                    let limit = cache.settings.max_object_size as u64;
+                    let is_too_large = matches!(framing, Framing::Length(length) if length > limit);
+                    if !is_too_large && cache.objects.capacity() > 0 {
+                        *body = Some(IncomingBody::new(Arc::clone(cache)));
+                    }
+                }
+                if miss.is_collecting_body() {
+                    return Access::Read;
+                }
                 None
             }
-            (Some((_, cache)), _) if cache.objects.capacity() == 0 => None,
-            (Some((_, cache)), _) => {
-                miss.body = Some(IncomingBody::new(Arc::clone(cache)));
-                return Access::Read;
-            }
         };
-        self.finish_fill(body);
+        self.finish_fill(|_| body.clone());
         Access::None
     }
 
@@ -218,7 +225,7 @@ impl Lookup {
             Framing::None => true,
             Framing::Length(length) => length <= self.cache.settings.max_object_size as u64,
             Framing::Chunked | Framing::UntilClose => {
-                miss.body.is_some() || exchange.service == Some(SERVICE_NAME)
+                miss.is_collecting_body() || exchange.service == Some(SERVICE_NAME)
             }
         };
 
@@ -232,11 +239,32 @@ impl Lookup {
         }
     }
 
-    /// Stores the response with its complete `body`. `None` means that the response cannot be stored.
-    pub(super) fn finish_fill(&mut self, body: Option<Bytes>) {
+    /// Stores each copy of the response. `complete` turns what a copy has collected into its whole body, or into `None`
+    /// if the copy cannot be stored.
+    pub(super) fn finish_fill(&mut self, complete: impl Fn(Option<IncomingBody>) -> Option<Bytes>) {
         let Some(miss) = &mut self.miss else { return };
+        let mut outcome = None;
+        for PendingCopy { draft, cache, body } in std::mem::take(&mut miss.copies) {
+            let fill = self.store_copy(Some((draft, cache)), complete(body));
+            if !matches!(outcome, Some(Fill::Stored)) {
+                outcome = Some(fill);
+            }
+        }
+        let fill = outcome.unwrap_or_else(|| self.store_copy(None, None));
+
+        let Some(miss) = &mut self.miss else { return };
+        if let Some(lock) = miss.lock.take() {
+            lock.release(fill);
+        }
+        miss.stage = Stage::NothingToApply;
+        miss.stale = None;
+    }
+
+    /// Stores `copy` with its complete `body`. Without either, supersedes the older objects.
+    fn store_copy(&self, copy: Option<(Draft, Arc<Cache>)>, body: Option<Bytes>) -> Fill {
+        let Some(miss) = &self.miss else { return Fill::Failed };
         let is_definitive = miss.stage.is_definitive();
-        let fill = match (miss.draft.take(), body) {
+        match (copy, body) {
             (Some((draft, cache)), Some(body)) => {
                 cache.store(draft.finish(body), &miss.fetch);
                 self.cache.collapser.record_cacheable(&self.key, self.route);
@@ -255,14 +283,7 @@ impl Lookup {
                 }
                 if is_definitive { Fill::Uncacheable } else { Fill::Failed }
             }
-        };
-
-        if let Some(lock) = miss.lock.take() {
-            lock.release(fill);
         }
-        miss.stage = Stage::NothingToApply;
-        miss.body = None;
-        miss.stale = None;
     }
 }
 
