@@ -159,6 +159,7 @@ fn commands_reach_and_wait_for_other_nodes() {
     for machine in [&first, &second, &third] {
         machine.wait_for("lb ctl @sum show stat", 0, "\nweb,a,0,0,1,1,");
         machine.expect("lb ctl wait 300ms srv-removable web/a", 1, "Wait delay expired");
+        machine.expect("lb ctl del server web/a", 1, "Server still has connections");
     }
     drop(closed);
     third.expect("lb ctl wait 60s srv-removable web/a", 0, "Done.");
@@ -190,6 +191,17 @@ fn a_purged_server_keeps_its_name_until_the_holder_has_deleted_it() {
 
     let request = std::thread::spawn(move || try_get(vip, TIMEOUT));
     wait::until("the request", || !origin.requests("/").is_empty());
+    third.wait_for("lb ctl set weight web/a 7", 0, "");
+    third.wait_for("lb ctl purge server web/a", 0, "Server scheduled for purge.");
+
+    // Only the holder still has the server, and its cancellation restores it on the other nodes.
+    let has_server = |index: &usize| machines[*index].try_run("lb ctl get weight web/a").0 == 0;
+    let holder = (0..machines.len()).find(has_server).unwrap();
+    machines[holder].expect("lb ctl enable server web/a", 0, "");
+    for machine in &machines {
+        machine.wait_for("lb ctl get weight web/a", 0, "7 (initial 1)");
+    }
+
     third.wait_for("lb ctl purge server web/a", 0, "Server scheduled for purge.");
     for machine in &machines {
         machine.expect(&addition, 1, "");

@@ -1,10 +1,7 @@
-//! Finds the deletions that are complete on this node, but still wait for connections on a node that serves clients.
+//! Finds the connections that delay the deletion of a server or backend on another node that serves clients.
 
-use super::Invocation;
-use super::command::wait::EXPIRED_PREFIX;
-use super::remote::{self, Query};
-use haproxy_cfg_parser::model::Level;
-use lb_overrides::{Key, Value};
+use super::command::wait::RemoteWait;
+use lb_overrides::{Key, ServerField, Value};
 use lb_proxy::change::{ActivePlan, Authority};
 use lb_wire::change::Change;
 use std::time::Duration;
@@ -14,6 +11,34 @@ use tokio::time::timeout;
 const NAME_WAIT: Duration = Duration::from_millis(500);
 /// Time for all nodes to respond. It leaves a part of the command's deadline for the commit.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Checks that no serving node has connections to the server or backend that `change` deletes. That node would keep it
+/// after the response.
+pub(super) async fn check_is_idle(
+    active_plan: &ActivePlan,
+    authority: &dyn Authority,
+    change: &Change,
+) -> Result<(), String> {
+    let (condition, reason) = match change {
+        Change::DeleteServer { backend, server } => {
+            // On the other nodes, a server on loopback is another one, which stays.
+            let key = Key::server(backend, server, ServerField::State);
+            if active_plan.owner(|owner| owner.command(&key).is_some_and(|entry| entry.is_local)) {
+                return Ok(());
+            }
+            (["srv-removable".to_owned(), format!("{backend}/{server}")], "Server still has connections")
+        }
+        Change::DeleteBackend { backend } => {
+            (["be-removable".to_owned(), backend.clone()], "Backend still has streams")
+        }
+        _ => return Ok(()),
+    };
+    match timeout(CHECK_TIMEOUT, busy_node(authority, &condition, Duration::ZERO)).await {
+        Ok(Some(node)) => Err(format!("{reason} attached to it, cannot remove it. (on {node})")),
+        // The confirmation of the change reports a node that does not respond.
+        Ok(None) | Err(_) => Ok(()),
+    }
+}
 
 /// Checks that no serving node still has the deleted server or backend whose name `change` reuses. That node could not
 /// use the new one before the old connections have ended.
@@ -42,7 +67,6 @@ pub(super) async fn delaying_node(
     change: &Change,
     delay: Duration,
 ) -> Option<String> {
-    let peers = authority.peers()?;
     let key = Key::of(change)?;
     let is_deleted_everywhere = active_plan.owner(|owner| {
         owner.command(&key).is_some_and(|entry| entry.value == Value::Absent && !entry.is_local)
@@ -52,15 +76,18 @@ pub(super) async fn delaying_node(
     }
 
     let (condition, name) = wait_condition(change)?;
-    let millis = delay.as_millis().max(1).to_string();
-    let words = vec!["@local".to_owned(), "wait".to_owned(), millis, condition.to_owned(), name];
-    let query = Query::Command(Invocation::new(words, Level::Operator));
+    busy_node(authority, &[condition.to_owned(), name], delay).await
+}
+
+/// Returns another serving node on which connections keep the `condition` of `wait` false for `delay`.
+async fn busy_node(authority: &dyn Authority, condition: &[String], delay: Duration) -> Option<String> {
+    let peers = authority.peers()?;
     for node in peers.nodes() {
         if node.is_local || !node.is_serving {
             continue;
         }
-        let response = remote::query::<Result<String, String>>(&peers, &node.name, &query).await;
-        if matches!(&response, Ok(Err(text)) if text.starts_with(EXPIRED_PREFIX)) {
+        let response = RemoteWait::query(&peers, &node.name, condition, delay).await;
+        if matches!(response, Ok(RemoteWait::Expired(_))) {
             return Some(node.name);
         }
     }

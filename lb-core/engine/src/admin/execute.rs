@@ -17,7 +17,7 @@ pub use table::{TableValue, set_table_entry};
 
 use super::Context;
 use super::confirm::{Route, Unconfirmed, confirm};
-use super::deletion::check_name_is_free;
+use super::deletion::{check_is_idle, check_name_is_free};
 use audit::{Origin, Record};
 use lb_proxy::change::{
     ActivePlan, Authority, CANNOT_BE_UNDONE, COMMIT_TIMEOUT, CheckChange, CommitError, Request, find_list,
@@ -30,6 +30,9 @@ use std::time::Instant;
 
 /// The remedy for a change that cannot be replicated.
 const LOCAL_HINT: &str = "Prefix a command with '@local' to change this node only.";
+
+/// The options for which lb 0.8 rejects an `add server` command.
+const NEWER_SERVER_OPTIONS: [&str; 3] = ["http-hardening", "no-pha", "renegotiate"];
 
 /// Who requests changes, and for which nodes.
 pub struct Actor<'a> {
@@ -149,9 +152,15 @@ pub(super) async fn execute_until(
     let plan = active_plan.plan();
     let is_shared = !actor.is_local && authority.is_shared();
     validate(&plan, actor.role, &changes)?;
-    active_plan
-        .owner(|owner| changes.iter().try_for_each(|change| purge::check_not_undone(owner, &plan, change)))
-        .map_err(AdminError::Invalid)?;
+    if is_shared && authority.has_older_member() {
+        check_known_to_older_members(&changes, timing).map_err(AdminError::Invalid)?;
+    }
+    if authority.is_shared() {
+        let is_replicated = is_shared && !authority.has_older_member();
+        active_plan
+            .owner(|owner| purge::check_cancellable(owner, &plan, &changes, is_replicated))
+            .map_err(AdminError::Invalid)?;
+    }
     if timing.ends_at().is_some() && (changes.len() != 1 || !changes.iter().all(Change::is_shared)) {
         return Err(AdminError::Invalid(CANNOT_BE_UNDONE.to_owned()));
     }
@@ -161,8 +170,9 @@ pub(super) async fn execute_until(
     {
         return Err(CommitError::NotCommitted(reason.to_owned()).into());
     }
-    if is_shared {
+    if is_shared && timing != Timing::WhenIdle {
         for change in &changes {
+            check_is_idle(active_plan, authority, change).await.map_err(AdminError::Invalid)?;
             check_name_is_free(active_plan, authority, change).await.map_err(AdminError::Invalid)?;
         }
     }
@@ -196,6 +206,21 @@ pub(super) async fn execute_until(
 
     if let Some(route) = route {
         confirm(authority, route).await?;
+    }
+    Ok(())
+}
+
+/// Checks that a node of lb 0.8 would carry out `changes` as this one does.
+fn check_known_to_older_members(changes: &[Change], timing: Timing) -> Result<(), String> {
+    if timing == Timing::WhenIdle {
+        return Err("Nothing was changed: 'purge' needs all nodes to be upgraded. Use 'del' instead.".into());
+    }
+    for change in changes {
+        if let Change::AddServer { words, .. } = change
+            && let Some(option) = words.iter().find(|word| NEWER_SERVER_OPTIONS.contains(&word.as_str()))
+        {
+            return Err(format!("Nothing was changed: '{option}' needs all nodes to be upgraded."));
+        }
     }
     Ok(())
 }
