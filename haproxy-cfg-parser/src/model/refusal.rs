@@ -48,8 +48,6 @@ refusals! {
         "use one of those";
     IndependentHttpStreams: "HTTP", "'option independent-streams' in 'mode http'",
         "remove it";
-    LargeBuffer: "HTTP", "'http-response wait-for-body' with 'use-large-buffer'",
-        "raise 'tune.bufsize'";
     RunQueueLoad: "HTTP", "'tune.h2.fe.max-concurrent-streams' with 'rq-load'",
         "set a fixed limit";
     DisabledHttp2Listener: "HTTP", "a 'bind' line with 'proto h2' under 'tune.h2.fe.enabled off'",

@@ -32,7 +32,7 @@ use crate::context::{Acls, Args, Cx};
 use crate::expr::{ExprContext, condition};
 use crate::language::reach::Stage;
 use crate::model::rule::Kind;
-use crate::model::{Action, ActionArg, Class, Condition, ProxyKind, Refusal, Rule};
+use crate::model::{Action, ActionArg, Class, Condition, ProxyKind, Rule};
 
 /// The rule set and the section in which a rule appears.
 #[derive(Clone, Copy)]
@@ -109,11 +109,6 @@ pub(crate) fn rule(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, context: RuleCon
     let parsed = result.and_then(|arguments| check_capability(row.name, arguments, context));
     match parsed {
         Ok(arguments) => {
-            if context.ruleset == Kind::HttpResponse
-                && arguments.iter().any(|arg| matches!(arg, ActionArg::Keyed("use-large-buffer", _)))
-            {
-                cx.refuse(Refusal::LargeBuffer);
-            }
             let condition = optional_condition(cx, args, next, &label, context, &stages)?;
             let action = Action { name: row.name, args: arguments };
             Some(Rule { action, condition, place: cx.place.clone() })

@@ -76,3 +76,37 @@ fn a_large_buffer_shows_rules_more_of_the_body() {
         }
     });
 }
+
+#[test]
+fn a_large_buffer_shows_rules_more_of_a_response() {
+    let origin = Origin::start(|request| {
+        let body = request.text();
+        if request.target != "/chunked" {
+            return response(200, "", &body);
+        }
+        let head = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n";
+        format!("{head}{:x}\r\n{body}\r\n0\r\n\r\n", body.len()).into_bytes()
+    });
+    on_newer(|mut site| {
+        site.start(&format!(
+            "global
+                 tune.bufsize.large 100k
+             listen web
+                 bind <0>
+                 http-response wait-for-body time 60s use-large-buffer
+                 http-response set-header seen %[res.body_len]
+                 server app {}",
+            origin.address
+        ));
+        for (is_http2, path) in [(false, "/"), (false, "/chunked"), (true, "/chunked")] {
+            let mut client = Connection::open(site.at[0], is_http2, None).unwrap();
+            for (size, visible) in [(60_000, 60_000..=60_000), (300_000, 90_000..=102_400), (10, 10..=10)] {
+                let body = "0123456789".repeat(size / 10);
+                let reply = client.send("PUT", path, &[("content-type", "text/plain")], &body).unwrap();
+                assert!(reply.text() == body, "the body of {size} bytes has changed");
+                let seen: usize = reply.header("seen").unwrap().parse().unwrap();
+                assert!(visible.contains(&seen), "{seen} of {size} bytes");
+            }
+        }
+    });
+}

@@ -216,9 +216,7 @@ fn access_rules_accept_no_warn() {
 #[test]
 fn refused_forms_appear_in_the_report() {
     let messages = Site::new()
-        .check(
-            "listen l\n bind <0>\n http-response wait-for-body time 1s use-large-buffer\n server s sockpair@9",
-        )
+        .check("listen l\n bind <0>\n http-request do-log to audit\n server s sockpair@9")
         .unwrap_err();
     assert!(messages.contains("(configuration rejected): 2 lines"), "{messages}");
 }

@@ -16,7 +16,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
             Some(peeked) => Some(length(peeked, &peeked.response)),
             None => {
                 exchange.unsettle_body();
-                Some(Sample::int(exchange.response.head_size() + exchange.response_body.len() as u64))
+                Some(Sample::int(exchange.response.head_size() + exchange.response_payload().len() as u64))
             }
         })
     }),

@@ -9,20 +9,20 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("res.body", Type::Bin, Response, |_, _| {
         plain(|exchange| {
             exchange.unsettle_body();
-            Some(Sample::Bin(exchange.response_body.as_slice().into()))
+            Some(Sample::Bin(exchange.response_payload().into()))
         })
     }),
     fetch("res.body_len", Type::Int, Response, |_, _| {
-        plain(|exchange| Some(Sample::int(exchange.response_body.len())))
+        plain(|exchange| Some(Sample::int(exchange.response_payload().len())))
     }),
     fetch("res.body_size", Type::Int, Response, |_, _| {
         plain(|exchange| {
             Some(match exchange.response.framing {
                 Framing::Length(length) => Sample::int(length),
                 Framing::Chunked => Sample::int(
-                    exchange.inspection.announced_response_size.max(exchange.response_body.len() as u64),
+                    exchange.inspection.announced_response_size.max(exchange.response_payload().len() as u64),
                 ),
-                _ => Sample::int(exchange.response_body.len()),
+                _ => Sample::int(exchange.response_payload().len()),
             })
         })
     }),

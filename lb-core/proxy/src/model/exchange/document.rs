@@ -19,9 +19,10 @@ const TYPE_MARKS: [&[u8]; 4] = [b"x-www-form-urlencoded", b"/json", b"+json", b"
 #[derive(Debug, Default)]
 pub(crate) struct Document {
     payload: Vec<u8>,
-    /// Capacity of the buffer that replaces the client's regular one until the body has been forwarded, if any.
+    /// Capacity of the buffer that replaces the sender's regular one until the body has been forwarded, if any.
     pub(crate) buffer_size: Option<usize>,
-    /// Whether a rule has requested the payload with `use-large-buffer`, so that `req.body_len` counts it.
+    /// Whether a rule has requested the payload with `use-large-buffer`, so that `req.body_len` or `res.body_len`
+    /// counts it.
     pub(crate) is_large_buffer: bool,
 }
 
@@ -62,6 +63,12 @@ impl Exchange {
         large.map_or(self.request_body.len(), |document| document.payload.len())
     }
 
+    /// Returns the response's payload as far as rules can see it: its large buffer, or else the ordinary view.
+    pub(crate) fn response_payload(&self) -> &[u8] {
+        let large = self.inspection.large_response.as_deref().filter(|document| document.is_large_buffer);
+        large.map_or(self.response_body.as_slice(), Document::payload)
+    }
+
     /// Returns whether an access rule that may still run depends on a field of the request's document.
     pub(crate) fn tests_documents(&self) -> bool {
         match &self.backend {
@@ -94,11 +101,13 @@ impl Exchange {
         self.inspection.is_body_cut && self.is_document()
     }
 
-    /// Calls `read` while fetches see only the ordinary view of the request's body, which fits in one buffer.
+    /// Calls `read` while fetches see only the ordinary view of each body, which fits in one buffer.
     #[doc(hidden)]
     pub fn with_short_body<T>(&mut self, read: impl FnOnce(&Self) -> T) -> T {
         let document = self.inspection.document.take();
+        let large_response = self.inspection.large_response.take();
         let result = read(self);
+        self.inspection.large_response = large_response;
         self.inspection.document = document;
         result
     }

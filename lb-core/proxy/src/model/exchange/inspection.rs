@@ -19,6 +19,8 @@ pub(crate) struct Inspection {
     pub(crate) announced_response_size: u64,
     /// The request's payload, if it has been read beyond the ordinary view.
     pub(crate) document: Option<Box<Document>>,
+    /// The response's payload, if `use-large-buffer` has read it beyond the ordinary view.
+    pub(crate) large_response: Option<Box<Document>>,
     /// Whether the request's body has been waited for, and rules still cannot see all of it.
     pub(crate) is_body_cut: bool,
 }

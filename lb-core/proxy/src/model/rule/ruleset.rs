@@ -95,7 +95,7 @@ pub struct BodyWait {
     pub(crate) at_least: u32,
     /// `no-fail`: after the timeout, the rules continue with the part that has arrived.
     pub(crate) survives_timeout: bool,
-    /// `use-large-buffer`: rules see up to `tune.bufsize.large` bytes of a request's body.
+    /// `use-large-buffer`: rules see up to `tune.bufsize.large` bytes of the body.
     pub(crate) uses_large_buffer: bool,
 }
 

@@ -52,7 +52,11 @@ impl Run<'_> {
         cx: &mut Context<'_>,
         source: Option<&mut Source>,
     ) -> Poll<Buffered> {
-        if source.is_none() && self.holds_long_document() {
+        let is_large = match source {
+            Some(_) => self.exchange.inspection.large_response.is_some(),
+            None => self.holds_long_document(),
+        };
+        if is_large {
             return Poll::Ready(Buffered::Partial);
         }
         let link = &mut self.client.link;
@@ -267,6 +271,28 @@ impl Run<'_> {
         self.fail(cause, Phase::Request, status)
     }
 
+    /// Waits for the view of the response's body and, with `use-large-buffer`, for the part beyond it.
+    async fn buffer_response(
+        &mut self,
+        timeout: Duration,
+        options: BodyWait,
+        source: &mut Source,
+    ) -> Result<Buffered, NoRoom> {
+        let at_least = options.at_least as usize;
+        let buffered = self.wait_for_view(Some(timeout), at_least, Some(&mut *source)).await;
+
+        let view_size = self.exchange.response_body.len();
+        let inspection = &self.exchange.inspection;
+        let is_cut = buffered == Buffered::Partial
+            || (buffered == Buffered::Complete && inspection.announced_response_size > view_size as u64);
+        let is_tunnel = matches!(&*source, Source::Server(server) if server.connection.upgrade);
+        let needs_more = options.uses_large_buffer && (at_least == 0 || view_size < at_least);
+        if needs_more && is_cut && !is_tunnel && inspection.large_response.is_none() {
+            return Box::pin(self.read_large_response(at_least, source)).await;
+        }
+        Ok(buffered)
+    }
+
     /// Implements `http-response wait-for-body`.
     pub(super) async fn wait_for_response_body(
         &mut self,
@@ -275,7 +301,10 @@ impl Run<'_> {
         source: &mut Source,
     ) -> Result<(), Stop> {
         self.set_stage(Stage::Data);
-        match self.wait_for_view(Some(timeout), options.at_least as usize, Some(source)).await {
+        let Ok(buffered) = self.buffer_response(timeout, options, source).await else {
+            return Err(self.fail(Cause::Resource, Phase::Headers, 503));
+        };
+        match buffered {
             Buffered::TimedOut if self.was_killed() => return Err(self.finish_killed()),
             Buffered::TimedOut if options.survives_timeout => {}
             Buffered::TimedOut => {

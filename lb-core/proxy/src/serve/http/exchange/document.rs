@@ -1,10 +1,11 @@
-//! Reads a request's [`Document`] beyond the ordinary view, up to `tune.bufsize.large`.
+//! Reads a message's [`Document`] beyond the ordinary view, up to `tune.bufsize.large`.
 //!
-//! The payload passes through the client's regular buffer into the document. Afterwards it is put back into a buffer of
+//! The payload passes through the sender's regular buffer into the document. Afterwards it is put back into a buffer of
 //! just its size, from which it is forwarded like any other body. The regular buffer returns when that is done.
 
 use super::Run;
 use super::buffering::Buffered;
+use super::origin::{Peer, Source};
 use crate::model::exchange::Document;
 use lb_wire::clock;
 use lb_wire::http::End;
@@ -152,6 +153,78 @@ impl Run<'_> {
         .await;
         self.exchange.inspection.document = Some(reader.finish(&mut self.work.client));
         outcome
+    }
+
+    /// Like [`Self::read_large_body`], for the response from `source`. The request's body keeps flowing to the origin.
+    pub(super) async fn read_large_response(
+        &mut self,
+        at_least: usize,
+        source: &mut Source,
+    ) -> Result<Buffered, NoRoom> {
+        let framing = match &*source {
+            Source::Server(server) => server.framing,
+            Source::Local(_) => Framing::UntilClose,
+        };
+        let mut reader = Reader::new(framing, self.client.plan.large_bufsize);
+        let mut enough = if at_least == 0 { reader.limit } else { at_least.min(reader.limit) };
+        // The stream of an HTTP/2 or FastCGI server can stay open after the last announced byte.
+        if let Framing::Length(length) = self.exchange.response.framing {
+            enough = enough.min(usize::try_from(length).unwrap_or(usize::MAX));
+        }
+
+        let outcome = poll_fn(|cx| match self.poll_large_response(cx, &mut reader, source) {
+            Poll::Pending if reader.document.payload().len() >= enough => Poll::Ready(Ok(Buffered::Partial)),
+            Poll::Pending if self.client.deadline.poll(cx) => Poll::Ready(Ok(Buffered::TimedOut)),
+            polled => polled,
+        })
+        .await;
+        let mut document = reader.finish(&mut self.work.server);
+        document.is_large_buffer = true;
+        self.exchange.inspection.large_response = Some(document);
+        outcome
+    }
+
+    fn poll_large_response(
+        &mut self,
+        cx: &mut Context<'_>,
+        reader: &mut Reader,
+        source: &mut Source,
+    ) -> Poll<Result<Buffered, NoRoom>> {
+        let link = &mut self.client.link;
+        let work = &mut *self.work;
+        let exchange = &mut self.exchange;
+        // An upload stores its error, and reports it again when the response is relayed.
+        match source {
+            Source::Server(server) => {
+                let from = &mut server.upstream.io;
+                _ = server.upload.poll_upload(cx, exchange, link, &mut work.client, from);
+                let polled = reader.poll(cx, from, &mut work.server);
+                match polled {
+                    Poll::Pending => from.acknowledge(),
+                    Poll::Ready(Ok(Buffered::Failed)) => server.mark_truncated(),
+                    Poll::Ready(_) => {}
+                }
+                polled
+            }
+            Source::Local(local) => loop {
+                if let Some(upload) = &mut local.upload {
+                    _ = upload.poll_upload(cx, exchange, link, &mut work.client, &mut local.body);
+                }
+                let polled = reader.poll(cx, &mut local.body, &mut work.server);
+                if polled.is_ready() || !local.body.drive(cx, exchange) {
+                    break polled;
+                }
+            },
+        }
+    }
+
+    /// Keeps the large buffer of a response from outliving its exchange.
+    #[cold]
+    pub(super) fn end_large_response(&mut self) {
+        let document = self.exchange.inspection.large_response.take();
+        if document.is_some_and(|document| document.buffer_size.is_some()) {
+            self.work.server = Buffer::new(self.client.plan.bufsize);
+        }
     }
 
     /// Returns whether a document's buffer replaces the client's regular one.

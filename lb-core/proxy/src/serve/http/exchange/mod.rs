@@ -247,6 +247,9 @@ async fn run_exchange(client: &mut Client, work: &mut Work, wake: Wake) -> Excha
     if run.holds_long_document() {
         run.end_document();
     }
+    if run.exchange.inspection.large_response.is_some() {
+        run.end_large_response();
+    }
     // The end of a larger response may still be in the socket's send buffer.
     if run.close && run.exchange.bytes_out > INITIAL_WINDOW {
         Box::pin(run.finish_delivery()).await;

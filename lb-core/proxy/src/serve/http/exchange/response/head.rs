@@ -191,6 +191,9 @@ impl Run<'_> {
         self.exchange.vars.end_request();
         self.exchange.response_room = Room::default();
         if self.client.plan.shows_answers {
+            if let Some(replaced) = &mut self.exchange.inspection.large_response {
+                replaced.is_large_buffer = false;
+            }
             self.exchange.response_body.clear();
             self.exchange.response_body.extend(message.body.iter().take(self.client.plan.bufsize));
         }
