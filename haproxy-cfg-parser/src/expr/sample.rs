@@ -4,7 +4,7 @@ use super::ExprContext;
 use super::args::{self, ArgError};
 use crate::context::{Cx, references};
 use crate::language::{Signature, Type, converter, fetch};
-use crate::model::{Arg, Call, Class, Expr, Refusal, VarName};
+use crate::model::{Arg, Call, Class, Expr, VarName};
 use crate::raw;
 
 /// Conditions that may follow the variable name in `set-var`.
@@ -66,7 +66,8 @@ pub(crate) fn join_words(cx: &Cx<'_>, words: &[&str]) -> (String, usize) {
 /// Returns whether `word` starts a list of converters.
 fn starts_with_converter(cx: &Cx<'_>, word: &str) -> bool {
     let name = word.split(['(', ',']).next().unwrap_or_default();
-    converter::find(lookup_key(cx, name)).is_some()
+    // Without its arguments, `tr` is an ACL's pattern, such as a language's code.
+    (name != "tr" || word.starts_with("tr(")) && converter::find(lookup_key(cx, name)).is_some()
 }
 
 /// Parses a sample expression. Use [`check_availability`] to check that its fetch is available where it is
@@ -147,10 +148,6 @@ fn converters(
         }
 
         let name = name(after);
-        // A row in the table of converters would break ACLs whose first pattern is `tr`, such as a language's code.
-        if name == "tr" {
-            return Err(ExprError::Converter(Refusal::Translation.to_string()));
-        }
         let Some(row) = converter::find(lookup_key(cx, name)) else {
             return Err(ExprError::Converter(format!("unknown converter '{name}'")));
         };

@@ -84,8 +84,6 @@ refusals! {
         "use the default build, which has AWS-LC";
     Digest: "Samples", "a 'digest' or 'hmac' algorithm outside MD5, RIPEMD-160, SHA-1, SHA-2 and SHA-3",
         "use one of those";
-    Translation: "Samples", "the converter 'tr'",
-        "use 'regsub', 'lower' or 'upper'";
     CbcWithAad: "Samples", "'aes_cbc_enc' or 'aes_cbc_dec' with additional authenticated data",
         "use GCM";
     QuicInitialLog: "QUIC", "'quic-initial do-log'",

@@ -54,7 +54,6 @@ fn missing_features_are_refused_by_name() {
         ("http-request do-ocsp-request status-var txn.a", "'http-request do-ocsp-request'"),
         ("http-request set-header a %[int(1),ocsp_check_err_str]", "'ocsp_check_err_str'"),
         ("http-request set-vars-from-map(txn,a.map)", "'http-request set-vars-from-map'"),
-        ("http-request set-header a %[path,tr(a,b)]", "'tr'"),
         ("global\n unresolvable-server-fqdn warn", "'unresolvable-server-fqdn'"),
         ("global\n acceptable-http-response-violations short-status-code", "'short-status-code'"),
         ("http-request set-header a %[fs.hdng.found]", "'fs.hdng.found'"),

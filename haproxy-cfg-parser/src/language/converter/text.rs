@@ -24,6 +24,7 @@ pub(super) const CONVERTERS: &[Entry<Converter>] = &[
     converter("reverse_dom", "", Str, Str, "Reverses the order of the labels in a domain name."),
     converter("rtrim", "string", Str, Str, "Strips the given trailing characters."),
     converter("strcmp", "variable", Str, Sint, "Compares the input with a variable; returns a negative number, zero or a positive number."),
+    converter("tr", "string,string[,string]", Bin, Bin, "Replaces or deletes bytes, like the Unix program."),
     converter("upper", "", Str, Str, "Converts to upper case."),
     converter("url_dec", "[integer]", Str, Str, "Decodes a percent-encoded string."),
     converter("url_enc", "string", Str, Str, "Percent-encodes a string."),

@@ -77,6 +77,15 @@ fn ungrpc_skips_compressed_messages() {
 }
 
 #[test]
+fn tr_replaces_and_deletes() {
+    assert_eq!(evaluate("str(a-b_cd),tr(a-d,XY)"), b"<X-Y_YY>");
+    assert_eq!(evaluate("str(a-b_cd),tr(-,+)"), b"<a+b_cd>");
+    assert_eq!(evaluate("str(a-b_cd),tr(-c,a-c,.)"), b"<a.b.c.>");
+    assert_eq!(evaluate("str(a-b_cd),tr(-d,b-c)"), b"<a-_d>");
+    assert_eq!(evaluate("str(a-b_cd),tr(-dc,b-c)"), b"<bc>");
+}
+
+#[test]
 fn be_sort_needs_whole_elements() {
     assert_eq!(evaluate("bin(020001ff0100),be_sort(2),hex"), b"<010001FF0200>");
     assert_eq!(evaluate("bin(020001ff0100),be_sort(1),hex"), b"<0000010102FF>");

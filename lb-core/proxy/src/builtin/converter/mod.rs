@@ -25,6 +25,7 @@ mod protobuf;
 mod secret;
 mod table;
 mod text;
+mod translate;
 mod url;
 mod variable;
 
@@ -56,6 +57,7 @@ pub(super) const FAMILIES: &[&[ConverterSpec]] = &[
     table::OTHERS,
     table::ROWS,
     text::ROWS,
+    translate::ROWS,
     url::ROWS,
     variable::ROWS,
 ];
