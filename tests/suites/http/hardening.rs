@@ -275,3 +275,23 @@ fn an_old_client_gets_an_interim_response_only_if_that_is_accepted() {
         assert_eq!(status(site.at[0], "GET / HTTP/1.0\r\nhost: a\r\n\r\n"), expected, "{list}");
     }
 }
+
+#[test]
+fn an_interim_response_of_an_old_server_can_be_refused() {
+    let origin = Origin::start(|_| {
+        b"HTTP/1.0 103 Early Hints\r\n\r\nHTTP/1.0 200 OK\r\ncontent-length: 0\r\n\r\n".to_vec()
+    });
+    on_newer(|mut site| {
+        site.start(&format!(
+            "global
+                 acceptable-http-response-violations none
+             listen web
+                 bind <0>
+                 option accept-unsafe-violations-in-http-response
+                 {NATIVE}
+                 server app {}",
+            origin.address
+        ));
+        assert_eq!(status(site.at[0], "GET / HTTP/1.1\r\nhost: a\r\n\r\n"), "502");
+    });
+}

@@ -37,6 +37,8 @@ pub enum Defect {
     BodyInHttp10,
     /// A TRACE request has a body (RFC 9110 9.3.8).
     BodyInTrace,
+    /// An HTTP/1.0 response has a status below 200 (RFC 9110 15.2).
+    InterimInHttp10,
     MissingWebSocketKey,
     /// The framing of the body is invalid.
     InvalidBody,

@@ -128,6 +128,7 @@ fn describe(defect: Defect) -> &'static str {
         Defect::UnsupportedCoding => "Transfer-Encoding has a coding other than 'chunked'",
         Defect::BodyInHttp10 => "this method may not have a body in HTTP/1.0",
         Defect::BodyInTrace => "a TRACE request may not have a body",
+        Defect::InterimInHttp10 => "HTTP/1.0 has no status below 200",
         Defect::MissingWebSocketKey => "the WebSocket handshake lacks a valid Sec-WebSocket-Key",
         Defect::InvalidBody => "the body's chunked encoding or length is invalid",
         Defect::MissingBody => "Content-Length announces a body, but the stream ends without one",

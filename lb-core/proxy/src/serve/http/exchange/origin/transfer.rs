@@ -52,6 +52,13 @@ fn forwards_interim(exchange: &Exchange) -> bool {
             && lb_wire::tuning::current().response_violations.contains(Violations::INTERIM_IN_HTTP10))
 }
 
+/// Fails for a 1xx `response` in HTTP/1.0, if `acceptable-http-response-violations` excludes that.
+fn check_interim_version(response: &Response) -> Result<(), NoResponse> {
+    let is_refused = response.version == Version::Http10
+        && !lb_wire::tuning::current().response_violations.contains(Violations::INTERIM_IN_HTTP10);
+    if is_refused { Err(NoResponse::invalid(Defect::InterimInHttp10)) } else { Ok(()) }
+}
+
 /// Reason why no response head was received.
 enum NoResponse {
     /// The server closed or reset the connection before sending anything.
@@ -418,7 +425,11 @@ impl Run<'_> {
             if let Some(connection) = parsed {
                 self.apply_server_profile()?;
                 self.check_upgrade(connection, &upstream.io, sent_at.is_some())?;
-                if self.exchange.response.status >= 200 || connection.upgrade {
+                if self.exchange.response.status >= 200 {
+                    return Ok(connection);
+                }
+                check_interim_version(&self.exchange.response)?;
+                if connection.upgrade {
                     return Ok(connection);
                 }
                 self.count_interim();
