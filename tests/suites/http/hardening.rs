@@ -295,3 +295,19 @@ fn an_interim_response_of_an_old_server_can_be_refused() {
         assert_eq!(status(site.at[0], "GET / HTTP/1.1\r\nhost: a\r\n\r\n"), "502");
     });
 }
+
+#[test]
+fn a_reply_that_repeats_the_method_does_not_test_it() {
+    let site = Site::running(
+        "frontend echo
+             bind <0>
+             http-request return status 200 hdr seen %[method]
+         frontend guarded
+             bind <1>
+             http-request return status 403 hdr seen %[method] if { method DELETE }
+             http-request return status 200",
+    );
+    let request = "delete / HTTP/1.1\r\nhost: a\r\n\r\n";
+    assert_eq!(status(site.at[0], request), "200");
+    assert_eq!(status(site.at[1], request), "400");
+}

@@ -229,7 +229,9 @@ fn tests_method(frontend: &model::Proxy, context: &Context<'_>) -> bool {
         let conditions = of_rules.chain(proxy.use_backend.iter().filter_map(|rule| rule.condition.as_ref()));
         let mut terms = conditions.flat_map(|condition| condition.any_of.iter().flatten());
         terms.any(|term| matches!(&term.test, model::Test::Named(name) if name.starts_with("METH_")))
-            || scan::expressions(proxy).iter().any(|expr| expr.fetch.name == "method")
+            || scan::expressions(proxy)
+                .into_iter()
+                .any(|expr| expr.fetch.name == "method" && !is_in_reply(proxy, expr))
     };
     let is_reading_backend = |proxy: &model::Proxy| proxy.kind.is_backend() && reads_method(proxy);
     context.uses(|name| name == "method")
@@ -238,6 +240,12 @@ fn tests_method(frontend: &model::Proxy, context: &Context<'_>) -> bool {
                 Some(name) => context.has_proxy(name, is_reading_backend),
                 None => context.config.proxies.iter().any(is_reading_backend),
             }))
+}
+
+/// Returns whether `expr` is part of the response of a `return` rule, where it decides nothing.
+fn is_in_reply(proxy: &model::Proxy, expr: &model::Expr) -> bool {
+    let replies = proxy.rules().filter(|rule| rule.action.name == "return");
+    replies.flat_map(|rule| &rule.action.args).flat_map(scan::in_argument).any(|own| std::ptr::eq(own, expr))
 }
 
 /// Compiles a `use_backend` rule. The backend name is resolved after all backends are compiled.
