@@ -3,8 +3,8 @@
 /// Declares [`HardeningCheck`] from the variant, the keyword and the description of each check.
 macro_rules! checks {
     ($($variant:ident: $name:literal, $doc:literal;)*) => {
-        /// A check that a profile can enable. The first eight concern what a codec normalises or a profile deletes, and
-        /// must stay first, because a message records them in one byte.
+        /// A check that a profile can enable. The first six concern what a codec normalises, and must stay first,
+        /// because a message records them in one byte.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum HardeningCheck {
             $(#[doc = $doc] $variant,)*
@@ -113,6 +113,18 @@ impl Hardening {
         ("all-reject", "reject-", "Switches all checks that reject a message."),
     ];
 
+    /// Creates a set from the result of [`Self::bits`].
+    #[inline]
+    pub fn from_bits(bits: u32) -> Self {
+        Self(bits)
+    }
+
+    /// Returns the union of each check's [`HardeningCheck::bit`].
+    #[inline]
+    pub fn bits(self) -> u32 {
+        self.0
+    }
+
     /// Returns whether no check is enabled.
     #[inline]
     pub fn is_empty(self) -> bool {
@@ -126,7 +138,7 @@ impl Hardening {
     }
 
     /// Returns the keyword `word` of a profile as a static string, with the checks that it switches.
-    pub(crate) fn of_keyword(word: &str) -> Option<(&'static str, Self)> {
+    pub fn of_keyword(word: &str) -> Option<(&'static str, Self)> {
         let mut checks = HardeningCheck::ALL.iter().map(|(check, _)| *check);
         match Self::GROUPS.into_iter().find(|(name, ..)| *name == word) {
             Some((name, prefix, _)) => {
@@ -136,7 +148,8 @@ impl Hardening {
         }
     }
 
-    pub(crate) fn switch(&mut self, checks: Self, is_on: bool) {
+    /// Enables or disables `checks`.
+    pub fn switch(&mut self, checks: Self, is_on: bool) {
         self.0 = if is_on { self.0 | checks.0 } else { self.0 & !checks.0 };
     }
 
@@ -176,14 +189,32 @@ impl Hardening {
     }
 }
 
-/// The checks for the clients of a listener.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ClientHardening {
-    /// The checks for loopback, private and link-local addresses, and for Unix sockets.
-    pub local: Hardening,
-    /// The checks for all other addresses.
-    pub public: Hardening,
+/// A profile's position in [`HardeningProfiles::names`]. The default is `trusted`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ProfileId(u32);
+
+impl ProfileId {
+    /// The position of no profile, for messages to which none can apply.
+    pub const NONE: Self = Self(u32::MAX);
+
+    /// Returns the position.
+    #[inline]
+    pub fn index(self) -> usize {
+        self.0 as usize
+    }
 }
+
+/// The profiles for the clients of a listener.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClientHardening {
+    /// The profile for loopback, private and link-local addresses, and for Unix sockets.
+    pub local: ProfileId,
+    /// The profile for all other addresses.
+    pub public: ProfileId,
+}
+
+/// The profiles that exist without a section.
+const BUILT_IN: [&str; 3] = ["trusted", "untrusted", "basic-web"];
 
 /// The `http-hardening` sections, as names and checks.
 #[derive(Clone, Debug, Default)]
@@ -191,33 +222,45 @@ pub struct HardeningProfiles(pub(crate) Vec<(String, Hardening)>);
 
 impl HardeningProfiles {
     /// Returns the checks of the declared or built-in profile `name`.
-    pub(crate) fn find(&self, name: &str) -> Option<Hardening> {
+    pub fn find(&self, name: &str) -> Option<Hardening> {
         self.declared(name).or_else(|| Hardening::built_in(name))
     }
 
-    fn declared(&self, name: &str) -> Option<Hardening> {
+    /// Returns the checks of the section `name`.
+    pub fn declared(&self, name: &str) -> Option<Hardening> {
         self.0.iter().find(|(known, _)| known == name).map(|(_, checks)| *checks)
     }
 
-    /// Returns the checks for a server whose `http-hardening` option is `name`.
-    pub fn of_server(&self, name: Option<&str>) -> Hardening {
-        self.find(name.filter(|name| *name != "auto").unwrap_or("trusted")).unwrap_or_default()
+    /// Lists all profiles, starting with the built-in ones.
+    pub fn names(&self) -> Vec<&str> {
+        let mut names: Vec<&str> = BUILT_IN.to_vec();
+        names.extend(self.0.iter().map(|(name, _)| name.as_str()).filter(|name| !BUILT_IN.contains(name)));
+        names
     }
 
-    /// Returns the checks for a `bind` line whose `http-hardening` option is `name`, or `None` if there are none.
+    /// Returns the position of the profile `name`.
+    pub fn id(&self, name: &str) -> Option<ProfileId> {
+        let position = self.names().iter().position(|known| *known == name)?;
+        u32::try_from(position).ok().map(ProfileId)
+    }
+
+    /// Returns the profile of a server whose `http-hardening` option is `name`. `auto` selects `trusted`.
+    pub fn of_server(&self, name: Option<&str>) -> ProfileId {
+        name.and_then(|name| self.id(name)).unwrap_or_default()
+    }
+
+    /// Returns the profiles of a `bind` line whose `http-hardening` option is `name`.
     ///
     /// Unlike HAProxy, lb selects a profile by address only on request: with `auto`, or with a section for `trusted` or
     /// `untrusted`. By default it would break the clients that send a header such as `api_key`.
-    pub fn of_bind(&self, name: Option<&str>) -> Option<ClientHardening> {
-        let checks = match name {
+    pub fn of_bind(&self, name: Option<&str>) -> ClientHardening {
+        let id = |name: &str| self.id(name).unwrap_or_default();
+        match name {
             None if self.declared("trusted").is_none() && self.declared("untrusted").is_none() => {
-                return None;
+                ClientHardening::default()
             }
-            None | Some("auto") => {
-                ClientHardening { local: self.find("trusted")?, public: self.find("untrusted")? }
-            }
-            Some(name) => ClientHardening { local: self.find(name)?, public: self.find(name)? },
-        };
-        (!checks.local.is_empty() || !checks.public.is_empty()).then_some(checks)
+            None | Some("auto") => ClientHardening { local: id("trusted"), public: id("untrusted") },
+            Some(name) => ClientHardening { local: id(name), public: id(name) },
+        }
     }
 }

@@ -47,7 +47,7 @@ pub use discover::*;
 pub use error_page::*;
 pub use expr::*;
 pub use global::*;
-pub use hardening::{ClientHardening, Hardening, HardeningCheck, HardeningProfiles};
+pub use hardening::{ClientHardening, Hardening, HardeningCheck, HardeningProfiles, ProfileId};
 pub use metric::MetricLine;
 pub use module_settings::{BandwidthFilter, BandwidthScope, CompressionLimits, LuaScript, ModuleSettings};
 pub use otel::*;

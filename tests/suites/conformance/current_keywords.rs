@@ -56,7 +56,6 @@ fn missing_features_are_refused_by_name() {
         ("http-request set-vars-from-map(txn,a.map)", "'http-request set-vars-from-map'"),
         ("global\n unresolvable-server-fqdn warn", "'unresolvable-server-fqdn'"),
         ("global\n acceptable-http-response-violations short-status-code", "'short-status-code'"),
-        ("http-request set-header a %[fs.hdng.found]", "'fs.hdng.found'"),
         ("log to audit", "'log to'"),
         ("server s <1> pha", "'pha'"),
         ("global\n filter-api default", "'filter-api'"),

@@ -311,3 +311,26 @@ fn a_reply_that_repeats_the_method_does_not_test_it() {
     assert_eq!(status(site.at[0], request), "200");
     assert_eq!(status(site.at[1], request), "400");
 }
+
+#[test]
+fn samples_report_what_a_request_meets() {
+    on_newer(|mut site| {
+        site.start(
+            "frontend web
+                 bind <0> http-hardening trusted
+                 bind <1> http-hardening basic-web
+                 bind <2> http-hardening untrusted
+                 http-request return status 200 hdr seen %[fs.hdng.found,htonl,hex]/%[fs.hdng.fixed,htonl,hex]",
+        );
+        let upgrade = "GET / HTTP/1.1\r\nhost: a\r\na_b: c\r\nconnection: upgrade\r\nupgrade: irc\r\n\r\n";
+        let trailer = format!("{CHUNKED}0\r\na_b: c\r\n\r\n");
+        for (index, request, seen) in [
+            (0, upgrade, "00040014/00000000"),
+            (1, upgrade, "00040014/00040010"),
+            (2, trailer.as_str(), "00020128/00000020"),
+        ] {
+            let reply = exchange(&mut connect(site.at[index]), request);
+            assert!(reply.contains(seen), "{reply}");
+        }
+    });
+}

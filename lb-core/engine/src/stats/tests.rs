@@ -198,6 +198,7 @@ pub(crate) fn plan() -> Arc<Plan> {
         tuning: lb_wire::tuning::current(),
         maxconn_reserve: 0,
         compression_rate: 0.into(),
+        hardening: Default::default(),
         http_client: Arc::default(),
         modules: Default::default(),
         peers: Vec::new(),

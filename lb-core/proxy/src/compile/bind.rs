@@ -149,7 +149,7 @@ pub(super) fn stats_sockets(config: &model::Config, previous: Option<&Plan>) -> 
             vips: None,
             stats_threads: None,
             tls: None,
-            hardening: None,
+            hardening: model::ClientHardening::default(),
             peers: None,
         };
         append_listeners(&line.bind, bind_context, &mut ids, &mut specs);
@@ -174,7 +174,7 @@ pub(super) fn peers_listeners(
         stats_threads: None,
         // The listener itself has no TLS, because the `peers` section's task performs the handshake.
         tls: None,
-        hardening: None,
+        hardening: model::ClientHardening::default(),
         peers: Some(Arc::clone(section)),
     };
     append_listeners(line, bind_context, &mut IdAllocator::new(line.options.id.into_iter(), 1), &mut specs);
@@ -290,7 +290,7 @@ struct BindContext<'a> {
     stats_threads: Option<usize>,
     /// The TLS endpoint, if the line has `ssl`.
     tls: Option<Arc<Endpoint>>,
-    hardening: Option<model::ClientHardening>,
+    hardening: model::ClientHardening,
     /// The `peers` section, if this listener accepts peers rather than clients.
     peers: Option<Arc<Section>>,
 }

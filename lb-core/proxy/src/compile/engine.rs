@@ -85,7 +85,8 @@ pub(super) fn check_server(line: &ServerLine, context: &Context<'_>) -> Result<(
     if context.proxy.filter(|proxy| proxy.mode == Mode::Http).and_then(application).is_none() {
         return Ok(());
     }
-    let hardening = context.config.hardening.of_server(line.get(setting::HTTP_HARDENING));
+    let profile = line.get(setting::HTTP_HARDENING).filter(|name| *name != "auto").unwrap_or("trusted");
+    let hardening = context.config.hardening.find(profile).unwrap_or_default();
     let features = [
         (line.get(setting::PROTO) == Some("fcgi"), "'proto fcgi'"),
         (line.is_quic(), "a QUIC address"),

@@ -252,6 +252,10 @@ pub fn compile(
         hard_stop_after: config.global.hard_stop_after,
         tuning: tuning::compile(&config.global),
         compression_rate: config.global.get(setting::MAXCOMPRATE).unwrap_or(0).into(),
+        hardening: lb_wire::http::hardening::Profiles::new(
+            &config.hardening,
+            config.uses.first(|word| word.name.ends_with(".hdng.found")).is_some(),
+        ),
     };
 
     link::attach_frontends(&plan);

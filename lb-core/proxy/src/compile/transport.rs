@@ -7,7 +7,7 @@ use crate::model::connect::{Source, TransportOptions};
 use crate::model::log::{Format, Style};
 use crate::model::plan::{Context, server_address};
 use crate::model::sample::Expr;
-use haproxy_cfg_parser::model::{Global, Hardening, Refusal, ServerLine};
+use haproxy_cfg_parser::model::{Global, ProfileId, Refusal, ServerLine};
 use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{Rebased, World};
 use lb_tls::{HttpUse, SniSources};
@@ -66,7 +66,7 @@ pub(super) fn transport_options(
     let has_strict_maxconn = line.has(setting::STRICT_MAXCONN) || versions.gateway.is_some();
     // As in HAProxy, no profile applies to FastCGI.
     let hardening = if versions.gateway.is_some() {
-        Hardening::default()
+        ProfileId::NONE
     } else {
         context.config.hardening.of_server(line.get(setting::HTTP_HARDENING))
     };

@@ -116,7 +116,7 @@ pub struct Headers {
     has_padded_value: bool,
     /// Whether an edit was lost because the arena was full.
     has_overflowed: bool,
-    /// The bits of the hardening checks whose evidence the codec has normalised away, or a profile has deleted.
+    /// The bits of the hardening checks whose evidence the codec has normalised away.
     irregularities: u8,
 }
 

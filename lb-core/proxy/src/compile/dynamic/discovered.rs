@@ -13,7 +13,7 @@ use crate::model::check::CheckSpec;
 use crate::model::plan::Plan;
 use crate::model::proxy::Backend;
 use crate::model::server::{Server, ServerSetting};
-use haproxy_cfg_parser::model::{Config, ServerLine};
+use haproxy_cfg_parser::model::{Config, ProfileId, ServerLine};
 use haproxy_cfg_parser::pinned;
 use haproxy_cfg_parser::{Diagnostic, Rebased, Severity, World, setting};
 use lb_wire::process;
@@ -133,6 +133,12 @@ fn inherited_hash(plan: &Plan, backend: &Backend) -> Option<u64> {
     Some(pinned::local_hash(&(&section.source, default_server(&plan.config, &backend.name))))
 }
 
+/// Returns whether `server`, which an earlier plan has compiled, refers to the right profile of `config`.
+fn has_same_profile(server: &Server, config: &Config) -> bool {
+    let selected = config.hardening.of_server(server.config.get(setting::HTTP_HARDENING));
+    [selected, ProfileId::NONE].contains(&server.transport.hardening)
+}
+
 /// Returns whether `config` gives the line of `server` the socket options that the server has now. They also depend on
 /// the `global` section, for example on `tune.rcvbuf.server`.
 fn has_same_socket_options(server: &Server, config: &Config) -> bool {
@@ -178,11 +184,7 @@ pub(in crate::compile) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
                             && !existing.config.has(setting::HEALTHCHECK)
                             && !existing.transport.http_versions.may_share
                             && registry::is_self_contained(&existing.config)
-                            && existing.transport.hardening
-                                == plan
-                                    .config
-                                    .hardening
-                                    .of_server(existing.config.get(setting::HTTP_HARDENING))
+                            && has_same_profile(existing, &plan.config)
                             && has_same_socket_options(existing, &plan.config)
                             && backend.servers.find(&entry.name).is_none()
                             && backend.servers.find_by_id(existing.id).is_none() =>

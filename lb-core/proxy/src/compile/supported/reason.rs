@@ -53,7 +53,6 @@ const REASONS: &[ReasonEntry] = &[
     (Any, &["decompression", "filter decomp-*"], "Filters", "lb does not decompress bodies"),
     (Any, &["filter-api", "filter-config", "filter-disable", "filter-enable"], "Filters",
         "lb has no filter instances; use `filter` lines"),
-    (Any, &["*.hdng.found"], "Samples", "lb runs only the hardening checks that a profile enables"),
     (Any, &["*set-vars-from-map"], "Samples", "use one `set-var` rule with the `map` converter for each variable"),
     (Any, &["*do-ocsp-request", "ocsp_check_err_str"], "TLS",
         "lb does not request the OCSP status of client certificates; use `crl-file`"),

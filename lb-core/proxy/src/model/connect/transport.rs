@@ -4,7 +4,7 @@ use super::HttpVersions;
 use super::source::Source;
 use crate::model::exchange::Exchange;
 use crate::model::sample::Expr;
-use haproxy_cfg_parser::model::Hardening;
+use haproxy_cfg_parser::model::ProfileId;
 use lb_tls::{Connector, SniExpression, is_constant};
 use lb_wire::connect::Route;
 use lb_wire::net::ServerAddress;
@@ -42,8 +42,8 @@ pub struct TransportOptions {
     pub idle_ping: Option<Duration>,
     /// `strict-maxconn`: whether idle connections count against `maxconn`.
     pub has_strict_maxconn: bool,
-    /// `http-hardening`: the checks of the server's responses.
-    pub(crate) hardening: Hardening,
+    /// `http-hardening`: the profile for the server's responses.
+    pub hardening: ProfileId,
     /// The effect of `set server ssl`, or zero without that command. It cannot be stored in the connector, which all
     /// servers of a template share.
     pub(crate) tls_override: AtomicU8,

@@ -1,6 +1,8 @@
 //! Lets content rules wait, within their inspect delay, for *unsettled* samples: those that more data may change.
 
 use super::{Document, Exchange};
+use lb_wire::http::hardening::Screen;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -23,6 +25,10 @@ pub(crate) struct Inspection {
     pub(crate) large_response: Option<Box<Document>>,
     /// Whether the request's body has been waited for, and rules still cannot see all of it.
     pub(crate) is_body_cut: bool,
+    /// The hardening checks of the request, if they have found something or may have to see trailers.
+    pub(crate) request_screen: Option<Arc<Screen>>,
+    /// Like `request_screen`, for the server's response.
+    pub(crate) response_screen: Option<Arc<Screen>>,
 }
 
 impl Inspection {

@@ -2,9 +2,8 @@
 //! applies `http-hardening` profiles to trailers.
 
 use crate::model::exchange::{Exchange, HeaderGuard};
-use haproxy_cfg_parser::model::Hardening;
 use lb_wire::http::HeaderKey;
-use lb_wire::http::hardening::{check_trailers, checks_for_client, deletes_trailer};
+use lb_wire::http::hardening::{Screen, check_trailers, deletes_trailer};
 use lb_wire::http::header::is_same_for_cgi;
 use lb_wire::http::message::Framing;
 use std::fmt;
@@ -18,8 +17,8 @@ pub(crate) struct TrailerFilter {
     /// The names that are forbidden in any spelling.
     keys: Vec<HeaderKey>,
     tests: Vec<NameTest>,
-    /// The profile of the side that sends the trailers.
-    hardening: Hardening,
+    /// The hardening checks of the message.
+    screen: Option<Arc<Screen>>,
 }
 
 impl fmt::Debug for TrailerFilter {
@@ -30,13 +29,13 @@ impl fmt::Debug for TrailerFilter {
 
 impl TrailerFilter {
     /// Creates a filter that only applies a profile.
-    pub(crate) fn of_profile(hardening: Hardening) -> Self {
-        Self { hardening, ..Self::default() }
+    pub(crate) fn of_profile(screen: &Arc<Screen>) -> Self {
+        Self { screen: Some(Arc::clone(screen)), ..Self::default() }
     }
 
     /// Returns whether the profile rejects a message with these trailers, which are HTTP/1 lines as received.
     pub(crate) fn rejects(&self, trailers: &[u8]) -> bool {
-        check_trailers(self.hardening, trailers).is_err()
+        self.screen.as_deref().is_some_and(|screen| check_trailers(screen, trailers).is_err())
     }
 
     /// Returns the `trailers` that are allowed. They are HTTP/1 lines with lower-case names and without folding.
@@ -45,7 +44,7 @@ impl TrailerFilter {
             let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
             !self.keys.iter().any(|key| is_same_for_cgi(name, key.name()))
                 && !self.tests.iter().any(|is_forbidden| is_forbidden(name))
-                && !deletes_trailer(self.hardening, name)
+                && self.screen.as_deref().is_none_or(|screen| !deletes_trailer(screen, name))
         };
         trailers.split_inclusive(|byte| *byte == b'\n').filter(is_allowed).flatten().copied().collect()
     }
@@ -90,8 +89,8 @@ impl Exchange {
             };
             filter.get_or_insert_default().tests.push(Arc::new(is_guarded));
         }
-        if let Some(profiles) = self.session.listener.hardening {
-            filter.get_or_insert_default().hardening = checks_for_client(profiles, self.session.ends.0);
+        if let Some(screen) = &self.inspection.request_screen {
+            filter.get_or_insert_default().screen = Some(Arc::clone(screen));
         }
         filter
     }

@@ -169,6 +169,8 @@ thread_safe!(
         pub tuning: lb_wire::tuning::Tuning,
         /// `maxcomprate` in kB/s, with runtime changes, or 0 for unlimited.
         pub compression_rate: std::sync::atomic::AtomicU64,
+        /// The `http-hardening` profiles, with runtime changes.
+        pub hardening: lb_wire::http::hardening::Profiles,
     }
 );
 

@@ -68,8 +68,8 @@ pub struct Listener {
     pub has_one_socket: bool,
     /// Interval of the PING frames on idle HTTP/2 connections (`idle-ping`).
     pub(crate) idle_ping: Option<std::time::Duration>,
-    /// The checks of the requests (`http-hardening`), if any is enabled.
-    pub(crate) hardening: Option<model::ClientHardening>,
+    /// The `http-hardening` profiles for the requests.
+    pub(crate) hardening: model::ClientHardening,
     /// TLS settings for client sessions (`ssl`).
     pub tls: Option<Arc<Endpoint>>,
     /// Access level of a `stats socket`; `None` for a frontend's listener.
@@ -140,7 +140,7 @@ impl Listener {
             is_transferable: true,
             has_one_socket: false,
             idle_ping: None,
-            hardening: None,
+            hardening: model::ClientHardening::default(),
             tls: None,
             level: None,
             peers: None,

@@ -33,7 +33,7 @@ use lb_wire::http::Link;
 use lb_wire::http::defect::Defect;
 use lb_wire::http::h1::{Body, Connection, Lenience, Parsed, add_accept, is_accepted, parse_response_with};
 use lb_wire::http::h2::Unanswered;
-use lb_wire::http::hardening::harden_response;
+use lb_wire::http::hardening::{Screen, harden_response};
 use lb_wire::http::message::{Framing, Response, Version};
 use lb_wire::net::{Buffer, Io};
 use lb_wire::sessions::Stage;
@@ -535,16 +535,22 @@ impl Run<'_> {
     /// Applies the server's `http-hardening` profile to the response head.
     #[inline(always)]
     fn apply_server_profile(&mut self) -> Result<(), NoResponse> {
-        let Exchange { server, response, .. } = &mut self.exchange;
-        if let Some(server) = server
-            && !server.transport.hardening.is_empty()
-            && let Err(defect) =
-                harden_response(server.transport.hardening, response, self.work.server.filled())
-        {
+        let profiles = &self.client.plan.hardening;
+        let Exchange { server, response, inspection, .. } = &mut self.exchange;
+        let profile = server.as_ref().map(|server| server.transport.hardening);
+        let Some(profile) = profile.filter(|profile| profiles.examines(*profile)) else {
+            // An earlier attempt may have used a server with a profile.
+            inspection.response_screen = None;
+            return Ok(());
+        };
+
+        let screen = Screen::new(profiles.checks(profile));
+        let result = harden_response(&screen, response, self.work.server.filled());
+        inspection.response_screen = screen.keep(response.framing);
+        if result.is_err() {
             response.clear();
-            return Err(NoResponse::invalid(defect));
         }
-        Ok(())
+        result.map_err(NoResponse::invalid)
     }
 
     /// Completes and validates the response head if it switches protocols.

@@ -4,15 +4,18 @@ use crate::serve::http::exchange::Run;
 use haproxy_cfg_parser::model::Violations;
 use lb_wire::http::defect::Defect;
 use lb_wire::http::h1::Connection;
-use lb_wire::http::hardening::{checks_for_client, harden_request};
+use lb_wire::http::hardening::{Screen, harden_request, profile_for_client};
 use lb_wire::http::message::{Framing, Method};
 
 impl Run<'_> {
     /// Returns whether [`Self::screen_head`] can have an effect.
     #[inline]
     pub(super) fn needs_screening(&self) -> bool {
+        let profiles = &self.client.plan.hardening;
+        let selected = self.exchange.session.listener.hardening;
         matches!(self.exchange.request.method(), Method::Trace | Method::Other)
-            || self.exchange.session.listener.hardening.is_some()
+            || profiles.examines(selected.public)
+            || (selected.local != selected.public && profiles.examines(selected.local))
     }
 
     /// Checks the request, and returns its remaining connection options. Its head occupies the first `head_size` bytes
@@ -23,10 +26,15 @@ impl Run<'_> {
         mut connection: Connection,
         head_size: usize,
     ) -> Result<Connection, Defect> {
-        if let Some(profiles) = self.exchange.session.listener.hardening {
-            let checks = checks_for_client(profiles, self.exchange.session.ends.0);
+        let profiles = &self.client.plan.hardening;
+        let profile =
+            profile_for_client(self.exchange.session.listener.hardening, self.exchange.session.ends.0);
+        if profiles.examines(profile) {
+            let screen = Screen::new(profiles.checks(profile));
             let body = self.work.client.filled().get(head_size..).unwrap_or_default();
-            harden_request(checks, &mut self.exchange.request, &mut connection, body)?;
+            let result = harden_request(&screen, &mut self.exchange.request, &mut connection, body);
+            self.exchange.inspection.request_screen = screen.keep(self.exchange.request.framing);
+            result?;
         }
 
         let request = &self.exchange.request;

@@ -123,10 +123,9 @@ impl Run<'_> {
         download.drops_trailers =
             self.exchange.frontend.extras.as_ref().is_some_and(|extras| extras.drops_trailers);
         if matches!(framing, Framing::Chunked | Framing::UntilClose)
-            && let Some(server) = &self.exchange.server
-            && !server.transport.hardening.is_empty()
+            && let Some(screen) = &self.exchange.inspection.response_screen
         {
-            download.trailers.set_filter(TrailerFilter::of_profile(server.transport.hardening));
+            download.trailers.set_filter(TrailerFilter::of_profile(screen));
         }
         // The client expects no body if rules changed the request method or the response status.
         if client_framing == Framing::None && framing != Framing::None {
