@@ -334,3 +334,20 @@ fn samples_report_what_a_request_meets() {
         }
     });
 }
+
+#[test]
+fn late_trailers_are_checked_before_the_rules_that_wait_for_them() {
+    on_newer(|mut site| {
+        site.start(
+            "frontend web
+                 bind <0> http-hardening untrusted
+                 option http-buffer-request
+                 http-request return status 200",
+        );
+        let mut client = connect(site.at[0]);
+        let head = CHUNKED.replace("host:", "expect: 100-continue\r\nhost:");
+        client.write_all(head.as_bytes()).unwrap();
+        read_until(&mut client, "\r\n\r\n");
+        assert!(exchange(&mut client, "0\r\na: b\x01c\r\n\r\n").starts_with("HTTP/1.1 400"));
+    });
+}

@@ -15,6 +15,7 @@ use crate::model::rule::{BodyWait, Room};
 use lb_wire::clock;
 use lb_wire::http::End;
 use lb_wire::http::defect::Defect;
+use lb_wire::http::hardening::check_arrived_trailers;
 use lb_wire::http::message::{Framing, Method};
 use lb_wire::net::Buffer;
 use lb_wire::sessions::Stage;
@@ -236,6 +237,14 @@ impl Run<'_> {
             Buffered::Complete | Buffered::Partial => {}
         }
 
+        if let Some(screen) = &self.exchange.inspection.request_screen
+            && let Err(defect) =
+                check_arrived_trailers(screen, self.exchange.request.framing, self.work.client.filled())
+        {
+            self.exchange.error_reason = Some(ErrorReason::InvalidRequest(defect));
+            return Err(self.fail_request_body(Cause::Proxy, 400));
+        }
+
         // The request time includes the wait for the body.
         self.exchange.times.request = Some(clock::now());
         self.exchange.request_room = self.room(self.exchange.request.counted_size(), &self.work.client);
@@ -311,17 +320,26 @@ impl Run<'_> {
                 self.exchange.count_late_failure();
                 return Err(self.fail(Cause::ServerTimeout, Phase::Headers, 504));
             }
-            Buffered::Malformed => {
-                self.exchange.count_late_failure();
-                self.exchange.times.response = None;
-                self.exchange.error_reason = Some(ErrorReason::InvalidResponse(Defect::InvalidBody));
-                return Err(self.fail(Cause::Proxy, Phase::Headers, 502));
-            }
+            Buffered::Malformed => return Err(self.refuse_response_body(Defect::InvalidBody)),
             // A truncated body is detected later, when it is forwarded.
             Buffered::Complete | Buffered::Partial | Buffered::Ended | Buffered::Failed => {}
         }
+        if let Source::Server(server) = &*source
+            && let Some(screen) = &self.exchange.inspection.response_screen
+            && let Err(defect) = check_arrived_trailers(screen, server.framing, self.work.server.filled())
+        {
+            return Err(self.refuse_response_body(defect));
+        }
         self.exchange.response_room = self.room(self.exchange.response.counted_size(), &self.work.server);
         Ok(())
+    }
+
+    /// Selects the reply that replaces a response whose body has a `defect`.
+    fn refuse_response_body(&mut self, defect: Defect) -> Stop {
+        self.exchange.count_late_failure();
+        self.exchange.times.response = None;
+        self.exchange.error_reason = Some(ErrorReason::InvalidResponse(defect));
+        self.fail(Cause::Proxy, Phase::Headers, 502)
     }
 
     /// Computes how many bytes rules may add to a head of `head_size` bytes whose body is in `buffer`.
