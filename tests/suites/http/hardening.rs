@@ -5,6 +5,7 @@ use crate::support::compare::{Collector, connect, exchange, on_newer, read_until
 use crate::support::message::response;
 use crate::support::origin::Origin;
 use crate::support::site::{NATIVE, Site};
+use lb_harness::wait;
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener};
 
@@ -349,5 +350,24 @@ fn late_trailers_are_checked_before_the_rules_that_wait_for_them() {
         client.write_all(head.as_bytes()).unwrap();
         read_until(&mut client, "\r\n\r\n");
         assert!(exchange(&mut client, "0\r\na: b\x01c\r\n\r\n").starts_with("HTTP/1.1 400"));
+    });
+}
+
+#[test]
+fn a_server_profile_applies_to_health_checks() {
+    let origin = Origin::start(|_| b"HTTP/1.1 200 OK\r\ncontent-length: 00\r\n\r\n".to_vec());
+    on_newer(|mut site| {
+        let address = origin.address;
+        site.start(&format!(
+            "listen web
+                 bind <0>
+                 {NATIVE}
+                 option httpchk
+                 default-server check inter 100ms
+                 server lenient {address}
+                 server strict {address} http-hardening untrusted"
+        ));
+        wait::until("the passed check", || site.stat("web", "lenient", "check_status").ends_with("L7OK"));
+        wait::until("the failed check", || site.stat("web", "strict", "check_status").ends_with("L7RSP"));
     });
 }

@@ -360,6 +360,7 @@ impl CheckLoop<'_> {
             bufsize: plan.bufsize,
             max_headers: plan.max_headers,
             accepts_violations: backend.mode == Mode::Http && backend.options.accept_invalid_response,
+            hardening: plan.hardening.checks(self.server.transport.hardening),
             exchange,
         };
         script::run(script, target, on_report).await

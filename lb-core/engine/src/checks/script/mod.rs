@@ -8,7 +8,7 @@ mod connect;
 
 use super::h2::H2Check;
 use super::udp::UdpCheck;
-use haproxy_cfg_parser::model::{HttpReuse, Timeouts};
+use haproxy_cfg_parser::model::{Hardening, HttpReuse, Timeouts};
 use lb_proxy::base::check::{Report, Status};
 use lb_proxy::base::peeked::Peeked;
 use lb_proxy::model::check::script::{Action, Expect, ExpectInput, Script, Send, Step, Verdict};
@@ -46,6 +46,8 @@ pub(crate) struct CheckTarget<'a> {
     pub(super) max_headers: usize,
     /// `option accept-unsafe-violations-in-http-response`.
     pub(super) accepts_violations: bool,
+    /// The checks of the server's `http-hardening` profile.
+    pub(super) hardening: Hardening,
     /// Context for evaluating expressions.
     pub(super) exchange: Option<Box<Exchange>>,
 }
@@ -312,6 +314,7 @@ impl RunningCheck<'_> {
             self.method,
             self.target.max_headers,
             self.target.accepts_violations,
+            self.target.hardening,
         ) {
             ParseOutcome::More => (Verdict::Wait, 0),
             ParseOutcome::Invalid => (Verdict::Done(Report::new(Status::SocketError, "")), 0),

@@ -1,6 +1,8 @@
 //! Parses a possibly incomplete HTTP check response.
 
+use haproxy_cfg_parser::model::Hardening;
 use lb_wire::http::h1::{Body, Connection, Lenience, Parsed, Progress, parse_response, parse_response_with};
+use lb_wire::http::hardening::{Screen, harden_response};
 use lb_wire::http::{Method, Response};
 
 /// Borrowed view of a response, for evaluating `expect` steps.
@@ -31,7 +33,7 @@ pub enum ParseOutcome {
     More,
     /// Not a valid HTTP response.
     Invalid,
-    /// A valid head, with a body that violates its framing.
+    /// A valid head, with a body that violates its framing, or a response that the server's profile rejects.
     BadBody,
 }
 
@@ -42,6 +44,7 @@ pub fn read(
     method: Method,
     max_headers: usize,
     accepts_violations: bool,
+    hardening: Hardening,
 ) -> ParseOutcome {
     let mut received = Box::new(Received::default());
     let mut connection = Connection::default();
@@ -57,6 +60,10 @@ pub fn read(
     // As in HAProxy, the status and headers are those of the first head, even an interim (1xx) one. The body is that
     // of the final response.
     let mut rest = input.get(head_len..).unwrap_or_default();
+    let screen = Screen::new(hardening);
+    if harden_response(&screen, &mut received.response, rest).is_err() {
+        return ParseOutcome::BadBody;
+    }
     let mut next_head: Option<Response> = None;
     while is_interim(next_head.as_ref().unwrap_or(&received.response)) {
         let next = next_head.insert(Response::default());
@@ -66,6 +73,9 @@ pub fn read(
                 received.done = at_eof || matches!(parsed, Parsed::Invalid(..));
                 return ParseOutcome::Answer(received);
             }
+        }
+        if harden_response(&screen, next, rest).is_err() {
+            return ParseOutcome::BadBody;
         }
     }
 
@@ -135,7 +145,7 @@ mod tests {
     use super::*;
 
     fn answer(input: &[u8], last: bool) -> (u16, Vec<u8>, bool) {
-        match read(input, last, Method::Get, 101, false) {
+        match read(input, last, Method::Get, 101, false, Hardening::default()) {
             ParseOutcome::Answer(answer) => (answer.response.status, answer.body, answer.done),
             ParseOutcome::More => (0, b"more".to_vec(), false),
             ParseOutcome::Invalid => (0, b"invalid".to_vec(), true),
