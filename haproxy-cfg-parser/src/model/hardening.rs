@@ -4,7 +4,7 @@
 macro_rules! checks {
     ($($variant:ident: $name:literal, $doc:literal;)*) => {
         /// A check that a profile can enable. The first six concern what a codec normalises, and must stay first,
-        /// because a message records them in one byte.
+        /// because a message records them in one byte. Nodes exchange the bits, so add a check only at the end.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum HardeningCheck {
             $(#[doc = $doc] $variant,)*
@@ -148,8 +148,13 @@ impl Hardening {
         }
     }
 
-    /// Enables or disables `checks`.
-    pub fn switch(&mut self, checks: Self, is_on: bool) {
+    /// Returns the keyword that most resembles the unknown `word`.
+    pub fn closest_keyword(word: &str) -> Option<&'static str> {
+        let groups = Self::GROUPS.into_iter().map(|(name, ..)| name);
+        crate::suggest::closest(word, groups.chain(HardeningCheck::ALL.iter().map(|(check, _)| check.name())))
+    }
+
+    pub(crate) fn switch(&mut self, checks: Self, is_on: bool) {
         self.0 = if is_on { self.0 | checks.0 } else { self.0 & !checks.0 };
     }
 

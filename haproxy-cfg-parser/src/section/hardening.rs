@@ -2,7 +2,7 @@
 
 use crate::context::{Args, Cx};
 use crate::model::{BindOptions, Class, Hardening, HardeningCheck, ServerLine};
-use crate::{suggest, value};
+use crate::value;
 
 /// Opens a section. Reports an error and returns false if its header is invalid.
 pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
@@ -52,7 +52,7 @@ fn initial_checks(cx: &mut Cx<'_>, args: &Args<'_>) -> Result<Hardening, String>
 pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>) {
     let word = args.get(0);
     let Some((name, checks)) = Hardening::of_keyword(word) else {
-        let best = suggest::closest(word, keywords().map(|(name, _)| name));
+        let best = Hardening::closest_keyword(word);
         super::other::unknown(cx, args, "http-hardening", best);
         return;
     };

@@ -51,6 +51,8 @@ pub enum Key {
     Tls(String),
     /// A section or a whole file. It is never overridden, and its edits date those of the keys that it configures.
     Source(String),
+    /// The checks that an `http-hardening` profile enables.
+    Hardening(String),
 }
 
 /// A setting of a server. lb 0.8 knows the variants up to `AgentHealth`.
@@ -108,6 +110,10 @@ impl Key {
 
     pub fn list_source(name: &str) -> Self {
         Self::Source(format!("list {name}"))
+    }
+
+    pub fn hardening_source(name: &str) -> Self {
+        Self::Source(format!("http-hardening {name}"))
     }
 
     pub fn tls_source(name: &str) -> Self {
@@ -189,6 +195,7 @@ impl Key {
             | Self::Published(backend) => Self::backend_source(backend),
             Self::Frontend(name) | Self::FrontendMaxconn(name) => Self::frontend_source(name),
             Self::Variable(_) | Self::Limit(_) => Self::global_source(),
+            Self::Hardening(name) => Self::hardening_source(name),
             // The lines for one certificate are named `line CERTIFICATE in list PATH`.
             Self::Tls(name) => {
                 let line = name.strip_prefix("line ").and_then(|rest| rest.split_once(" in "));
@@ -287,6 +294,7 @@ impl fmt::Display for Key {
             Self::Limit(Limit::CompressionRate) => f.write_str("global maxcomprate"),
             Self::DynamicCookie(name) => write!(f, "backend {name} dynamic-cookie"),
             Self::DynamicCookieKey(name) => write!(f, "backend {name} dynamic-cookie-key"),
+            Self::Hardening(name) => write!(f, "http-hardening {name} checks"),
             Self::Secret(Secret::TicketSeeds) => f.write_str("the ticket secrets"),
             Self::Secret(Secret::ResetKey) => f.write_str("the reset key"),
             Self::MissedPurge(_) => f.write_str("the record of a missed purge"),

@@ -249,12 +249,27 @@ fn logs_name_the_checks_that_have_acted() {
 }
 
 #[test]
-fn the_commands_for_profiles_are_refused_by_name() {
-    let site = Site::running("frontend web\n bind <0>");
-    for command in ["show http-hardening", "set http-hardening"] {
-        let reply = site.cli(command);
-        assert!(reply.contains(&format!("lb has no '{command}'")), "{reply}");
-    }
+fn commands_show_and_change_a_profile() {
+    on_newer(|mut site| {
+        site.start(
+            "http-hardening own
+             frontend web
+                 bind <0> http-hardening own
+                 http-request return status 200",
+        );
+        assert!(site.cli("show http-hardening").contains("basic-web (implicit)\nown\n"));
+        for (change, state, expected) in [
+            ("reject-underscore-in-header-name on", " on", 400),
+            ("3 off", " off", 200),
+            ("all on", " on", 400),
+        ] {
+            assert_eq!(site.cli(&format!("set http-hardening own {change}")).trim(), "");
+            let checks = site.cli("show http-hardening own");
+            assert!(checks.lines().nth(2).unwrap().ends_with(state), "{checks}");
+            assert_eq!(get(site.at[0], "/", &[("a_b", "1")]).status, expected, "{change}");
+        }
+        assert!(site.cli("set http-hardening other all on").contains("Unknown http-hardening profile"));
+    });
 }
 
 #[test]

@@ -20,6 +20,7 @@ pub fn setting_of(words: &[String]) -> Option<Key> {
         ["set", "dynamic-cookie-key", "backend", name] => Key::DynamicCookieKey(name.to_owned()),
         ["set", "rate-limit", "ssl-sessions", "global"] => Key::Limit(Limit::TlsRate),
         ["set", "rate-limit", "http-compression", "global"] => Key::Limit(Limit::CompressionRate),
+        ["set", "http-hardening", name, _] => Key::Hardening(name.to_owned()),
         _ => return None,
     })
 }
@@ -113,6 +114,20 @@ pub(crate) static MODULE: Module = Module {
             "change the maximum number of TLS sessions per second",
             set_tls_rate,
         ),
+        command(
+            &["set", "http-hardening"],
+            "set http-hardening <name> <opt> on|off",
+            "switch a check of an http-hardening profile",
+            super::hardening::set,
+        ),
+        CommandSpec {
+            words: &["show", "http-hardening"],
+            usage: "show http-hardening [<name>]",
+            doc: "list the http-hardening profiles, or the checks of one",
+            level: Level::User,
+            is_broadcast: false,
+            run: super::hardening::show,
+        },
     ],
     statistics: Some(super::console::statistics),
     ..Module::EMPTY

@@ -10,6 +10,7 @@ mod confirm;
 pub(crate) mod console;
 mod deletion;
 mod execute;
+mod hardening;
 mod line;
 pub mod management;
 pub mod remote;

@@ -35,6 +35,23 @@ impl Profiles {
         Hardening::from_bits(self.checks.get(profile.index()).map_or(0, |checks| checks.load(Relaxed)))
     }
 
+    /// Enables or disables `checks` for the messages that arrive from now on.
+    pub fn switch(&self, profile: ProfileId, checks: Hardening, is_on: bool) {
+        let Some(current) = self.checks.get(profile.index()) else { return };
+        if is_on {
+            current.fetch_or(checks.bits(), Relaxed);
+        } else {
+            current.fetch_and(!checks.bits(), Relaxed);
+        }
+    }
+
+    /// Enables exactly these `checks`.
+    pub fn replace(&self, profile: ProfileId, checks: Hardening) {
+        if let Some(current) = self.checks.get(profile.index()) {
+            current.store(checks.bits(), Relaxed);
+        }
+    }
+
     /// Returns whether the messages with this `profile` need a [`Screen`].
     #[inline]
     pub fn examines(&self, profile: ProfileId) -> bool {

@@ -26,16 +26,6 @@ pub(super) static UNSUPPORTED: &[Command] = &[
         "lb has no anonymized mode: names and addresses are always shown in full."
     ),
     unsupported!(
-        Admin,
-        ["set", "http-hardening"],
-        "lb has no 'set http-hardening'; edit the 'http-hardening' section and reload."
-    ),
-    unsupported!(
-        User,
-        ["show", "http-hardening"],
-        "lb has no 'show http-hardening'; the configuration and the manual list the profiles."
-    ),
-    unsupported!(
         User,
         ["show", "filter"],
         "lb has no filter instances; the 'filter' lines list a proxy's filters."

@@ -13,7 +13,7 @@ use crate::compile;
 use crate::model::plan::Plan;
 use crate::model::proxy::Backend;
 use crate::model::sample::{VarKey, stage_process_variables};
-use haproxy_cfg_parser::model::{Mode, Scope};
+use haproxy_cfg_parser::model::{HardeningCheck, Mode, Scope};
 use haproxy_cfg_parser::setting;
 use lb_wire::change::{Change, FrontendState, Target, Timer, Value};
 use std::collections::{BTreeMap, HashMap};
@@ -144,6 +144,24 @@ impl Plan {
         ] {
             if current != configured {
                 overrides.push(broadcast(&["set", "rate-limit", name, "global", &current.to_string()]));
+            }
+        }
+        overrides.extend(self.switched_hardening_checks());
+        overrides
+    }
+
+    /// Returns a command for each check in which an `http-hardening` profile differs from the file.
+    fn switched_hardening_checks(&self) -> Vec<Override> {
+        let profiles = &self.config.hardening;
+        let mut overrides = Vec::new();
+        for name in profiles.names() {
+            let configured = profiles.find(name).unwrap_or_default();
+            let current = self.hardening.checks(profiles.id(name).unwrap_or_default());
+            for (check, _) in HardeningCheck::with_sample_bits() {
+                if current.has(check) != configured.has(check) {
+                    let state = if current.has(check) { "on" } else { "off" };
+                    overrides.push(broadcast(&["set", "http-hardening", name, check.name(), state]));
+                }
             }
         }
         overrides

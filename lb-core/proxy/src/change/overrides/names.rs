@@ -45,6 +45,9 @@ fn object_and_setting(item: &Override) -> Option<(String, &str)> {
         Override::Permanent(change) | Override::Temporary(change, _) => change,
         Override::Broadcast(words) => {
             return match &words[..] {
+                [_, section, name, check, ..] if section == "http-hardening" => {
+                    Some((format!("{section} {name}"), check.as_str()))
+                }
                 [_, setting, kind, name, ..] if kind == "backend" => {
                     Some((format!("backend {name}"), setting.as_str()))
                 }

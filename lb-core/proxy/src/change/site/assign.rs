@@ -12,6 +12,7 @@ use crate::model::sample::RuntimeName;
 use crate::model::server::cookie::DynamicCookie;
 use crate::model::server::{Server, admin};
 use crate::model::written::{self, Cause};
+use haproxy_cfg_parser::model::Hardening;
 use lb_overrides::{Assignment, Failure, Key, Limit, Secret, ServerField, Value};
 use lb_tls::{FileCopy, Seeds};
 use lb_wire::change::{self, Change, CheckTarget};
@@ -195,6 +196,12 @@ fn assign_setting(plan: &Plan, assignment: &Assignment) -> Assigned {
                 Limit::CompressionRate => plan.compression_rate.store(number.cast_unsigned(), Relaxed),
                 _ => plan.tls_rate.set_max(u32::try_from(*number).unwrap_or(u32::MAX)),
             }
+            Ok(())
+        }
+        (Key::Hardening(name), Some(Value::Variable(change::Value::Int(bits)))) => {
+            let missing = || Failure::Refused("Unknown http-hardening profile.".to_owned());
+            let profile = plan.config.hardening.id(name).ok_or_else(missing)?;
+            plan.hardening.replace(profile, Hardening::from_bits(u32::try_from(*bits).unwrap_or_default()));
             Ok(())
         }
         (Key::DynamicCookie(name) | Key::DynamicCookieKey(name), Some(value)) => {

@@ -8,7 +8,7 @@ use crate::model::plan::Plan;
 use crate::model::sample::RuntimeName;
 use crate::model::server::cookie::DynamicCookie;
 use crate::model::server::{Operational, Server, admin};
-use haproxy_cfg_parser::model::{Address, Host, Proxy, ServerLine};
+use haproxy_cfg_parser::model::{Address, Hardening, Host, Proxy, ServerLine};
 use haproxy_cfg_parser::{pinned, setting};
 use lb_overrides::{ABSENT, Digest, Key, Limit, ServerField, UNSET, Value};
 use lb_wire::change::{self, Change, CheckTarget, FrontendState, ServerState};
@@ -43,6 +43,11 @@ pub(in crate::change) fn sources(plan: &Plan) -> BTreeMap<Key, Digest> {
         }
         if proxy.kind.is_frontend() {
             sources.insert(Key::frontend_source(&proxy.name), digest_of(pinned::hash(&(*hash, maxconn))));
+        }
+    }
+    for name in plan.config.hardening.names() {
+        if let Some(checks) = plan.config.hardening.declared(name) {
+            sources.insert(Key::hardening_source(name), hardening_digest(checks));
         }
     }
     let rates =
@@ -116,11 +121,16 @@ pub(super) fn digest(plan: &Plan, key: &Key) -> Digest {
         Key::DynamicCookieKey(name) => {
             plan.backends.find(name).map(|backend| digest_of(pinned::hash(&backend.dynamic_cookie.key)))
         }
+        Key::Hardening(name) => plan.config.hardening.find(name).map(hardening_digest),
         Key::Secret(_) | Key::MissedPurge(_) => Some(UNSET),
         Key::Tls(name) => Some(plan.store.file_hash(name).max(UNSET)),
         Key::Source(_) => None,
     };
     found.unwrap_or(ABSENT)
+}
+
+fn hardening_digest(checks: Hardening) -> Digest {
+    UNSET + 1 + u64::from(checks.bits())
 }
 
 fn compression_rate(plan: &Plan) -> u64 {
@@ -233,6 +243,7 @@ pub(super) fn value(plan: &Plan, key: &Key) -> Option<Value> {
         Key::DynamicCookie(name) | Key::DynamicCookieKey(name) => {
             return Some(cookie_value(key, &plan.backends.find(name)?.dynamic_cookie));
         }
+        Key::Hardening(name) => return Some(number(plan.config.hardening.find(name)?.bits().into())),
         Key::Tls(name) => return postcard::to_allocvec(&plan.store.loaded_copy(name)?).ok().map(Value::File),
         Key::DnsSlot { .. } | Key::Cleared(_) | Key::Secret(_) | Key::MissedPurge(_) | Key::Source(_) => {
             return None;

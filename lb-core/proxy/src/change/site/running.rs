@@ -59,6 +59,9 @@ pub(super) fn read(plan: &Plan, key: &Key) -> Option<Value> {
         Key::DynamicCookie(name) | Key::DynamicCookieKey(name) => {
             return Some(cookie_value(key, &plan.backends.find(name)?.pool.dynamic_cookie.load()));
         }
+        Key::Hardening(name) => {
+            return Some(number(plan.hardening.checks(plan.config.hardening.id(name)?).bits().into()));
+        }
         Key::Secret(_)
         | Key::MissedPurge(_)
         | Key::Backend(_)
