@@ -1,7 +1,8 @@
 //! The URL parameters of the statistics page and of the Prometheus exporter.
 
 use crate::support::client::get;
-use crate::support::compare::on_both;
+use crate::support::compare::{on_both, on_newer};
+use lb_harness::wait;
 
 const CONFIG: &str = "\
 frontend statistics
@@ -69,5 +70,32 @@ fn url_parameters_select_the_format_and_the_servers() {
 
         assert_eq!(get(site.at[0], "/stats", &[]).header("refresh"), Some("5"));
         assert_eq!(get(site.at[0], "/stats;norefresh", &[]).header("refresh"), None);
+    });
+}
+
+#[test]
+fn a_replicated_table_counts_its_local_updates() {
+    on_newer(|mut site| {
+        site.start(
+            "global
+                 localpeer own
+             peers mesh
+                 peer own <1>
+                 peer other <2>
+             frontend web
+                 bind <0>
+                 stick-table type string size 10 store http_req_cnt peers mesh
+                 http-request use-service prometheus-exporter if { path /metrics }
+                 http-request track-sc0 path
+                 http-request return status 200",
+        );
+        let is_counted = || {
+            let metrics = get(site.at[0], "/metrics", &[]).text();
+            let line = metrics.lines().find(|line| line.starts_with("haproxy_sticktable_local_updates{"));
+            !line.unwrap().ends_with(" 0")
+        };
+        assert!(!is_counted());
+        assert_eq!(get(site.at[0], "/", &[]).status, 200);
+        wait::until("the update", is_counted);
     });
 }

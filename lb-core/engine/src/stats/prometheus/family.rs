@@ -46,6 +46,11 @@ pub(super) type TableMetric = (&'static str, &'static str, fn(&Table) -> u64);
 const TABLES: &[TableMetric] = &[
     ("size", "Stick table size.", |table| table.spec.size),
     ("used", "Number of entries used in this stick table.", |table| table.used() as u64),
+    (
+        "local_updates",
+        "Updates of this stick table that this process has queued for others.",
+        Table::local_updates,
+    ),
 ];
 
 /// Iterates over all families: HAProxy's first, then lb's own.

@@ -3,8 +3,8 @@
 use super::{Entry, Table};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use tokio::sync::watch;
 
 /// A table's changed entries that are waiting to be replicated.
@@ -17,6 +17,8 @@ pub(super) struct Journal {
     notify: Arc<watch::Sender<()>>,
     /// Length from which the queue is pruned.
     prune_len: usize,
+    /// Number of entries that have been taken from `changed`. Written under its lock.
+    total: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -44,6 +46,7 @@ impl Journal {
             has_changes: AtomicBool::new(false),
             notify: Arc::clone(notify),
             prune_len,
+            total: AtomicU64::new(0),
         }
     }
 
@@ -80,12 +83,21 @@ impl Table {
         self.journal.as_ref().is_some_and(|journal| journal.has_changes.load(SeqCst))
     }
 
+    /// Returns the number of local changes that were queued for replication. Those of a queued entry count as one.
+    pub fn local_updates(&self) -> u64 {
+        self.journal.as_ref().map_or(0, |journal| {
+            let queued = journal.changed.lock();
+            journal.total.load(Relaxed) + queued.entries.len() as u64
+        })
+    }
+
     /// Returns the entries changed locally since the previous call.
     pub fn changes(&self) -> Vec<Arc<Entry>> {
         let Some(journal) = &self.journal else { return Vec::new() };
         let changed = {
             let mut queued = journal.changed.lock();
             journal.has_changes.store(false, SeqCst);
+            journal.total.fetch_add(queued.entries.len() as u64, Relaxed);
             std::mem::take(&mut *queued).entries
         };
         // Clear each entry's `is_journaled` flag, so that a later change queues the entry again.
