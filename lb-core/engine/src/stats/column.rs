@@ -462,10 +462,10 @@ pub static COLUMNS: &[Column] = &[
     column("proto", b"CNS", "Protocol")
         .listener(|_, listener| Value::Str(listener_protocol(listener).into())),
     column("priv_idle_cur", b"MGP", "Idle connections private to one session"),
-    column("reqbin", b"MCP", "Request bytes received"),
-    column("reqbout", b"MCP", "Request bytes sent"),
-    column("resbin", b"MCP", "Response bytes received"),
-    column("resbout", b"MCP", "Response bytes sent"),
+    counter!("reqbin", "Request bytes received", c => c.bin.get(), frontend backend server listener),
+    counter!("reqbout", "Request bytes sent", c => c.bin.get(), frontend backend server listener),
+    counter!("resbin", "Response bytes received", c => c.bout.get(), frontend backend server listener),
+    counter!("resbout", "Response bytes sent", c => c.bout.get(), frontend backend server listener),
     counter!("cache_hint_hits", "Cache hint hits", c => c.cache_hint_hits.get(), http_frontend http_backend),
     column("-", b"MGP", "Separator between the core columns and the module columns")
         .frontend(|_| Value::Str("-".into()))

@@ -359,8 +359,9 @@ fn typed_lines_match_haproxy() {
     let theirs: BTreeSet<String> = include_str!("testdata/stat-2.6.12.typed").lines().map(shape).collect();
     for line in ours.lines() {
         let newer = NEWER.iter().any(|end| line.ends_with(end));
-        // The recording lacks the columns of the protocol modules.
+        // The recording lacks the columns of the protocol modules, and the bytes by direction.
         let newer = newer || [".h1_", ".h2_", ".ssl_"].iter().any(|prefix| line.contains(prefix));
+        let newer = newer || [".reqb", ".resb"].iter().any(|prefix| line.contains(prefix));
         assert!(newer || theirs.contains(&shape(line)), "{line}");
     }
 }
@@ -377,6 +378,14 @@ fn shape(line: &str) -> String {
         .replace("rate_max.1:MGP", "rate_max.1:MMP")
         .replace("act.1:MGP", "act.1:SGP")
         .replace("bck.1:MGP", "bck.1:SGP")
+}
+
+#[test]
+fn bytes_by_direction_have_values() {
+    let text = print_stat(RowFilter::default(), Style { typed: true, ..Style::default() });
+    for name in [".reqbin.", ".reqbout.", ".resbin.", ".resbout."] {
+        assert_eq!(text.matches(name).count(), text.matches(".bin.").count(), "{name}");
+    }
 }
 
 #[test]
