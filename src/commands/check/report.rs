@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// Each kind of compatibility gap, with its heading and its JSON key.
 const KINDS: [(Kind, &str, &str); 3] = [
     (Kind::Unbuilt, "Not implemented in lb (configuration rejected)", "not_built"),
-    (Kind::Differs, "Differs from HAProxy 3.2", "differs"),
+    (Kind::Differs, "Differs from HAProxy", "differs"),
     (Kind::Ignored, "Safely ignored", "ignored"),
 ];
 

@@ -1,4 +1,5 @@
-//! Cases in which lb accepts a configuration but behaves differently from HAProxy 3.2 and earlier.
+//! Cases in which lb accepts a configuration but behaves differently from HAProxy 3.5, or from the earlier version
+//! that the text names.
 
 use crate::base::access::{Analysis, is_literal};
 use crate::compile::frontend::has_name_policy;
@@ -8,17 +9,17 @@ use haproxy_cfg_parser::model::{
 };
 use haproxy_cfg_parser::setting;
 
-/// A behaviour in which lb differs from HAProxy 3.2.
+/// A behaviour in which lb differs from HAProxy.
 pub(super) struct Difference {
     /// The heading in the `lb -c` report.
     pub(super) subject: &'static str,
-    /// Describes the difference, and how to configure lb to behave like HAProxy 3.2.
+    /// Describes the difference, and how to configure lb to behave like HAProxy.
     pub(super) text: &'static str,
     /// Finds the affected configuration lines.
     pub(super) places: fn(&Config) -> Vec<Place>,
 }
 
-/// The known differences from HAProxy 3.2. The manual has a row for each.
+/// The known differences from HAProxy. The manual has a row for each.
 pub(super) const DIFFERENCES: &[Difference] = &[
     Difference {
         subject: "Balancing",

@@ -23,7 +23,7 @@ const MAX_COMPILED_TEMPLATE_SERVERS: u64 = 100_000;
 pub enum Kind {
     /// The feature is not implemented, so lb rejects the configuration.
     Unbuilt,
-    /// lb accepts the line but behaves differently from HAProxy 3.2.
+    /// lb accepts the line but behaves differently from HAProxy.
     Differs,
     /// The keyword tunes HAProxy internals and has no effect in lb.
     Ignored,
