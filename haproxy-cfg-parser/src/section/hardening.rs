@@ -53,7 +53,13 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>) {
     let word = args.get(0);
     let Some((name, checks)) = Hardening::of_keyword(word) else {
         let best = Hardening::closest_keyword(word);
-        super::other::unknown(cx, args, "http-hardening", best);
+        let hint = best.map(|best| format!(" Maybe you meant '{best}' ?")).unwrap_or_default();
+        let profile = cx.config.hardening.0.last().map_or("", |(name, _)| name.as_str());
+        let message = format!("unknown keyword '{word}' in http-hardening '{profile}'.{hint}");
+        cx.error(args, 0, message);
+        if let Some(best) = best {
+            cx.repeat_suggestion(best);
+        }
         return;
     };
     cx.record_use(Class::Keyword, name);

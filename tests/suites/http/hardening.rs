@@ -156,6 +156,7 @@ fn invalid_profiles_are_refused() {
         ("http-hardening a\nhttp-hardening a", "has same name"),
         ("http-hardening a\n all maybe", "expects 'on' or 'off'"),
         ("http-hardening a\n reject-everything on", "unknown keyword"),
+        ("http-hardening a\n reject-advanced-method on", "Maybe you meant 'reject-advanced-methods'"),
         ("frontend web\n bind <0> http-hardening a\nhttp-hardening a", "must be declared before"),
     ] {
         let messages = Site::new().check(config).unwrap_err();
