@@ -2,7 +2,7 @@
 
 use crate::context::{Args, Cx};
 use crate::model::{BindOptions, Class, Hardening, HardeningCheck, ServerLine};
-use crate::{suggest, value};
+use crate::value;
 
 /// Opens a section. Reports an error and returns false if its header is invalid.
 pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
@@ -52,8 +52,14 @@ fn initial_checks(cx: &mut Cx<'_>, args: &Args<'_>) -> Result<Hardening, String>
 pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>) {
     let word = args.get(0);
     let Some((name, checks)) = Hardening::of_keyword(word) else {
-        let best = suggest::closest(word, keywords().map(|(name, _)| name));
-        super::other::unknown(cx, args, "http-hardening", best);
+        let best = Hardening::closest_keyword(word);
+        let hint = best.map(|best| format!(" Maybe you meant '{best}' ?")).unwrap_or_default();
+        let profile = cx.config.hardening.0.last().map_or("", |(name, _)| name.as_str());
+        let message = format!("unknown keyword '{word}' in http-hardening '{profile}'.{hint}");
+        cx.error(args, 0, message);
+        if let Some(best) = best {
+            cx.repeat_suggestion(best);
+        }
         return;
     };
     cx.record_use(Class::Keyword, name);
