@@ -123,6 +123,37 @@ fn an_unchecked_server_is_used_only_while_no_checked_one_is_up() {
 }
 
 #[test]
+fn a_slow_first_check_does_not_move_traffic_to_the_backup() {
+    let slow = Member::start("slow", Check::Hang);
+    let spare = Member::start("spare", Check::Pass);
+    let site = Site::running(&rarely_checked(&format!(
+        "server slow {slow} check
+         server spare {spare} check backup"
+    )));
+    assert_eq!(reached(&site, &[]), "slow");
+
+    slow.set(Check::Fail);
+    wait_for_status(&site, "slow", "DOWN");
+    assert_eq!(reached(&site, &[]), "spare");
+}
+
+#[test]
+fn a_withheld_server_precedes_the_backup() {
+    let checked = Member::start("checked", Check::Pass);
+    let slow = Member::start("slow", Check::Hang);
+    let spare = Member::start("spare", Check::Pass);
+    let site = Site::running(&rarely_checked(&format!(
+        "server checked {checked} check
+         server slow {slow} check
+         server spare {spare} backup"
+    )));
+    assert_eq!(reached(&site, &[]), "checked");
+
+    site.cli("set server l/checked health down");
+    assert_eq!(reached(&site, &[]), "slow");
+}
+
+#[test]
 #[ignore = "runs with ./tests/run --all"]
 fn a_cookie_does_not_lead_to_an_unchecked_server_however_slow_its_check_is() {
     let primary = Member::start("primary", Check::Pass);

@@ -56,6 +56,8 @@ pub(crate) struct Effects {
     /// The servers that have started to serve the backend's queue, most preferred first.
     pub(crate) promoted: Vec<Arc<Server>>,
     pub(crate) has_eligible_servers: bool,
+    /// Whether a server other than a backup is usable.
+    pub(crate) has_active_servers: bool,
     pub(crate) is_panicking: bool,
     pub(crate) panic_threshold: u32,
 }
@@ -147,6 +149,7 @@ impl Balancer {
         let effects = Effects {
             promoted,
             has_eligible_servers: snapshot.has_eligible_servers(),
+            has_active_servers: snapshot.usable.active > 0,
             is_panicking: snapshot.is_panicking,
             panic_threshold: self.policy.panic_threshold,
         };

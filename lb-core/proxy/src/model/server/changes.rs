@@ -110,7 +110,7 @@ impl ServerPool {
     }
 
     fn apply_effects(&self, effects: &Effects, was_panicking: bool, list: &ServerList) {
-        if !effects.has_eligible_servers && self.has_withheld_servers.swap(false, SeqCst) {
+        if !effects.has_active_servers && self.has_withheld_servers.swap(false, SeqCst) {
             list.review_first_checks();
         }
         if was_panicking != effects.is_panicking

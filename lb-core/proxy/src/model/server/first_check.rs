@@ -2,8 +2,8 @@
 //!
 //! A server is *unchecked* after it has been created, has left maintenance or has changed its address. The balancer
 //! selects it as usual, so that hashes, backups and tiers do not depend on the order of the results, and the request
-//! starts the check ahead of the schedule and waits for it. If the check is overdue, the server is withheld while another
-//! one can take the request, and is used otherwise.
+//! starts the check ahead of the schedule and waits for it. If the check is overdue, the server is withheld while an active
+//! one can take the request, and is used otherwise. A slow check is no failure, so it never moves traffic to a backup.
 
 use super::{Operational, Server, ServerList};
 use crate::model::check::Probe;
@@ -28,9 +28,9 @@ enum FirstCheck {
     Done = 0,
     /// Requests for the server wait for the check.
     Awaited,
-    /// Requests cannot wait any longer and another server can take them, so the balancer skips this one.
+    /// Requests cannot wait any longer and an active server can take them, so the balancer skips this one.
     Withheld,
-    /// The check is overdue and no other server can take the requests, so this one gets them.
+    /// The check is overdue and no active server can take the requests, so this one gets them.
     Presumed,
     /// The server was not up after the check. A request that selected it earlier must select again.
     Failed,
@@ -274,15 +274,15 @@ impl ServerList {
         let servers = self.load();
         let mut pending = Vec::new();
         let mut has_active = false;
-        let mut has_substitute = false;
+        let mut has_awaited_active = false;
         for server in servers.iter() {
+            let is_substitute = server.usable() && !server.config.backup;
             if server.is_unchecked() {
                 let is_overdue = server.hasten_first_check().is_none();
-                has_substitute |= !is_overdue && server.usable();
+                has_awaited_active |= is_substitute && !is_overdue;
                 pending.push((server, is_overdue));
-            } else if server.usable() {
-                has_active |= !server.config.backup;
-                has_substitute = true;
+            } else {
+                has_active |= is_substitute;
             }
         }
         let Some(&(first, _)) = pending.first() else { return };
@@ -296,7 +296,7 @@ impl ServerList {
                 continue;
             }
             let is_skipped = has_active && (!can_wait || from == FirstCheck::Withheld);
-            let to = if is_skipped || (is_overdue && has_substitute) {
+            let to = if is_skipped || (is_overdue && (has_active || has_awaited_active)) {
                 FirstCheck::Withheld
             } else if is_overdue {
                 FirstCheck::Presumed
