@@ -43,7 +43,7 @@ fn servers_are_listed_as_a_table_and_as_json() {
     let table = servers(&site, &[], 0);
     let rows: Vec<Vec<&str>> = table.lines().map(|line| line.split_whitespace().take(2).collect()).collect();
     assert_eq!(rows, [["SERVER", "STATE"], ["web/good", "UP"], ["web/bad", "DOWN"], ["1/spare", "MAINT"]]);
-    assert!(table.contains("L4CON: Connection refused"), "{table}");
+    assert!(table.contains("L4CON: ECONNREFUSED returned by OS (Connection refused)"), "{table}");
 
     let report: Value = serde_json::from_str(&servers(&site, &["web", "--json"], 0)).unwrap();
     assert_eq!(report["servers"].as_array().unwrap().len(), 2, "{report}");

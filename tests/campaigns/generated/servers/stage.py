@@ -62,6 +62,8 @@ class Backend:
 
     def record(self, layer: str, place: str, name: str, value: str) -> None:
         value = value.replace(self.name, "be$")
+        # lb describes a refused connection as HAProxy 3.5 does.
+        value = value.replace("ECONNREFUSED returned by OS (Connection refused)", "Connection refused")
         self.facts[Key(layer, place, name)] = re.sub(r"(127\.[1-9]\.)[1-9]\d*", r"\1$", value)
 
     def record_row(self, layer: str, place: str, row: Row, columns: list[str]) -> None:

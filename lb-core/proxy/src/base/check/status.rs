@@ -192,7 +192,7 @@ impl Report {
         Self { response: line.take(MAX_INFO_LEN).copied().collect(), ..self }
     }
 
-    /// Describes the result for `lb status`, as in `Layer4 connection problem: Connection refused`.
+    /// Describes the result for `lb status`, as in `Layer6 invalid response: SSL handshake failure`.
     pub fn summary(&self) -> String {
         let code = if self.status.has_code() { format!(", {}", self.code) } else { String::new() };
         let info = if self.info.is_empty() { String::new() } else { format!(": {}", escaped(&self.info)) };

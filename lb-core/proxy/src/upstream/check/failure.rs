@@ -110,15 +110,16 @@ fn describe(error: &io::Error) -> String {
     }
 }
 
-/// Describes a connect error. Errors from the network, such as `ECONNREFUSED`, use the system's message.
-/// Other errors are wrapped in "General socket error (...)".
+/// Describes a connect error. HAProxy names only the errors that arrive from the network, and has one name for an
+/// unreachable host or network.
 fn describe_refusal(error: &io::Error) -> Vec<u8> {
-    let network_errors = [libc::ECONNREFUSED, libc::ECONNRESET, libc::EHOSTUNREACH, libc::ETIMEDOUT];
-    let text = describe(error);
-    match error.raw_os_error() {
-        Some(code) if network_errors.contains(&code) => text.into_bytes(),
-        _ => format!("General socket error ({text})").into_bytes(),
-    }
+    let cause = match error.raw_os_error() {
+        Some(libc::ECONNREFUSED) => "ECONNREFUSED returned by OS",
+        Some(libc::ECONNRESET) => "ECONNRESET returned by OS",
+        Some(libc::EHOSTUNREACH) => "ENETUNREACH returned by OS",
+        _ => "General socket error",
+    };
+    format!("{cause} ({})", describe(error)).into_bytes()
 }
 
 fn describe_shortage(error: &io::Error) -> Vec<u8> {

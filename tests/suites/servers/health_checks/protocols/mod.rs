@@ -78,6 +78,11 @@ const PENDING: &str = include_str!("pending.txt");
 /// left behind, and has nothing to do with the check.
 const STALE_ERRNO: &str = " (Message too long)";
 
+/// HAProxy 3.2's description of a refused connection.
+const FORMER_REFUSAL: &str = "info: \"Connection refused";
+/// HAProxy 3.5's description of a refused connection, which lb and the recordings have.
+const REFUSAL: &str = "info: \"ECONNREFUSED returned by OS (Connection refused)";
+
 /// Maximum attempts per test case on HAProxy. On a busy machine, even HAProxy sometimes fails to reproduce
 /// its own recorded results.
 const HAPROXY_ATTEMPTS: usize = 3;
@@ -171,7 +176,7 @@ fn run(program: &Path, cases: &[&Case]) -> Result<Vec<Observed>, Box<dyn Error>>
     let seen = |((case, peer), mut lines): ((&&Case, &Peer), Vec<String>)| {
         if program != Path::new(crate::lb()) {
             for line in &mut lines {
-                *line = line.replace(STALE_ERRNO, "");
+                *line = line.replace(STALE_ERRNO, "").replace(FORMER_REFUSAL, REFUSAL);
             }
         }
         case.observed(peer, lines, recording)
