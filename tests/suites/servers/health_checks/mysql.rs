@@ -83,3 +83,17 @@ fn an_unknown_plugin_fails_the_check() {
     login.send(2, b"\xfeauth_gssapi_client\0");
     login.expect_result("L7RSP");
 }
+
+#[test]
+fn a_malformed_response_fails_the_check() {
+    let cases: [(&[u8], &str); 3] = [
+        (b"", "Invalid MySQL authentication method switch request"),
+        (b"\xfemysql_native_password", "Invalid MySQL authentication method switch request"),
+        (b"\xff\x15", "Invalid MySQL error packet"),
+    ];
+    for (payload, text) in cases {
+        let mut login = Login::start("post-80", "mysql_native_password");
+        login.send(2, payload);
+        wait::for_text(text, || login.site.stat("l", "s", "last_chk"));
+    }
+}

@@ -94,6 +94,15 @@ pub(super) fn mysql8_login_response(received: &ExpectInput<'_>, is_last_step: bo
     let invalid = |text: &str| done(Status::L7Response, 0, text.as_bytes());
     let mut responses = mysql_responses(received.input).map(|(_, payload)| payload);
     let mut response = responses.next();
+    // The plugin's name in a switch request ends with a NUL byte.
+    let is_malformed = match response {
+        Some([]) => true,
+        Some([0xfe, request @ ..]) => !request.contains(&0),
+        _ => false,
+    };
+    if is_malformed {
+        return invalid("Invalid MySQL authentication method switch request");
+    }
     if let Some([0xfe, request @ ..]) = response {
         if mysql_empty_password(request).is_none() {
             return invalid("Unsupported authentication plugin requested by the server");
@@ -110,6 +119,8 @@ pub(super) fn mysql8_login_response(received: &ExpectInput<'_>, is_last_step: bo
         Some([0xff, low, high, message @ ..]) => {
             done(Status::L7Status, i32::from(u16::from_le_bytes([*low, *high])), message)
         }
+        Some([0xff, ..]) => invalid("Invalid MySQL error packet"),
+        Some([0xfe, ..]) => invalid("Unexpected MySQL authentication method switch request"),
         Some([1, 2 | 4, ..]) => {
             invalid("Full authentication requested by the server, a password is required")
         }
