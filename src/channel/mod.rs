@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | Master | Report that it is ready or stuck, and reply to requests | [`protocol::Message`] |
 //! | Config writer | Read, validate and install a configuration, as far as `shared-config` allows, and look up keys in the loaded lists' files | `lb_push::disk::writer` |
-//! | Broker | Access the files, run the hooks and list the containers that the configuration names | `lb_engine::privileged` |
+//! | Broker | Access the files, run the hooks, look up the servers and list the containers that the configuration names | `lb_engine::privileged` |
 //! | VIP agent | Hold the configured VIPs for at most one lease, and relay their connections | `lb_vip::agent` |
 //! | Session agent | Read, freeze, rebuild and probe TCP connections whose local address is a configured VIP | `lb_vip::kernel::sessions` |
 //! | Filter agent | Have its own sockets drop SYNs | `lb_engine::filter_agent` |

@@ -179,6 +179,8 @@ fn runtime_paths(plan: &Plan) -> impl Iterator<Item = (PathBuf, Access)> {
         Operation::Open => None,
         // These requests come from `discover` lines, which a restricted push cannot add or change.
         Operation::Get => None,
+        // A host name is no file, and loading has looked it up too.
+        Operation::LookUp => None,
         Operation::Read => Some((raw::path(&path), Access::Read)),
         _ => Some((raw::path(&path), Access::Write)),
     })

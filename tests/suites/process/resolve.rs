@@ -2,6 +2,7 @@
 
 use crate::process::program::{self, TIMEOUT};
 use crate::support::site::Site;
+use lb_harness::host::Need;
 use lb_harness::{DnsReply, NameServer, Syslog, eventually, wait};
 use std::io::{Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream};
@@ -263,4 +264,27 @@ fn do_resolve_action_resolves_a_name() {
         client.read_to_string(&mut answer).unwrap();
         assert!(answer.ends_with(&format!("\r\n\r\nip={ip}")), "{host}: {answer}");
     }
+}
+
+#[test]
+fn a_down_server_follows_its_name_under_chroot() {
+    let mut site = Site::new();
+    let port = site.at[1].port();
+    let log = Syslog::start().unwrap();
+    let target = log.addr();
+    let proxy = format!(
+        "listen l
+             bind <0>
+             log {target} local0
+             load-server-state-from-file global
+             server s localhost:{port} check inter 50ms"
+    );
+    // The state file supplies an address that the name does not have.
+    site.start(&format!("{proxy} init-addr 127.0.0.9"));
+    site.write("states", site.cli("show servers state"));
+
+    site.write("jail/.keep", "");
+    let root = if Need::Root.is_met() { "jail" } else { "/" };
+    site.start(&format!("global\n chroot {root}\n server-state-file states\n{proxy}"));
+    wait::for_text("from '127.0.0.9' to '127.0.0.1'", || logged(&log));
 }

@@ -2,18 +2,23 @@
 //! its name but gets another address.
 
 use haproxy_cfg_parser::{SystemWorld, World};
+use lb_proxy::base::privileged;
 use lb_proxy::model::plan::Plan;
 use lb_proxy::model::proxy::Backend;
 use lb_proxy::model::server::{Operational, Server, report};
 use lb_wire::net::ServerAddress;
 use lb_wire::task::run_blocking;
 use std::collections::HashMap;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Pause between two rounds of lookups.
 const INTERVAL: Duration = Duration::from_secs(2);
+
+/// A blocking function that returns the addresses of a host name.
+type Resolver = fn(&str) -> io::Result<Vec<IpAddr>>;
 
 /// A checked server whose address comes from the C library.
 struct NamedServer {
@@ -24,14 +29,16 @@ struct NamedServer {
 /// Returns the task that follows the names in `plan` until it is aborted, or `None` if there are none.
 pub(super) fn task(plan: &Plan) -> Option<impl Future<Output = ()> + use<>> {
     let servers = named_servers(plan);
-    // A `chroot` hides the hosts file and the name servers, so a lookup could find another machine.
-    if servers.is_empty() || plan.config.global.chroot.is_some() {
+    if servers.is_empty() {
         return None;
     }
+    // A `chroot` hides the hosts file and the name servers, so a lookup in this process could find another machine.
+    let resolver: Resolver =
+        if plan.config.global.chroot.is_some() { privileged::look_up } else { look_up_directly };
     Some(async move {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            update_addresses(&servers).await;
+            update_addresses(&servers, resolver).await;
         }
     })
 }
@@ -50,13 +57,13 @@ fn named_servers(plan: &Plan) -> Vec<NamedServer> {
 }
 
 /// Moves each server that is down to its name's present address. The lookups block, so only one runs at a time.
-async fn update_addresses(servers: &[NamedServer]) {
+async fn update_addresses(servers: &[NamedServer], resolver: Resolver) {
     let mut results: HashMap<&str, Vec<IpAddr>> = HashMap::new();
     for NamedServer { backend, server } in servers {
         let Some(name) = name_if_down(server) else { continue };
         let addresses = match results.get(name) {
             Some(addresses) => addresses.clone(),
-            None => look_up(name).await,
+            None => look_up(name, resolver).await,
         };
         // The server may have come up, or a command may have set its address, during the lookup.
         if name_if_down(server).is_some() {
@@ -73,9 +80,13 @@ fn name_if_down(server: &Server) -> Option<&str> {
     server.libc_name()
 }
 
-async fn look_up(name: &str) -> Vec<IpAddr> {
+fn look_up_directly(name: &str) -> io::Result<Vec<IpAddr>> {
+    SystemWorld::default().addresses(name)
+}
+
+async fn look_up(name: &str, resolver: Resolver) -> Vec<IpAddr> {
     let name = name.to_owned();
-    match run_blocking(move || SystemWorld::default().addresses(&name)).await {
+    match run_blocking(move || resolver(&name)).await {
         Ok(Ok(addresses)) => addresses,
         Ok(Err(_)) | Err(_) => Vec::new(),
     }
@@ -111,7 +122,7 @@ mod tests {
             }
         }
 
-        update_addresses(&named_servers(&plan)).await;
+        update_addresses(&named_servers(&plan), look_up_directly).await;
         let addresses: Vec<String> =
             servers.iter().map(|server| server.address().ip().unwrap().to_string()).collect();
         assert_eq!(addresses, ["127.0.0.1", "127.0.0.9", "127.0.0.9"]);

@@ -9,6 +9,7 @@ use crate::load::restricted::{Protected, is_further_source};
 use crate::sys::reason;
 use haproxy_cfg_parser::{Source, World, WorldWrapper, parse, raw, statements};
 use lb_engine::compile;
+use lb_proxy::base::privileged;
 use lb_proxy::change::deploy::{
     Bundle, DataFile, Files, MAX_FILES, Stored, data_files, is_file_name, outside_path,
 };
@@ -159,9 +160,9 @@ pub(super) fn collect(
     if let Ok((plan, _)) = compile::compile(&parsed, &options) {
         // Leave out the files that lb accesses at run time, such as those of ACME and service discovery, because each
         // node keeps them current itself.
-        for name in
-            lb_proxy::compile::grants(&plan).0.iter().filter_map(|(_, path)| world.name_of(&raw::path(path)))
-        {
+        let grants = lb_proxy::compile::grants(&plan).0;
+        let files = grants.iter().filter(|(operation, _)| *operation != privileged::Operation::LookUp);
+        for name in files.filter_map(|(_, path)| world.name_of(&raw::path(path))) {
             world.files.borrow_mut().remove(&name);
         }
     }

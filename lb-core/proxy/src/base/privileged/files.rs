@@ -19,7 +19,9 @@ pub(super) fn execute(operation: Operation, path: &Path, content: &[u8]) -> io::
         // Use `O_NONBLOCK`, because the path may be a FIFO and opening it would otherwise block the only
         // thread that serves file requests.
         Operation::Read => read(open(&directory, &name, OFlag::O_RDONLY | OFlag::O_NONBLOCK)?.into()),
-        Operation::Run | Operation::Open | Operation::Get => Err(io::ErrorKind::Unsupported.into()),
+        Operation::Run | Operation::Open | Operation::Get | Operation::LookUp => {
+            Err(io::ErrorKind::Unsupported.into())
+        }
         Operation::Create | Operation::Replace => {
             write(operation, &directory, &name, content).map(|()| Vec::new())
         }

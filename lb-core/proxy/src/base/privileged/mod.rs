@@ -1,4 +1,4 @@
-//! File access and hooks for a worker process that has lost its privileges through `chroot` or `user`.
+//! File access, hooks and name lookups for a worker process that has lost its privileges through `chroot` or `user`.
 //!
 //! The worker sends file requests over a socket pair to the monitor, lb's privileged master process. The
 //! monitor only accesses paths named in its own copy of the configuration, so a compromised worker cannot
@@ -8,6 +8,7 @@
 
 mod files;
 mod hook;
+mod lookup;
 mod socket;
 
 pub use hook::is_challenge_record;
@@ -19,11 +20,13 @@ use haproxy_cfg_parser::raw;
 use hook::Hook;
 use lb_wire::channel::{Channel, Message};
 use lb_wire::task::run_blocking;
+use lookup::Lookups;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::fs::{File, OpenOptions};
 use std::io::{self};
+use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixStream;
@@ -57,6 +60,8 @@ pub enum Operation {
     Open,
     /// Sends an HTTP request to a Unix socket. The path is a [`socket_resource`].
     Get,
+    /// Looks up the addresses of a server. The path is its host name.
+    LookUp,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -66,7 +71,8 @@ struct Request {
     content: Vec<u8>,
 }
 
-/// The content that was read, or the error. The reply to [`Operation::Open`] carries a descriptor instead.
+/// The content that was read, or the error. The replies to [`Operation::Open`] and [`Operation::LookUp`] carry a
+/// descriptor instead.
 #[derive(Debug, Serialize, Deserialize)]
 struct Reply(Result<Vec<u8>, String>);
 
@@ -140,6 +146,13 @@ pub fn open(path: &Path) -> io::Result<File> {
 pub async fn get(resource: String) -> io::Result<Vec<u8>> {
     let monitor = MONITOR.get().ok_or(io::ErrorKind::Unsupported)?;
     run_blocking(move || call(monitor, Operation::Get, &resource, &[])).await?
+}
+
+/// Returns the addresses of the host `name`, which the monitor looks up. Fails without a monitor. The call blocks.
+pub fn look_up(name: &str) -> io::Result<Vec<IpAddr>> {
+    let monitor = MONITOR.get().ok_or(io::ErrorKind::Unsupported)?;
+    let (_, socket) = request(monitor, Operation::LookUp, name, &[])?;
+    lookup::read_addresses(socket.ok_or_else(|| io::Error::from_raw_os_error(libc::EMFILE))?)
 }
 
 /// Writes a file atomically and durably, with mode 0600.
@@ -247,7 +260,8 @@ impl Broker {
         {
             let grants = Arc::clone(&self.grants);
             let mut hook = None;
-            let serve = move || while serve(&channel, &grants, &mut hook).is_ok() {};
+            let lookups = Lookups::default();
+            let serve = move || while serve(&channel, &grants, &mut hook, &lookups).is_ok() {};
             std::thread::Builder::new().name("lb-files".into()).spawn(serve)?;
         }
         Ok(())
@@ -268,6 +282,7 @@ fn serve(
     channel: &Channel<Reply, Request>,
     grants: &Mutex<Grants>,
     hook: &mut Option<Hook>,
+    lookups: &Lookups,
 ) -> io::Result<()> {
     let Request { operation, path, content } = channel.receive()?;
     let is_poll = operation == Operation::Run && path.is_empty();
@@ -286,6 +301,10 @@ fn serve(
         },
         Operation::Read => execute(operation, &locate(&raw::path(&path)), &content),
         Operation::Get => socket::get(&path),
+        Operation::LookUp => lookups.start(path).map(|socket| {
+            fds.push(socket);
+            Vec::new()
+        }),
         Operation::Run => drive_hook(hook, &path, &content),
         _ => execute(operation, &raw::path(&path), &content),
     };
@@ -316,6 +335,18 @@ mod tests {
             broker.restrict(Grants::default());
             assert_eq!(runs("/bin/true", "cleanup a.test."), is_granted);
         }
+    }
+
+    #[test]
+    fn the_broker_only_looks_up_granted_names() {
+        let (mut broker, socket) = Broker::pair().unwrap();
+        let socket = Mutex::new(Channel::new(socket.into()));
+        broker.extend(&Grants([(Operation::LookUp, "127.0.0.1".to_owned())].into())).unwrap();
+        for _ in 0..2 {
+            let (_, result) = request(&socket, Operation::LookUp, "127.0.0.1", &[]).unwrap();
+            assert_eq!(lookup::read_addresses(result.unwrap()).unwrap(), [IpAddr::from([127, 0, 0, 1])]);
+        }
+        call(&socket, Operation::LookUp, "127.0.0.2", &[]).unwrap_err();
     }
 
     #[test]
