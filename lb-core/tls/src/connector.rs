@@ -432,13 +432,13 @@ impl Connector {
         Ok((Io::Tls(Box::new(tls)), accepted))
     }
 
-    /// Prepares the TLS session of a QUIC connection. `sni` is the SNI.
+    /// Prepares the TLS session of a QUIC connection. `sni` is the SNI. Without `may_resume`, the handshake is a full one.
     ///
     /// # Errors
     /// Fails if `sni` is invalid.
-    pub fn quic_session(&self, sni: Option<&str>) -> Result<Ssl, Failure> {
+    pub fn quic_session(&self, sni: Option<&str>, may_resume: bool) -> Result<Ssl, Failure> {
         self.validate_sni(sni)?;
-        self.session(sni, true).map_err(|error| Failure::Refused(library_reason(&error)))
+        self.session(sni, may_resume).map_err(|error| Failure::Refused(library_reason(&error)))
     }
 
     /// Validates an SNI, which may come from a client. A NUL byte is invalid. A leading dot would make OpenSSL accept a

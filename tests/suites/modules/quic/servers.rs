@@ -341,6 +341,30 @@ fn checks_report_the_layer_that_fails() {
 }
 
 #[test]
+fn checks_resume_no_session() {
+    if !require_http3() {
+        return;
+    }
+    let site = start(
+        1,
+        &format!(
+            "frontend f
+                 {BIND}
+                 http-request set-var(proc.resumed) str(resumed) if {{ ssl_fc_is_resumed }}
+                 http-request set-var(proc.checks) var(proc.checks,0),add(1)
+                 http-request set-var(proc.progress) str(enough) if {{ var(proc.checks) -m int ge 5 }}
+                 http-request return status 200
+             backend b
+                 option httpchk
+                 timeout check 5s
+                 server s quic4@<0> ssl verify none check inter 200"
+        ),
+    );
+    wait::until("five checks", || site.cli("get var proc.progress").contains("<enough>"));
+    assert!(!site.cli("get var proc.resumed").contains("<resumed>"));
+}
+
+#[test]
 fn waiting_requests_end_with_their_server() {
     let Some(server) = Aioquic::start() else { return };
     let site = start(1, &server.proxy("timeout server 1h\n retries 0", "on-marked-down shutdown-sessions"));

@@ -115,7 +115,9 @@ impl Dialer for QuicDialer {
         terms: Option<ReuseTerms>,
     ) -> Result<Dialing, OpenError> {
         let connector = server.transport.tls.as_ref().ok_or(Failure::Broken);
-        let session = connector.and_then(|connector| connector.quic_session(sni.as_deref()));
+        // A health check has no `terms`. It must see the certificate, which a resumed handshake lacks.
+        let may_resume = terms.is_some();
+        let session = connector.and_then(|connector| connector.quic_session(sni.as_deref(), may_resume));
         let session = session.map_err(|failure| OpenError::Tls(failure.into()))?;
         self.start(server, socket, (session, sni), terms).map_err(socket_error)
     }

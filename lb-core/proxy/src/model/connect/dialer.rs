@@ -54,7 +54,8 @@ pub trait Dialer: Debug + Send + Sync {
     /// Returns a hash of the settings that are not on the `server` line.
     fn settings_hash(&self) -> u64;
 
-    /// Starts a handshake on a connected socket. Without `terms`, the connection serves only one request.
+    /// Starts a handshake on a connected socket. Without `terms`, as for a health check, the handshake is a full one and
+    /// the connection serves only one request.
     ///
     /// # Errors
     /// Fails if `sni` is invalid or a local resource is exhausted.
