@@ -93,6 +93,13 @@ fn curve2name_translates_known_groups() {
     assert_eq!(evaluate("str(other),curve2name(iana)"), b"<other>");
 }
 
+/// HAProxy 3.2 accepts two parts.
+#[test]
+fn an_unsigned_token_has_three_parts() {
+    assert_eq!(evaluate("str(a.b.),jwt_verify(none,x)"), b"<1>");
+    assert_eq!(evaluate("str(a.b),jwt_verify(none,x)"), b"<-3>");
+}
+
 #[test]
 fn parts_of_a_token_are_decoded() {
     let token = "eyJhbGciOiJub25lIn0.eyJhIjpbMSwyXX0.";

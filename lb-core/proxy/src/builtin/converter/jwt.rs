@@ -259,7 +259,7 @@ fn check(token: &[u8], algorithm: Algorithm, key: &Key) -> i64 {
     let mut parts = token.splitn(3, |byte| *byte == b'.');
     let Some(header) = parts.next() else { return INVALID_TOKEN };
     let Some(payload) = parts.next() else { return INVALID_TOKEN };
-    let signature = parts.next().unwrap_or_default();
+    let Some(signature) = parts.next() else { return INVALID_TOKEN };
     if signature.contains(&b'.') {
         return INVALID_TOKEN;
     }
