@@ -88,8 +88,6 @@ refusals! {
         "use one of those";
     Translation: "Samples", "the converter 'tr'",
         "use 'regsub', 'lower' or 'upper'";
-    CbcWithAad: "Samples", "'aes_cbc_enc' or 'aes_cbc_dec' with additional authenticated data",
-        "use GCM";
     QuicInitialLog: "QUIC", "'quic-initial do-log'",
         "log in a 'tcp-request connection' rule";
     DatagramRingServer: "Logging", "a ring server with a datagram address",

@@ -157,3 +157,14 @@ fn the_commands_for_filter_instances_are_refused_by_name() {
         assert!(reply.contains("lb has no filter instances"), "{reply}");
     }
 }
+
+#[test]
+fn aes_cbc_pads_a_short_nonce_and_warns_about_aad() {
+    let config = "frontend f
+             bind <0>
+             http-request set-var(txn.key) str(MDEyMzQ1Njc4OWFiY2RlZg==)
+             http-request return hdr x %[str(text),aes_cbc_enc(128,MTIzNDU2Nzg5MDEy,txn.key,YWFk),hex]";
+    let site = Site::running(config);
+    assert_eq!(get(site.at[0], "/", &[]).header("x"), Some("5951D252FADB281FF14A90E8E18EFD63"));
+    assert!(site.check(config).unwrap().contains("'aad' has no effect"));
+}

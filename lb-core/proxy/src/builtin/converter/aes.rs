@@ -3,15 +3,15 @@
 use super::secret::Secret;
 use crate::base::sample::encoding::BASE64;
 use crate::base::sample::{Sample, Type};
+use crate::model::plan::Context;
 use crate::model::sample::converter::{Built, ConverterSpec, convert, with};
 use crate::model::sample::fetch::Args;
 use base64::Engine as _;
-use haproxy_cfg_parser::model::Refusal;
 use openssl::symm::{self, Cipher};
 
 pub(super) const ROWS: &[ConverterSpec] = &[
-    convert("aes_cbc_dec", Type::Bin, Type::Bin, |args, _| cbc(args, symm::decrypt)),
-    convert("aes_cbc_enc", Type::Bin, Type::Bin, |args, _| cbc(args, symm::encrypt)),
+    convert("aes_cbc_dec", Type::Bin, Type::Bin, |args, context| cbc(args, context, symm::decrypt)),
+    convert("aes_cbc_enc", Type::Bin, Type::Bin, |args, context| cbc(args, context, symm::encrypt)),
     convert("aes_gcm_dec", Type::Bin, Type::Bin, |args, _| gcm_decrypt(args)),
     convert("aes_gcm_enc", Type::Bin, Type::Bin, |args, _| gcm_encrypt(args)),
 ];
@@ -110,17 +110,18 @@ fn gcm_decrypt(args: &Args<'_>) -> Built {
 
 type CipherFn = fn(Cipher, &[u8], Option<&[u8]>, &[u8]) -> Result<Vec<u8>, openssl::error::ErrorStack>;
 
-/// Compiles `aes_cbc_enc(bits,nonce,key)` or `aes_cbc_dec`.
-fn cbc(args: &Args<'_>, crypt: CipherFn) -> Built {
+/// Compiles `aes_cbc_enc(bits,nonce,key[,aad])` or `aes_cbc_dec`.
+fn cbc(args: &Args<'_>, context: &mut Context<'_>, crypt: CipherFn) -> Built {
     if args.bytes(3).is_some_and(|text| !text.is_empty()) {
-        return Err(Refusal::CbcWithAad.to_string());
+        let place = context.here.clone();
+        context
+            .advise(&place, "AES-CBC authenticates nothing, so the argument 'aad' has no effect; use GCM.");
     }
     let aes = AesArgs::read(args, [Cipher::aes_128_cbc(), Cipher::aes_192_cbc(), Cipher::aes_256_cbc()])?;
     with((aes, crypt), |(aes, crypt), input, exchange| {
-        let AesValues { key, nonce, .. } = aes.resolve(exchange)?;
-        if nonce.len() != BLOCK_LEN {
-            return None;
-        }
+        let AesValues { key, mut nonce, .. } = aes.resolve(exchange)?;
+        // As in HAProxy, a short nonce is padded with zeros, and the end of a long one is unused.
+        nonce.resize(BLOCK_LEN, 0);
         let output = crypt(aes.cipher, &key, Some(&nonce[..]), &input.into_bytes()).ok()?;
         Some(Sample::Bin(output.into()))
     })
