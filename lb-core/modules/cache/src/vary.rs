@@ -48,7 +48,8 @@ pub(super) struct Vary {
 }
 
 impl Vary {
-    /// Returns `None` if the response varies by a header that the cache does not track.
+    /// Returns `None` if the response varies by a header that the cache does not track, or by a `Referer` or `Origin`
+    /// that the request repeats. Such a request is malformed, and must not use up the variants of a URL.
     pub(super) fn from_headers(request: &Headers, response: &Headers) -> Option<Self> {
         let mut vary = Self::default();
         for name in response.values(&VARY).flat_map(list_elements) {
@@ -61,7 +62,8 @@ impl Vary {
                 _ => return None,
             }
         }
-        Some(vary)
+        let is_repeated = [&vary.referer, &vary.origin].into_iter().flatten().any(|lines| lines.len() > 1);
+        (!is_repeated).then_some(vary)
     }
 
     /// Returns whether the response varies by `Referer` or `Origin`.

@@ -303,3 +303,17 @@ fn purge_and_reload_return_memory_to_the_system() {
         wait::until("less resident memory", || megabytes() + 24 < full);
     }
 }
+
+#[test]
+fn a_request_with_a_repeated_selector_stores_no_variant() {
+    for name in ["origin", "referer"] {
+        let origin = Counting::start(move |number, _| {
+            response(200, &format!("{FRESH}vary: {name}\n"), &number.to_string())
+        });
+        let site = Site::running(&origin.config("process-vary on", ""));
+        let headers = [(name, "a"), (name, "b")];
+        for (count, expected) in [(2, "1"), (2, "2"), (1, "3"), (1, "3")] {
+            assert_eq!(get(site.at[0], "/", &headers[..count]).text(), expected, "{name}");
+        }
+    }
+}
