@@ -28,8 +28,6 @@ const SSL2_FIELDS_LEN: usize = 9;
 /// A parsed TLS ClientHello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientHello<'a> {
-    /// Cipher suites, two bytes each.
-    pub ciphers: &'a [u8],
     extensions: &'a [u8],
 }
 
@@ -129,6 +127,17 @@ pub fn client_hello(bytes: &[u8]) -> Result<Option<ClientHello<'_>>, Short> {
     }
 }
 
+/// Returns the cipher suites of a ClientHello, two bytes each. The fields after them may be malformed.
+///
+/// # Errors
+/// Returns [`Short`] if the message is incomplete.
+pub fn cipher_suites(bytes: &[u8]) -> Result<Option<&[u8]>, Short> {
+    match first_message(bytes)? {
+        Some((CLIENT_HELLO, body)) => Ok(split_cipher_suites(body).map(|(suites, _)| suites)),
+        _ => Ok(None),
+    }
+}
+
 /// Returns the type and body of the first handshake message.
 fn first_message(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, Short> {
     match bytes {
@@ -177,15 +186,20 @@ pub fn join_records(bytes: &[u8]) -> Result<Option<Vec<u8>>, Short> {
 
 /// Parses the body of a ClientHello.
 fn parse(body: &[u8]) -> Option<ClientHello<'_>> {
+    let (_suites, rest) = split_cipher_suites(body)?;
+    let (_compression_methods, rest) = split_vector(rest, 1)?;
+    // The extensions block is optional.
+    let extensions = split_vector(rest, 2).map_or(&[][..], |(extensions, _)| extensions);
+    Some(ClientHello { extensions })
+}
+
+/// Parses the start of a ClientHello's body. Returns the cipher suites and the remaining input.
+fn split_cipher_suites(body: &[u8]) -> Option<(&[u8], &[u8])> {
     if !matches!(body, [major, minor, ..] if *major >= 3 && *minor >= 1) {
         return None;
     }
     let (_session_id, rest) = split_vector(body.get(SESSION_ID_OFFSET..)?, 1)?;
-    let (ciphers, rest) = split_vector(rest, 2)?;
-    let (_compression_methods, rest) = split_vector(rest, 1)?;
-    // The extensions block is optional.
-    let extensions = split_vector(rest, 2).map_or(&[][..], |(extensions, _)| extensions);
-    Some(ClientHello { ciphers, extensions })
+    split_vector(rest, 2)
 }
 
 /// Parses a vector with a length prefix of `size` bytes. Returns its contents and the remaining
@@ -296,6 +310,17 @@ mod tests {
             assert_eq!(client_hello(&bytes[..end]), Err(Short), "{end}");
             assert_eq!(version(&bytes[..end], 16384), Err(Short), "{end}");
         }
+    }
+
+    #[test]
+    fn cipher_suites_need_no_later_field() {
+        let mut bytes = hello(&[]);
+        // The last byte of the message's length. The cipher suites end 41 bytes into its body.
+        bytes[8] = 41;
+        assert_eq!(cipher_suites(&bytes), Ok(Some(&[0x13, 1, 0x13, 2][..])));
+        assert_eq!(client_hello(&bytes), Ok(None));
+        bytes[8] = 40;
+        assert_eq!(cipher_suites(&bytes), Ok(None));
     }
 
     #[test]

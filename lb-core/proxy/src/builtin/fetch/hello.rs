@@ -39,7 +39,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
     // HAProxy accepts the next four wherever there is a client, for example in `log-format`.
     fetch("req.ssl_cipherlist", Type::Bin, Client, |_, context| {
         with(context.here.clone(), |place, exchange| {
-            Some(Sample::Bin(client_hello(exchange, place)?.ciphers.into()))
+            Some(Sample::Bin(parse_request(exchange, place, tls_hello::cipher_suites)?.into()))
         })
     }),
     fetch("req.ssl_supported_groups", Type::Bin, Client, |_, context| list(GROUPS, context)),
