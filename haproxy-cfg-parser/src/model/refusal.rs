@@ -52,8 +52,6 @@ refusals! {
         "raise 'tune.bufsize'";
     RunQueueLoad: "HTTP", "'tune.h2.fe.max-concurrent-streams' with 'rq-load'",
         "set a fixed limit";
-    DisabledHttp2Listener: "HTTP", "a 'bind' line with 'proto h2' under 'tune.h2.fe.enabled off'",
-        "remove one of the two";
     ShortStatus: "HTTP", "accepting the violation 'short-status-code'",
         "remove it, because a status below 100 always gets 502";
     RelativeFilterOrder: "Filters", "'filter-sequence' with 'before()' or 'after()'",

@@ -91,12 +91,20 @@ fn cleartext_http2_can_be_disabled() {
              tune.h2.fe.enabled off
          frontend f
              bind <0>
-             http-request return status 200 hdr enabled %[h2_enabled]";
+             bind <1> proto h2
+             http-request return status 200 hdr enabled %[h2_enabled]
+         frontend switched
+             mode tcp
+             bind <2>
+             tcp-request content switch-mode http proto h2";
     let site = Site::running(config);
     assert_eq!(get(site.at[0], "/", &[]).header("enabled"), Some("0"));
     let head = exchange(&mut connect(site.at[0]), "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
     assert!(head.starts_with("HTTP/1.1 405"), "{head}");
-    assert!(site.check(&format!("{config}\n bind <1> proto h2")).unwrap_err().contains("'proto h2'"));
+    for at in [site.at[1], site.at[2]] {
+        assert_eq!(exchange(&mut connect(at), "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), "");
+    }
+    assert!(site.check(config).unwrap().contains("'proto h2' closes"));
 }
 
 #[test]

@@ -218,6 +218,7 @@ pub(crate) fn plan() -> Arc<Plan> {
         maxrewrite: 1024,
         shows_bodies: false,
         shows_answers: false,
+        serves_http2: true,
         max_headers: 101,
         connection_rate: RateLimit::new(1, 0),
         session_rate: RateLimit::new(1, 0),

@@ -71,7 +71,8 @@ pub(super) fn frontend(
 
     if !context.config.serves_http2() {
         for bind in proxy.binds.iter().filter(|bind| bind.options.get(setting::PROTO) == Some("h2")) {
-            context.error(&bind.place, format!("{}.", model::Refusal::DisabledHttp2Listener));
+            let text = "'proto h2' closes every connection while 'tune.h2.fe.enabled' is off.";
+            context.advise(&bind.place, text);
         }
     }
 

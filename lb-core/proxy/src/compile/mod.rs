@@ -205,6 +205,7 @@ pub fn compile(
         maxrewrite,
         shows_bodies: read_bodies.requests,
         shows_answers: read_bodies.responses,
+        serves_http2: config.serves_http2(),
         pipes: pipes(&config.global, options),
         max_headers,
         http2: http2(&config.global, "fe"),

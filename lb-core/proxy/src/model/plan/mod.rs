@@ -86,6 +86,8 @@ thread_safe!(
         pub pipes: u32,
         /// Maximum number of headers per message (`tune.http.maxhdr`).
         pub max_headers: usize,
+        /// Whether clients may use HTTP/2 (`tune.h2.fe.enabled`).
+        pub serves_http2: bool,
         /// Limits for HTTP/2 clients (`tune.h2.*`).
         pub http2: h2::Limits,
         /// The process-wide connection count and its limit (`maxconn`).

@@ -274,7 +274,9 @@ impl Client {
                 return;
             }
             if client.is_multiplexed() {
-                multiplex::serve(client, lease_term.map(|lease_term| *lease_term)).await;
+                if client.allows_http2() {
+                    multiplex::serve(client, lease_term.map(|lease_term| *lease_term)).await;
+                }
                 return;
             }
 
@@ -333,6 +335,12 @@ impl Client {
             // `protocol` is `Some(true)` where HTTP/2 is forced, and `Some(false)` where HTTP/1 is.
             session.protocol.or(session.listener.protocol).unwrap_or(alpn == Some(b"h2"))
         })
+    }
+
+    /// Returns whether `tune.h2.fe.enabled` admits this connection. It does not apply to reverse HTTP, which lb opens.
+    fn allows_http2(&self) -> bool {
+        self.plan.serves_http2
+            || self.session.as_ref().is_some_and(|session| session.listener.reverse_http.is_some())
     }
 
     #[inline]
