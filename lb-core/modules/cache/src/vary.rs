@@ -48,7 +48,8 @@ pub(super) struct Vary {
 }
 
 impl Vary {
-    /// Returns `None` if the response varies by a header that the cache does not track.
+    /// Returns `None` if the response varies by a header that the cache does not track, or by a `Referer` or `Origin`
+    /// that the request repeats. Such a request is malformed, and must not use up the variants of a URL.
     pub(super) fn from_headers(request: &Headers, response: &Headers) -> Option<Self> {
         let mut vary = Self::default();
         for name in response.values(&VARY).flat_map(list_elements) {
@@ -61,12 +62,24 @@ impl Vary {
                 _ => return None,
             }
         }
-        Some(vary)
+        let is_repeated = [&vary.referer, &vary.origin].into_iter().flatten().any(|lines| lines.len() > 1);
+        (!is_repeated).then_some(vary)
     }
 
     /// Returns whether the response varies by `Referer` or `Origin`.
     pub(super) fn depends_on_client(&self) -> bool {
         self.referer.is_some() || self.origin.is_some()
+    }
+
+    /// Returns whether the response varies by `Accept-Encoding` and has no content coding.
+    pub(super) fn is_identity(&self) -> bool {
+        self.codings.as_ref().is_some_and(|codings| codings.iter().all(|coding| coding == b"identity"))
+    }
+
+    /// Returns whether a response that matches this request ranks above those without a content coding.
+    #[inline]
+    pub(super) fn is_preferred(&self, request: &Headers) -> bool {
+        self.codings.is_some() && !self.is_identity() && request.contains(&ACCEPT_ENCODING)
     }
 
     /// Returns the heap memory in use, in bytes.
