@@ -241,46 +241,49 @@ pub(crate) fn give_with_key(
 ) {
     let address_changes = in_use.address_changes;
     drop(in_use);
-    with_demand(server, |demand| {
-        let mut pool = server.idle_connections.mine(server);
-        // A server such as PHP-FPM dedicates a process to each connection, even an idle one. Keep no idle connection
-        // while new ones wait for a process in its accept backlog.
-        let allows_pooling = server.config.pool_purge_delay != Some(Duration::ZERO)
-            && server.idle_connections.backlog.is_empty();
-        let min_named = if name.is_some() { MIN_NAMED_IDLE } else { 0 };
-        let min_idle = min_named.max(server.config.pool_low_conn.unwrap_or(0) as usize);
-        let limit = server.config.pool_max_conn.and_then(|limit| u32::try_from(limit).ok());
-        let has_room = |pool: &ThreadPool| {
-            let needed = demand.used + pool.len() < demand.target.max(demand.peak) || pool.len() < min_idle;
-            let allowed = limit.is_none_or(|limit| server.idle.load(Ordering::Relaxed) < limit);
-            needed && allowed && allows_pooling && pool.len() < MAX_IDLE
-        };
+    let (wanted, has_moved) = with_demand(server, |demand| {
+        let wanted = demand.target.max(demand.peak).saturating_sub(demand.used);
+        (wanted, demand.address_changes != address_changes)
+    });
 
-        if demand.address_changes != address_changes || server.retired.load(Ordering::Relaxed) {
+    let mut pool = server.idle_connections.mine(server);
+    // A server such as PHP-FPM dedicates a process to each connection, even an idle one. Keep no idle connection
+    // while new ones wait for a process in its accept backlog.
+    let allows_pooling =
+        server.config.pool_purge_delay != Some(Duration::ZERO) && server.idle_connections.backlog.is_empty();
+    let min_named = if name.is_some() { MIN_NAMED_IDLE } else { 0 };
+    let min_idle = min_named.max(server.config.pool_low_conn.unwrap_or(0) as usize);
+    let limit = server.config.pool_max_conn.and_then(|limit| u32::try_from(limit).ok());
+    let has_room = |pool: &ThreadPool| {
+        let needed = pool.len() < wanted.max(min_idle);
+        let allowed = limit.is_none_or(|limit| server.idle.load(Ordering::Relaxed) < limit);
+        needed && allowed && allows_pooling && pool.len() < MAX_IDLE
+    };
+
+    if has_moved || server.retired.load(Ordering::Relaxed) {
+        return;
+    }
+    // Make room if necessary: first drop closed connections, and only then evict an open one. Each step changes
+    // the pool, so `has_room` is evaluated again.
+    if !has_room(&pool) {
+        pool.drop_closed(server);
+        if name.is_some() && allows_pooling && !has_room(&pool) {
+            // The pool is full. Evict an older connection that has a reuse key, and keep this one: its key
+            // was used last, so it is the most likely to be needed again.
+            pool.drop_named(server);
+        }
+        if !has_room(&pool) {
             return;
         }
-        // Make room if necessary: first drop closed connections, and only then evict an open one. Each step changes
-        // the pool, so `has_room` is evaluated again.
-        if !has_room(&pool) {
-            pool.drop_closed(server);
-            if name.is_some() && allows_pooling && !has_room(&pool) {
-                // The pool is full. Evict an older connection that has a reuse key, and keep this one: its key
-                // was used last, so it is the most likely to be needed again.
-                pool.drop_named(server);
-            }
-            if !has_room(&pool) {
-                return;
-            }
-        }
+    }
 
-        let idle = Idle { io, since: now, address_changes, proven };
-        match name {
-            Some(name) => pool.named.get_or_insert_default().put(name, idle),
-            None if proven => pool.proven.push_back(idle),
-            None => pool.fresh.push_back(idle),
-        }
-        server.idle.fetch_add(1, Ordering::Relaxed);
-    });
+    let idle = Idle { io, since: now, address_changes, proven };
+    match name {
+        Some(name) => pool.named.get_or_insert_default().put(name, idle),
+        None if proven => pool.proven.push_back(idle),
+        None => pool.fresh.push_back(idle),
+    }
+    server.idle.fetch_add(1, Ordering::Relaxed);
 }
 
 /// Drops this thread's pooled connections that the server closed, and half of those that exceeded

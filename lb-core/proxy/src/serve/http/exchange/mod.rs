@@ -253,7 +253,7 @@ async fn run_exchange(client: &mut Client, work: &mut Work, wake: Wake) -> Excha
     }
     // Extract the request, response and variables, so that the next request can reuse their allocations. This
     // is done inline, because moving the large `Run` into a function would cost more than clearing them.
-    let Run { client, work, exchange, close, .. } = run;
+    let Run { client, work, close, .. } = run;
     let Exchange {
         session,
         frontend: exchange_frontend,
@@ -263,7 +263,7 @@ async fn run_exchange(client: &mut Client, work: &mut Work, wake: Wake) -> Excha
         mut response_body,
         mut vars,
         ..
-    } = exchange;
+    } = run.exchange;
     request.clear();
     response.clear();
     request_body.clear();

@@ -228,15 +228,16 @@ impl Pump {
         self.skips_data = true;
     }
 
-    /// Consumes this body transfer and returns the buffer that held the message head, for reuse.
-    pub(super) fn into_head(self) -> Vec<u8> {
-        self.prefix
+    /// Returns the buffer that held the message head, for reuse. Any unwritten part of the head is lost.
+    #[inline]
+    pub(super) fn take_head(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.prefix)
     }
 
     /// Returns the buffer that held the message head, for reuse, if all its bytes have been written.
     /// Otherwise returns an empty vector.
     pub(super) fn reclaim(&mut self) -> Vec<u8> {
-        if self.is_done() { std::mem::take(&mut self.prefix) } else { Vec::new() }
+        if self.is_done() { self.take_head() } else { Vec::new() }
     }
 
     /// Returns whether the body has ended and is completely written.

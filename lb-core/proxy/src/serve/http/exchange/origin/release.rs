@@ -70,8 +70,8 @@ impl Run<'_> {
     /// Closes the server connection, or keeps it if the request was sent and the response `is_complete`.
     #[inline]
     pub(crate) fn release_server(&mut self, source: &mut Source, is_complete: bool) {
-        let Source::Server(Forwarded { backend, mut upstream, upload, connection, framing }) =
-            std::mem::take(source)
+        let released = std::mem::take(source);
+        let Source::Server(Forwarded { backend, mut upstream, ref upload, connection, framing }) = released
         else {
             return;
         };

@@ -354,7 +354,7 @@ impl Run<'_> {
                 self.exchange.bytes_in -= upload.received_size();
             }
         }
-        self.work.out = upload.into_head();
+        self.work.out = upload.take_head();
     }
 
     /// Reports the server's response time to the balancing algorithm. It starts at `sent_at`, the last progress of

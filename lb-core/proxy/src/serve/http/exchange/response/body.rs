@@ -206,7 +206,7 @@ impl Run<'_> {
             }
             self.record_abort(abort, download.is_done());
         }
-        self.work.out = download.into_head();
+        self.work.out = download.take_head();
         relayed
     }
 
