@@ -97,14 +97,7 @@ impl Run<'_> {
     }
 
     async fn receive_head(&mut self) -> Result<(), Failure> {
-        let timeouts = self.exchange.frontend.timeouts;
-        let first_byte = self.exchange.times.first_byte;
-        // `timeout http-request` runs from the request's first byte or, for a connection's first request,
-        // from when the connection was accepted.
-        let start = if self.exchange.session.requests == 1 { self.exchange.times.began } else { first_byte };
-        let request_timeout = timeouts.http_request;
-        self.client.deadline.after(start, request_timeout.or(timeouts.client));
-
+        let mut has_read_more = false;
         let mut parses = 0;
         let mut searched = 0;
         loop {
@@ -125,16 +118,30 @@ impl Run<'_> {
                 }
             }
 
+            self.set_head_deadline(has_read_more);
             match self.read_more_head().await {
                 Ok(0) => return Err(Failure::Disconnected),
-                Ok(_) => {}
+                Ok(_) => has_read_more = true,
                 Err(Fail::Timeout) => return Err(Failure::TimedOut),
                 Err(Fail::Io(_)) => return Err(Failure::Disconnected),
             }
-            if request_timeout.is_none() {
-                self.client.deadline.after(clock::now(), timeouts.client);
-            }
         }
+    }
+
+    /// Sets the deadline for the rest of an incomplete head.
+    ///
+    /// `timeout http-request` runs from the request's first byte or, for a connection's first request, from when the
+    /// connection was accepted. Without it, `timeout client` applies, and starts again with each further read.
+    fn set_head_deadline(&mut self, has_read_more: bool) {
+        let timeouts = &self.exchange.frontend.timeouts;
+        let start = if has_read_more && timeouts.http_request.is_none() {
+            clock::now()
+        } else if self.exchange.session.requests == 1 {
+            self.exchange.times.began
+        } else {
+            self.exchange.times.first_byte
+        };
+        self.client.deadline.after(start, timeouts.http_request.or(timeouts.client));
     }
 
     /// Reads more of the head, releasing the buffers while waiting.
