@@ -607,6 +607,11 @@ impl Headers {
     /// Returns whether `Connection` contains the `upgrade` token.
     #[inline]
     pub fn upgrades(&self) -> bool {
+        self.may_have([HeaderId::Connection]) && self.has_upgrade_token()
+    }
+
+    #[inline(never)]
+    fn has_upgrade_token(&self) -> bool {
         let mut lines = self.values_of(HeaderId::Connection);
         lines.any(|value| list_elements(value).any(|token| token.eq_ignore_ascii_case(b"upgrade")))
     }

@@ -81,8 +81,9 @@ impl FramingHeader {
 pub(super) fn write_lines(headers: &Headers, framing: FramingHeader, out: &mut Vec<u8>) {
     let mut is_written = framing == FramingHeader::Described;
     let mut last_kept_id = HeaderId::Other;
-    let is_special =
-        |id| matches!(id, HeaderId::ContentLength | HeaderId::TransferEncoding | HeaderId::Upgrade);
+    let special_ids =
+        HeaderId::ContentLength.bit() | HeaderId::TransferEncoding.bit() | HeaderId::Upgrade.bit();
+    let is_special = |id: HeaderId| id.bit() & special_ids != 0;
 
     headers.write_lines_except(is_special, out, |id, name, value, out| match id {
         HeaderId::Upgrade if is_sendable_upgrade(value) => write_line(name, value, out),

@@ -357,6 +357,7 @@ impl Vars {
     }
 
     /// Removes the variables of scope `req`. Called when the response begins.
+    #[inline(always)]
     pub(crate) fn end_request(&mut self) {
         self.values.retain(|(key, _)| !key.is(Scope::Req));
         let Some(locked) = self.locked.get() else { return };

@@ -5,6 +5,7 @@ use super::Run;
 
 impl Run<'_> {
     /// Captures the request headers configured in the frontend.
+    #[inline(always)]
     pub(super) fn capture_request(&mut self) {
         let exchange = &mut self.exchange;
         let frontend = &exchange.frontend;
@@ -27,6 +28,7 @@ impl Run<'_> {
     }
 
     /// Captures the configured request cookie, when the request is forwarded or denied.
+    #[inline(always)]
     pub(super) fn capture_cookie(&mut self) {
         let exchange = &mut self.exchange;
         if let Some((name, length)) = &exchange.frontend.cookie_capture {
@@ -38,6 +40,7 @@ impl Run<'_> {
     }
 
     /// Captures the response headers configured in the frontend.
+    #[inline(always)]
     pub(super) fn capture_response(&mut self) {
         let exchange = &mut self.exchange;
         let frontend = &exchange.frontend;
@@ -49,6 +52,7 @@ impl Run<'_> {
     }
 
     /// Captures the configured cookie from the response, after rules have modified it.
+    #[inline(always)]
     pub(super) fn capture_set_cookie(&mut self) {
         let exchange = &mut self.exchange;
         let frontend = &exchange.frontend;

@@ -37,6 +37,7 @@ impl Run<'_> {
     }
 
     /// Returns whether the request targets `monitor-uri`.
+    #[inline(always)]
     pub(crate) fn is_monitor(&self) -> bool {
         let request = &self.exchange.request;
         let monitored = |uri: &[u8]| request.target() == uri || request.path_and_query() == uri;

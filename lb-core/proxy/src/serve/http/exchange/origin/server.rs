@@ -206,6 +206,7 @@ impl Run<'_> {
 
     /// Returns the server selected by a `use-server` rule, the persistence cookie or a stick rule.
     /// The cookie is always parsed and, if configured, removed.
+    #[inline(always)]
     fn direct_server(&mut self, backend: &Backend) -> Option<Arc<Server>> {
         let rule_server =
             if backend.use_server.is_empty() { None } else { backend.server_by_rules(&self.exchange) };

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 impl Run<'_> {
     /// Adds the header configured by `unique-id-header`.
+    #[inline(always)]
     pub(super) fn add_unique_id(&mut self) {
         let exchange = &mut self.exchange;
         let Some((_, Some(header))) = &exchange.frontend.unique_id else { return };

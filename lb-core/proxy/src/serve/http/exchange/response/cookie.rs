@@ -34,6 +34,7 @@ impl Run<'_> {
     }
 
     /// Applies the persistence cookie to the response.
+    #[inline(always)]
     fn set_cookie(&mut self, backend: &Backend) {
         let Some(cookie) = &backend.cookie else { return };
         let Some(persistence) = &self.persistence else { return };

@@ -213,7 +213,7 @@ impl Run<'_> {
     }
 
     /// Runs the `http-after-response` rules. Returns `false` if a rewrite failed.
-    #[inline]
+    #[inline(always)]
     fn run_after_response_rules(&mut self) -> bool {
         if !self.has_rules(|rules| !rules.http_after_response.is_empty()) {
             return true;
