@@ -21,7 +21,9 @@ impl Deref for FoldedText {
 
 impl FoldedText {
     pub(super) fn lower(text: &[u8]) -> Self {
-        Self(text.iter().map(u8::to_ascii_lowercase).collect())
+        let mut folded = Self(SmallVec::from_slice(text));
+        folded.0.make_ascii_lowercase();
+        folded
     }
 
     /// Returns the last `max_len` bytes in reverse order.

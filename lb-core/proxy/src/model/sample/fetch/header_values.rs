@@ -122,6 +122,10 @@ impl<'a, I: Iterator<Item = &'a [u8]>> Iterator for ValueIter<'a, I> {
             None => {
                 let line = self.lines.next()?;
                 if matches!(self.split, Split::Elements) {
+                    // Without a comma, quotes make no difference.
+                    if memchr::memchr(b',', line).is_none() {
+                        return Some(line.trim_ascii());
+                    }
                     self.syntax = ListSyntax::of(line);
                 }
                 line
