@@ -45,7 +45,7 @@ fn challenge_backends(proxy: &Proxy) -> Vec<String> {
     };
 
     let mut backends = Vec::new();
-    let mut others: HashSet<&String> = proxy.default_backend.iter().map(|(name, _)| name).collect();
+    let mut others: Vec<&String> = proxy.default_backend.iter().map(|(name, _)| name).collect();
     for rule in &proxy.use_backend {
         if let Some(condition) = &rule.condition
             && !condition.unless
@@ -56,9 +56,12 @@ fn challenge_backends(proxy: &Proxy) -> Vec<String> {
         {
             backends.push(rule.target.text.clone());
         } else {
-            others.insert(&rule.target.text);
+            others.push(&rule.target.text);
         }
     }
-    backends.retain(|backend| !others.contains(backend));
+    if !backends.is_empty() {
+        let others: HashSet<&String> = others.into_iter().collect();
+        backends.retain(|backend| !others.contains(backend));
+    }
     backends
 }
