@@ -15,6 +15,7 @@ mod message_path;
 mod oversized;
 mod request_line;
 mod reverse;
+mod silent_drop;
 mod trace_method;
 mod trailers;
 mod truncation;

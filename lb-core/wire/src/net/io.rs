@@ -402,15 +402,16 @@ impl Io {
         let _ = socket2::SockRef::from(&fd).set_linger(Some(std::time::Duration::ZERO));
     }
 
-    /// Makes the next close invisible to the peer (`silent-drop`). With the privilege to set `TCP_REPAIR`,
-    /// no packet is sent. Without it, a TCP reset is sent with time-to-live `ttl`, so that it expires
-    /// before it reaches the peer.
+    /// Makes the next close invisible to the peer (`silent-drop`), by sending a TCP reset whose time-to-live `ttl`
+    /// expires on the way. If `ttl` is 0, no packet is sent, or one with a time-to-live of 1 if the process may not set
+    /// `TCP_REPAIR`.
     pub fn close_silently(&self, ttl: u8) {
         if let Self::Tls(tls) = self {
             tls.skip_close_notify();
         }
         let fd = self.fd();
-        if crate::sys::set_tcp_option(&fd, libc::TCP_REPAIR, 1).is_err() {
+        if ttl > 0 || crate::sys::set_tcp_option(&fd, libc::TCP_REPAIR, 1).is_err() {
+            let ttl = ttl.max(1);
             // If an option cannot be set, the peer notices the close, and there is no further fallback.
             let socket = socket2::SockRef::from(&fd);
             let _ = socket.set_linger(Some(std::time::Duration::ZERO));

@@ -23,7 +23,7 @@ pub(super) const ROWS: &[ActionSpec] = &[
     action("reject", REJECT_RULESETS, |_| act((), |(), _| Verdict::Reject)),
     action("close", &[Kind::TcpResponse], |_| act((), |(), _| Verdict::Close)),
     action("silent-drop", DROP_RULESETS, |build| {
-        let ttl = build.number("rst-ttl").and_then(|ttl| u8::try_from(ttl).ok()).unwrap_or(1);
+        let ttl = build.number("rst-ttl").and_then(|ttl| u8::try_from(ttl).ok()).unwrap_or(0);
         act(ttl, |ttl, _| Verdict::SilentDrop { ttl: *ttl })
     }),
     action("switch-mode", &[Kind::TcpContent], |build| {

@@ -89,7 +89,7 @@ fn responses_match_haproxy() {
             "PT 500 Internal Server Error|content-length: 97|cache-control: no-cache|content-type: text/html",
         ),
         ("reject", "Reject"),
-        ("silent-drop", "SilentDrop { ttl: 1 }"),
+        ("silent-drop", "SilentDrop { ttl: 0 }"),
         ("silent-drop rst-ttl 7", "SilentDrop { ttl: 7 }"),
         ("allow", "Accept"),
     ] {

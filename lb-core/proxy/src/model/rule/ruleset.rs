@@ -62,7 +62,7 @@ pub enum Verdict {
     /// `silent-drop`: drop the connection without notifying the client. If that is impossible, send a TCP
     /// reset with a TTL so low that the packet expires before it reaches the client.
     SilentDrop {
-        /// TTL of the reset packet (`rst-ttl`).
+        /// The value of `rst-ttl`, which always sends a reset with this TTL, or 0 without that argument.
         ttl: u8,
     },
     /// `switch-mode http`: process the connection as HTTP.
