@@ -54,3 +54,22 @@ fn a_message_that_has_lost_an_edit_is_not_sent() {
         assert_eq!(get(site.at[0], "/", &[("x-value", &value)]).status, 500, "{ruleset}");
     }
 }
+
+#[test]
+fn a_rewrite_fails_only_if_its_result_does_not_fit() {
+    on_both(|mut site| {
+        site.start(
+            r"frontend web
+                 bind <0>
+                 http-request del-header x-unused
+                 http-request replace-header x-value (.*) \1\1\1
+                 http-request return status 200",
+        );
+        let unused = "u".repeat(8000);
+        for (length, status) in [(4500, 200), (6000, 500)] {
+            let value = "v".repeat(length);
+            let headers = [("x-unused", unused.as_str()), ("x-value", value.as_str())];
+            assert_eq!(get(site.at[0], "/", &headers).status, status, "{length}");
+        }
+    });
+}

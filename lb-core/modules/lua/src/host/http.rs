@@ -245,7 +245,7 @@ fn replace_header(_: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcom
     };
     exchange.guard_computed_header(kind, &key);
     on_header_changed(exchange, kind, &key);
-    if !exchange.reserve_rewrite_space(kind, growth) {
+    if !exchange.account_for_rewrite(kind, growth) {
         frame.effects.verdict = Some(crate::rule::internal_error(kind, exchange));
     }
     Ok(Datum::Nil)

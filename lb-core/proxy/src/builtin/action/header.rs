@@ -131,7 +131,7 @@ fn replace(build: &mut ActionBuilder<'_, '_>, per_element: bool) -> BuildResult 
             0
         });
         on_header_changed(kind, key, exchange);
-        if exchange.reserve_rewrite_space(kind, growth) {
+        if exchange.account_for_rewrite(kind, growth) {
             Verdict::Continue
         } else {
             exchange.rewrite_failed(kind)

@@ -153,7 +153,7 @@ fn replace(build: &mut ActionBuilder<'_, '_>, part: Part) -> BuildResult {
 /// Checks that the rewritten target fits in the space reserved for rewrites.
 fn check_rewrite_space(exchange: &mut Exchange) -> Verdict {
     let length = exchange.request.target().len();
-    if exchange.reserve_rewrite_space(Kind::HttpRequest, length) {
+    if exchange.account_for_rewrite(Kind::HttpRequest, length) {
         Verdict::Continue
     } else {
         exchange.rewrite_failed(Kind::HttpRequest)

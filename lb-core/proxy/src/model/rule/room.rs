@@ -50,6 +50,23 @@ impl Exchange {
         true
     }
 
+    /// Accounts for a finished rewrite that has added at most `growth` bytes to the head that `kind` selects. Returns
+    /// false if the head exceeds its maximum size.
+    #[doc(hidden)]
+    pub fn account_for_rewrite(&mut self, kind: Kind, growth: usize) -> bool {
+        let is_response = kind.is_response();
+        let room = if is_response { &mut self.response_room } else { &mut self.request_room };
+        if growth <= room.spare {
+            room.spare -= growth;
+            return true;
+        }
+        // The head's size already includes the growth.
+        let size = if is_response { self.response.counted_size() } else { self.request.counted_size() };
+        let spare = room.max_size.checked_sub(usize::try_from(size).unwrap_or(usize::MAX));
+        room.spare = spare.unwrap_or(0);
+        spare.is_some()
+    }
+
     /// Lets the request head grow to `bufsize` bytes, however much of the body is buffered. Returns whether it is
     /// within that size now.
     #[doc(hidden)]
