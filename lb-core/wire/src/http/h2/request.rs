@@ -183,10 +183,12 @@ impl RequestBuilder {
                     |bytes| is_within(bytes, 0, b' ') | is_eq(bytes, 0x7f) | is_eq(bytes, b'#');
                 Defect::InvalidTarget.unless(headers.first_in(value, is_forbidden).is_none())
             }
-            // `:authority` must not contain userinfo (RFC 9113 section 8.3.1).
+            // `:authority` must contain neither userinfo (RFC 9113 section 8.3.1) nor, like `host`, an escape.
             b":authority" => {
-                let has_userinfo = headers.first_in(value, |bytes| is_eq(bytes, b'@')).is_some();
-                Defect::InvalidHost.unless(is_stored_value(headers, value) && !has_userinfo)
+                let is_suspect = |bytes| is_eq(bytes, b'@') | is_eq(bytes, b'%');
+                let is_allowed =
+                    headers.first_in(value, is_suspect).is_none() || is_authority(headers.bytes(value));
+                Defect::InvalidHost.unless(is_stored_value(headers, value) && is_allowed)
             }
             _ => Defect::InvalidPseudoHeader.unless(is_stored_value(headers, value)),
         }
@@ -547,6 +549,7 @@ mod tests {
             vec![(":method", "GET"), (":scheme", "http"), (":path", "")],
             vec![(":method", "GET"), (":scheme", "http"), (":path", "/ HTTP/1.1")],
             vec![(":method", "GET"), (":scheme", "http"), (":path", "/#a")],
+            vec![(":method", "GET"), (":scheme", "http"), (":authority", "adm%69n"), (":path", "/")],
             vec![(":method", "CONNECT"), (":authority", "h:1"), (":path", "/")],
             [&[(":method", "CONNECT"), (":protocol", "x, h2c")], &GET[1..]].concat(),
             vec![
@@ -561,7 +564,6 @@ mod tests {
         }
         for fields in [
             vec![(":method", "GET"), (":scheme", "ws"), (":authority", ""), (":path", "/a/b")],
-            vec![(":method", "GET"), (":scheme", "http"), (":authority", "adm%69n"), (":path", "/")],
             vec![(":method", "GET?"), (":scheme", "http"), (":path", "/")],
             vec![(":method", "GET"), (":scheme", "http://a/?"), (":path", "/")],
             vec![(":method", "GET"), (":scheme", "http"), (":authority", "a/b"), (":path", "/")],
