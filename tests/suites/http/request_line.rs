@@ -1,6 +1,7 @@
 //! Request lines that rules produce from a client's text.
 
 use crate::support::client::Connection;
+use crate::support::compare::{GET, connect, exchange, on_newer, read_until_closed};
 use crate::support::message::response;
 use crate::support::origin::Origin;
 use crate::support::site::Site;
@@ -68,4 +69,22 @@ fn a_rewritten_method_must_be_a_token() {
         assert_eq!(client.get("/", &[("x-method", method)]).unwrap().status, status, "{method}");
     }
     assert!(origin.requests("/admin").is_empty());
+}
+
+#[test]
+fn a_get_that_became_a_head_does_not_look_like_an_empty_resource() {
+    let origin = Origin::start(|_| b"HTTP/1.1 200 OK\r\ncontent-length: 7\r\n\r\n".to_vec());
+    on_newer(|mut site| {
+        site.start(&format!(
+            "listen web
+                bind <0>
+                http-request set-method HEAD
+                server app {}",
+            origin.address
+        ));
+        let mut client = connect(site.at[0]);
+        let head = exchange(&mut client, GET);
+        assert!(head.contains("content-length: 7\r\n") && head.contains("connection: close\r\n"), "{head}");
+        assert!(read_until_closed(&mut client).is_empty());
+    });
 }

@@ -5,7 +5,7 @@ use crate::model::exchange::{Cause, Phase};
 use crate::serve::http::exchange::{Run, Stop};
 use lb_wire::clock;
 use lb_wire::http::h1::{ConnectionHeader, FramingHeader, message_weight, write_framed};
-use lb_wire::http::message::{Framing, Method, Version};
+use lb_wire::http::message::{Framing, Method, Response, Version};
 use lb_wire::http::{HeaderId, Link};
 use lb_wire::net::Fail;
 use lb_wire::sessions::KillWatch;
@@ -23,6 +23,17 @@ impl Run<'_> {
         let is_draining = self.is_draining();
         let response = &mut self.exchange.response;
         let (mut framing_header, mut body) = FramingHeader::of_response(response, self.original_method);
+        // If a rule changed the method to HEAD, an empty body must not pass for the whole resource. The close shows the
+        // client that the announced body is missing.
+        if body == Framing::None
+            && self.exchange.request.method() == Method::Head
+            && framing_header == FramingHeader::Length(0)
+            && !self.client.link.is_multiplexed()
+            && let Some(length @ 1..) = announced_length(response)
+        {
+            framing_header = FramingHeader::Length(length);
+            self.close = true;
+        }
         // HTTP/1.0 has no chunked encoding (RFC 9112 6.1).
         if self.exchange.request.version == Version::Http10 {
             if framing_header == FramingHeader::Chunked {
@@ -162,4 +173,10 @@ impl Run<'_> {
         }
         self.work.client.clear();
     }
+}
+
+/// Returns the value of the `Content-Length` header, which a response to HEAD has without a body.
+#[cold]
+fn announced_length(response: &Response) -> Option<u64> {
+    std::str::from_utf8(response.headers.first_of(HeaderId::ContentLength)?).ok()?.parse().ok()
 }
