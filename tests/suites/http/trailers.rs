@@ -2,7 +2,8 @@
 
 use crate::modules::quic::certify;
 use crate::support::compare::{connect, exchange, on_both, read_until};
-use crate::support::{RUNTIME, TIMEOUT, client::get, origin::Origin, site::Site};
+use crate::support::site::{NATIVE, Site};
+use crate::support::{RUNTIME, TIMEOUT, client::get, origin::Origin};
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
 use lb_harness::wait;
@@ -360,4 +361,43 @@ fn a_mirrored_request_has_its_trailers() {
     let mut client = connect(site.at[0]);
     write!(client, "{CHUNKED_POST}4\r\ndata\r\n0\r\nsum: 1\r\n\r\n").unwrap();
     assert_eq!(accept_trailers(&listener).1, "sum: 1");
+}
+
+#[test]
+fn a_profile_rejects_the_trailers_of_a_stream() {
+    let site = Site::running(&format!(
+        "http-hardening strict
+             reject-underscore-in-trailer-name on
+         listen requests
+             bind <0> http-hardening strict
+             {NATIVE}
+             server s <1> proto h2
+         listen responses
+             bind <2>
+             {NATIVE}
+             http-response wait-for-body time 1h
+             server s <3> proto h2 http-hardening strict
+         listen origin
+             bind <3>
+             {NATIVE}
+             http-response del-header content-length
+             server s <1> proto h2"
+    ));
+    start_echo(site.at[1], 0);
+    let call = |to: SocketAddr| {
+        RUNTIME.block_on(async {
+            let stream = TcpStream::connect(to).await.unwrap();
+            let (mut sender, connection) = h2::client::handshake(stream).await.unwrap();
+            tokio::spawn(connection);
+            let head = Request::post("http://a/").body(()).unwrap();
+            let (response, upload) = sender.send_request(head, false).unwrap();
+            let mut trailers = HeaderMap::new();
+            trailers.insert("a_b", http::HeaderValue::from_static("1"));
+            send(upload, "data".into(), trailers).unwrap();
+            let result = tokio::time::timeout(TIMEOUT, response).await.unwrap();
+            result.map(|response| response.status().as_u16()).map_err(|error| error.reason())
+        })
+    };
+    assert_eq!(call(site.at[0]), Err(Some(h2::Reason::PROTOCOL_ERROR)));
+    assert_eq!(call(site.at[2]), Ok(502));
 }

@@ -158,8 +158,11 @@ fn keep_web_upgrades(headers: &mut Headers) -> bool {
     is_left
 }
 
-/// Checks the trailers of a chunked `body` that has arrived with its head, so that none of it is forwarded.
-fn check_arrived_trailers(checks: Hardening, framing: Framing, mut body: &[u8]) -> Result<(), Defect> {
+/// Checks the trailers of a chunked `body` that is buffered with its head, so that none of it is forwarded.
+///
+/// # Errors
+/// Returns the first check that rejects them.
+pub fn check_arrived_trailers(checks: Hardening, framing: Framing, mut body: &[u8]) -> Result<(), Defect> {
     if framing != Framing::Chunked {
         return Ok(());
     }

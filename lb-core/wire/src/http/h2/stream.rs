@@ -483,6 +483,11 @@ impl Stream {
         }
     }
 
+    /// Applies `test` to the received trailers, which remain available. Returns `false` for other protocols.
+    pub fn test_trailers(&self, test: impl FnOnce(&[u8]) -> bool) -> bool {
+        self.connection.lock().streams.get(self.slot).is_some_and(|state| test(&state.trailers))
+    }
+
     /// Calls `action` with the socket of a connection to a server.
     pub(crate) fn with_io<T>(&self, action: impl FnOnce(&Io) -> T) -> Option<T> {
         let Some(carrier) = self.carrier() else { return self.connection.io().map(|io| action(&io)) };

@@ -15,6 +15,7 @@ use crate::model::rule::{BodyWait, Room};
 use lb_wire::clock;
 use lb_wire::http::End;
 use lb_wire::http::defect::Defect;
+use lb_wire::http::hardening::{check_arrived_trailers, check_trailers};
 use lb_wire::http::message::{Framing, Method};
 use lb_wire::net::Buffer;
 use lb_wire::sessions::Stage;
@@ -275,7 +276,11 @@ impl Run<'_> {
         source: &mut Source,
     ) -> Result<(), Stop> {
         self.set_stage(Stage::Data);
-        match self.wait_for_view(Some(timeout), options.at_least as usize, Some(source)).await {
+        let mut buffered = self.wait_for_view(Some(timeout), options.at_least as usize, Some(source)).await;
+        if buffered == Buffered::Complete && self.has_rejected_trailers(source) {
+            buffered = Buffered::Malformed;
+        }
+        match buffered {
             Buffered::TimedOut if self.was_killed() => return Err(self.finish_killed()),
             Buffered::TimedOut if options.survives_timeout => {}
             Buffered::TimedOut => {
@@ -293,6 +298,20 @@ impl Run<'_> {
         }
         self.exchange.response_room = self.room(self.exchange.response.counted_size(), &self.work.server);
         Ok(())
+    }
+
+    /// Returns whether the server's `http-hardening` profile rejects the trailers of a buffered response.
+    fn has_rejected_trailers(&self, source: &Source) -> bool {
+        let Source::Server(forwarded) = source else { return false };
+        let Some(server) = &self.exchange.server else { return false };
+        let checks = server.transport.hardening;
+        if checks.is_empty() {
+            return false;
+        }
+        match forwarded.upstream.io.stream() {
+            Some(stream) => stream.test_trailers(|lines| check_trailers(checks, lines).is_err()),
+            None => check_arrived_trailers(checks, forwarded.framing, self.work.server.filled()).is_err(),
+        }
     }
 
     /// Computes how many bytes rules may add to a head of `head_size` bytes whose body is in `buffer`.

@@ -706,9 +706,14 @@ impl Run<'_> {
                 // client connection without a response, so that the client can retry if that is safe.
                 return Err(self.finish_unanswered());
             }
-            NoResponse::Client(PumpError::Malformed | PumpError::Aborted) => {
+            NoResponse::Client(PumpError::Malformed) => {
+                // A profile has rejected the trailers. The HTTP/2 codec resets a stream for any other invalid trailer.
+                if let Some(stream) = self.client.link.stream() {
+                    stream.reset_as_malformed();
+                }
                 (Cause::Proxy, Phase::Headers, 400)
             }
+            NoResponse::Client(PumpError::Aborted) => (Cause::Proxy, Phase::Headers, 400),
             NoResponse::Client(_) | NoResponse::Aborted => (Cause::Client, Phase::Headers, 400),
             NoResponse::ClientTimedOut => (Cause::ClientTimeout, Phase::Headers, 400),
             NoResponse::Reset => (Cause::Client, Phase::Data, 400),
