@@ -173,6 +173,7 @@ impl Connection {
         state.id = id;
         state.send_window = self.peer_settings.window;
         state.local_ended = ends_stream;
+        state.is_tunnel = tunnel != Tunnel::None;
         if let Some(sent) = &mut state.sent_request {
             sent.is_head = request.method() == Method::Head;
             sent.tunnel = tunnel.clone();

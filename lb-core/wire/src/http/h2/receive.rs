@@ -434,6 +434,7 @@ impl Connection {
         let mut state =
             StreamState::new(id, self.peer_settings.window, self.limits.window, length, ends_stream);
         state.opened_at_poll = self.poll_count;
+        state.is_tunnel = !ends_stream && request_options.is_some() && accepts_any_data();
         state.awaits_continue = request_options.is_some_and(|options| options.expect_continue);
 
         if self.streams.capacity() == 0 {

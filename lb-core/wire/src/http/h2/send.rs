@@ -41,6 +41,10 @@ impl Connection {
         state.response_status = response.status;
         state.local_ended = ends_stream;
         let id = state.id;
+        if state.is_tunnel {
+            // The tunnel's first read would send this in a write of its own.
+            self.send_advance(slot);
+        }
         self.write_block(id, ends_stream, |out| encode::response(response, framing, out));
         self.wake_task();
     }
@@ -109,7 +113,10 @@ impl Connection {
 
         match read {
             0 if ended => Poll::Ready(Ok(0)),
-            0 => Poll::Pending,
+            0 => {
+                self.send_advance(slot);
+                Poll::Pending
+            }
             read => {
                 self.credit_window(read);
                 Poll::Ready(Ok(read))
@@ -117,11 +124,26 @@ impl Connection {
         }
     }
 
-    /// Sends a WINDOW_UPDATE for the data that has been read from a stream since the previous update.
-    /// Resizes the stream's window by granting more or less than that.
+    /// Sends a stream's first credit in advance, if it is due.
+    fn send_advance(&mut self, slot: usize) {
+        let Some(state) = self.streams.get_mut(slot) else { return };
+        let credit = state.take_advance();
+        if credit > 0 {
+            write_u32_frame(WINDOW_UPDATE, state.id, &[credit], &mut self.out);
+            self.last_data = None;
+            self.wake_task();
+        }
+    }
+
+    /// Sends a WINDOW_UPDATE for the data that has been read from a stream since the previous update, except for the
+    /// part that was credited in advance. Resizes the stream's window by granting more or less than that.
     fn send_window_update(&mut self, slot: usize) {
-        let Some(state) = self.streams.get(slot) else { return };
-        let size = self.next_window_size(state);
+        let Some(state) = self.streams.get_mut(slot) else { return };
+        let already_sent = state.advance.min(state.pending_credit);
+        state.advance -= already_sent;
+        state.pending_credit -= already_sent;
+
+        let size = self.next_window_size(&self.streams[slot]);
         let state = &mut self.streams[slot];
         let previous = std::mem::replace(&mut state.window_size, size);
         let credit = std::mem::take(&mut state.pending_credit) + size - previous;

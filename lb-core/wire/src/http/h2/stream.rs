@@ -5,7 +5,7 @@
 
 use super::client::{SentRequest, Unanswered};
 use super::connection::Connection;
-use super::frame::Code;
+use super::frame::{Code, MAX_WINDOW};
 use super::settings::Limits;
 use crate::http::carrier::Carrier;
 use crate::http::h1::{self, FramingHeader};
@@ -43,6 +43,10 @@ pub(super) struct StreamState {
     pub(super) recv_window: i64,
     /// Bytes consumed since the stream's last WINDOW_UPDATE.
     pub(super) pending_credit: u32,
+    /// Credit that the peer has received before sending the data; see [`Self::take_advance`].
+    pub(super) advance: u32,
+    /// Whether the request is a CONNECT or an upgrade.
+    pub(super) is_tunnel: bool,
     /// Full size of the stream's receive window. `recv_window` is the part of it that the peer may still use.
     pub(super) window_size: u32,
     /// Number of payload bytes that have been read, up to `u32::MAX`.
@@ -81,6 +85,8 @@ impl StreamState {
             share: 0,
             recv_window: recv_window.into(),
             pending_credit: 0,
+            advance: 0,
+            is_tunnel: false,
             window_size: recv_window,
             total_read: 0,
             awaits_continue: false,
@@ -126,6 +132,23 @@ impl StreamState {
         }
         self.wake_reader();
         Ok(())
+    }
+
+    /// Returns the credit to send in advance for a tunnel or an upload of unknown length, or 0 once it has begun.
+    ///
+    /// Such a stream tends to carry small messages, each of which would be answered by a write with a WINDOW_UPDATE.
+    /// One update in advance replaces all those for the first quarter of the window.
+    pub(super) fn take_advance(&mut self) -> u32 {
+        let is_open_ended = !self.remote_ended && !self.aborted && !self.has_length();
+        let has_begun =
+            self.total_read > 0 || self.advance > 0 || self.recv_window < i64::from(self.window_size);
+        let is_response_body = self.sent_request.is_some() && !self.is_tunnel;
+        if !is_open_ended || has_begun || is_response_body {
+            return 0;
+        }
+        self.advance = (self.window_size / 4).min((MAX_WINDOW as u32).saturating_sub(self.window_size));
+        self.recv_window += i64::from(self.advance);
+        self.advance
     }
 
     /// Returns whether the peer can send the rest of its body without any further frame from lb.

@@ -141,10 +141,45 @@ fn request_and_response_round_trip() {
 
     // END_STREAM is set on the last DATA frame.
     let output = client.take_output();
-    let window = (WINDOW_UPDATE, 0, 1, vec![0, 0, 0, 5]);
+    let window = (WINDOW_UPDATE, 0, 1, (LIMITS.window / 4).to_be_bytes().to_vec());
     let head = (HEADERS, END_HEADERS, 1, vec![0x88]);
     assert_eq!(output, [window, head, (DATA, END_STREAM, 1, b"hello".to_vec())]);
     assert!(client.shared.lock().is_idle());
+}
+
+#[test]
+fn credit_in_advance_replaces_the_first_window_updates() {
+    let update = |credit: u32| (WINDOW_UPDATE, 0, 1, credit.to_be_bytes().to_vec());
+    let mut client = Client::new();
+    client.send(&request(1, 0, &[]));
+    for _ in 0..2 {
+        assert_eq!(client.read(0), Poll::Pending);
+    }
+    assert_eq!(client.take_output(), [update(16_384)]);
+
+    for _ in 0..17 {
+        assert_eq!(client.take_output(), []);
+        client.send(&frame(DATA, 0, 1, &[0; 1000]));
+        assert!(client.read(0).is_ready());
+        assert_eq!(client.read(0), Poll::Pending);
+    }
+    assert_eq!(client.take_output(), [update(17_000 - 16_384)]);
+
+    client.send(&request(3, 0, &[("content-length", "1")]));
+    client.take_output();
+    assert_eq!(client.read(1), Poll::Pending);
+    assert_eq!(client.take_output(), []);
+}
+
+#[test]
+fn the_credit_of_a_tunnel_is_sent_with_its_response() {
+    let mut client = Client::new();
+    client.send(&frame(HEADERS, END_HEADERS, 1, &fields(&[(":method", "CONNECT"), (":authority", "a:1")])));
+    client.streams[0].send_head(&ok(), h1::FramingHeader::Silent, false);
+    let kinds: Vec<_> = client.take_output().iter().map(|(kind, ..)| *kind).collect();
+    assert_eq!(kinds, [WINDOW_UPDATE, HEADERS]);
+    assert_eq!(client.read(0), Poll::Pending);
+    assert_eq!(client.take_output(), []);
 }
 
 /// END_STREAM is normally set on the last queued DATA frame. After a blocked write, TLS may already have
