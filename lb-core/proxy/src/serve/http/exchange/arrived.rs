@@ -15,7 +15,7 @@ use crate::model::rule::{BodyWait, Room};
 use lb_wire::clock;
 use lb_wire::http::End;
 use lb_wire::http::defect::Defect;
-use lb_wire::http::hardening::check_arrived_trailers;
+use lb_wire::http::hardening::{check_arrived_trailers, check_trailers};
 use lb_wire::http::message::{Framing, Method};
 use lb_wire::net::Buffer;
 use lb_wire::sessions::Stage;
@@ -326,9 +326,12 @@ impl Run<'_> {
         }
         if let Source::Server(server) = &*source
             && let Some(screen) = &self.exchange.inspection.response_screen
-            && let Err(defect) = check_arrived_trailers(screen, server.framing, self.work.server.filled())
         {
-            return Err(self.refuse_response_body(defect));
+            let checked = match server.upstream.io.stream() {
+                Some(stream) => stream.check_trailers(|lines| check_trailers(screen, lines)),
+                None => check_arrived_trailers(screen, server.framing, self.work.server.filled()),
+            };
+            checked.map_err(|defect| self.refuse_response_body(defect))?;
         }
         self.exchange.response_room = self.room(self.exchange.response.counted_size(), &self.work.server);
         Ok(())
