@@ -24,14 +24,8 @@ const MAX_SHRINK_ATTEMPTS: usize = 5;
 /// Interval of [`erase_periodically`].
 pub(super) const ERASE_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Purges the log after each `interval` in which the overrides have changed, and then overwrites the freed pages. The file
-/// thus keeps only the current overrides.
-pub(super) async fn erase_periodically(
-    raft: Raft,
-    replica: Arc<Replica>,
-    writer: Writer,
-    interval: Duration,
-) {
+/// Purges the log after each `interval` in which the overrides have changed, so that only their current values are stored.
+pub(super) async fn erase_periodically(raft: Raft, replica: Arc<Replica>, interval: Duration) {
     let mut purged_change = 0;
     loop {
         sleep(interval).await;
@@ -39,10 +33,6 @@ pub(super) async fn erase_periodically(
         // After a timeout, the next interval tries again.
         if last_change > purged_change && timeout(SNAPSHOT_TIMEOUT, purge(&raft, index)).await.is_ok() {
             purged_change = last_change;
-            sleep(QUIET_TIME).await;
-        }
-        if purged_change > 0 && writer.usage().can_erase {
-            writer.shrink(MAX_WRITE_TIME);
         }
     }
 }

@@ -28,7 +28,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 const FILE: &str = "log.redb";
@@ -37,10 +37,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const FACTS: TableDefinition<'_, u8, &[u8]> = TableDefinition::new("facts");
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
-/// A table that exists only while the free pages are overwritten.
-const FILLER: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("filler");
-/// A value that needs one of redb's pages of 4 KiB for itself.
-const FILLER_VALUE: &[u8] = &[0; 3 << 10];
 /// Version of the on-disk encoding. Files with a later version are rejected.
 const FORMAT: u8 = 1;
 /// Size of redb's cache in bytes. It can be small because the file is read only once, at start-up.
@@ -52,8 +48,6 @@ const MAX_OVERHEAD_FACTOR: u64 = 8;
 const MAX_OVERHEAD_SIZE: u64 = 4 << 20;
 /// Maximum size of the values in a file that is shrunk, in bytes. Moving more could delay a vote for too long.
 const MAX_MOVED_SIZE: u64 = 8 << 20;
-/// Maximum length of a file whose free pages are overwritten, in bytes, for the same reason.
-const MAX_OVERWRITTEN_LENGTH: u64 = 4 * MAX_MOVED_SIZE;
 
 /// Error opening, reading or writing the store.
 #[derive(Debug, thiserror::Error)]
@@ -184,8 +178,6 @@ pub(crate) struct Usage {
     pub(crate) snapshot_and_log: u64,
     /// Whether the file is mostly free pages, and the rest is quick to move.
     pub(crate) can_shrink: bool,
-    /// Whether free pages may contain purged entries, and the values are quick to move.
-    pub(crate) can_erase: bool,
 }
 
 /// Open database file of a node.
@@ -197,8 +189,6 @@ pub struct Store {
     /// all log entries since.
     snapshot_size_bound: AtomicU64,
     sizes: Mutex<Sizes>,
-    /// Whether the free pages have been overwritten since the last purge.
-    is_erased: AtomicBool,
     database: Database,
 }
 
@@ -262,16 +252,11 @@ impl Store {
         let sizes = self.sizes.lock();
         let total = sizes.total();
         let is_sparse = self.reservation.file_length() > total * MAX_OVERHEAD_FACTOR + MAX_OVERHEAD_SIZE;
-        let is_small = total <= MAX_MOVED_SIZE;
-        Usage {
-            snapshot_and_log: sizes.snapshot_and_log(),
-            can_shrink: is_small && is_sparse,
-            can_erase: is_small && !self.is_erased.load(Ordering::Relaxed),
-        }
+        Usage { snapshot_and_log: sizes.snapshot_and_log(), can_shrink: is_sparse && total <= MAX_MOVED_SIZE }
     }
 
-    /// Overwrites the free pages, moves the values to the start of the file and truncates it, unless a trial write takes
-    /// longer than `max_write_time`. By itself, redb returns only the free pages at the end.
+    /// Moves the values to the start of the file and truncates it, unless a trial write takes longer than
+    /// `max_write_time`. By itself, redb returns only the free pages at the end.
     ///
     /// The pages move in transactions, so a crash leaves the same values.
     ///
@@ -283,35 +268,7 @@ impl Store {
         if started.elapsed() > max_write_time {
             return Ok(());
         }
-        if self.reservation.file_length() <= MAX_OVERWRITTEN_LENGTH && !self.is_low_on_space() {
-            self.overwrite_free_pages().map_err(|error| database_error(&self.path, error))?;
-            self.is_erased.store(true, Ordering::Relaxed);
-        }
         self.database.compact().map_err(|error| database_error(&self.path, error.into()))?;
-        Ok(())
-    }
-
-    /// Fills the free pages with zeros, because redb leaves deleted values in them. It enlarges the file only once no page
-    /// is free. Replacing the file is no alternative, because its directory is out of reach after `chroot`.
-    fn overwrite_free_pages(&self) -> Result<(), redb::Error> {
-        let length = self.reservation.file_length();
-        let mut transaction = self.database.begin_write()?;
-        transaction.set_two_phase_commit(true);
-        {
-            let mut filler = transaction.open_table(FILLER)?;
-            for key in 0..length / FILLER_VALUE.len() as u64 {
-                filler.insert(key, FILLER_VALUE)?;
-                if self.reservation.file_length() > length {
-                    break;
-                }
-            }
-        }
-        transaction.commit()?;
-
-        let mut transaction = self.database.begin_write()?;
-        transaction.set_two_phase_commit(true);
-        transaction.delete_table(FILLER)?;
-        transaction.commit()?;
         Ok(())
     }
 
@@ -349,7 +306,6 @@ impl Store {
             reservation,
             snapshot_size_bound: AtomicU64::new(0),
             sizes: Mutex::default(),
-            is_erased: AtomicBool::new(false),
             database,
         })
     }
@@ -404,7 +360,6 @@ impl Store {
                 Write::Set(Fact::Snapshot, value) => {
                     self.snapshot_size_bound.store(value.len() as u64, Ordering::Relaxed)
                 }
-                Write::Purge(_) => self.is_erased.store(false, Ordering::Relaxed),
                 _ => {}
             }
         }

@@ -158,7 +158,6 @@ impl Node {
             this.tasks.spawn(compaction::erase_periodically(
                 this.raft.clone(),
                 this.machine.replica(),
-                this.writer.clone(),
                 compaction::ERASE_INTERVAL,
             ));
         }

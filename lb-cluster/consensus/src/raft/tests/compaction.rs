@@ -46,17 +46,11 @@ async fn small_obsolete_entry_leaves_the_disk() {
         let part = Submission { descriptions, ..Submission::default() }.decisions(id, 0).remove(0);
         assert!(node.commit(part, Instant::now() + wait::TIMEOUT).await.is_ok());
     }
-    let is_in_file = || {
-        let file = std::fs::read(home.path().join("lb1/log.redb")).unwrap();
-        file.windows(16).any(|bytes| bytes == b"obsoleteobsolete")
-    };
-    wait::until("the entry is stored", || node.writer.usage().snapshot_and_log > 40_000 && is_in_file());
+    wait::until("the entry is stored", || node.writer.usage().snapshot_and_log > 40_000);
 
     let interval = Duration::from_millis(50);
-    let eraser =
-        tokio::spawn(erase_periodically(node.raft.clone(), node.replica(), node.writer.clone(), interval));
+    let eraser = tokio::spawn(erase_periodically(node.raft.clone(), node.replica(), interval));
     wait::until("the log is purged", || node.writer.usage().snapshot_and_log < 40_000);
-    wait::until("the pages are overwritten", || !is_in_file());
     eraser.abort();
     node.stop().await;
 }
