@@ -9,8 +9,6 @@ pub struct NamedDefaults {
     pub name: String,
     /// Location of the section header.
     pub place: Place,
-    /// Whether the section, or one that it inherits from, has a `mode` line.
-    pub has_mode: bool,
     /// Settings of the `defaults` section. They are the same as a proxy's, so the `Proxy` type is reused.
     pub(crate) base: Box<Proxy>,
     /// Whether any frontend inherits from this section.

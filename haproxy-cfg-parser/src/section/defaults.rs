@@ -94,7 +94,6 @@ impl Defaults {
         let keep = |DefaultsEntry { draft, inheritors, .. }: DefaultsEntry| NamedDefaults {
             name: draft.proxy.name.clone(),
             place: draft.proxy.place.clone(),
-            has_mode: draft.has_mode,
             base: Box::new(draft.proxy),
             frontend: inheritors.frontend,
         };

@@ -14,8 +14,6 @@ pub(crate) struct Draft {
     pub(crate) is_defaults: bool,
     /// Settings parsed so far.
     pub(crate) proxy: Proxy,
-    /// Whether this section, or one that it inherits from, has a `mode` line.
-    pub(crate) has_mode: bool,
     /// Current `default-server` options, from which each `server` line starts.
     pub(crate) default_server: ServerLine,
     /// Whether this section, or one that it inherits from, has an unnamed `default-server` line.
@@ -75,7 +73,6 @@ impl Draft {
         Self {
             is_defaults: false,
             proxy,
-            has_mode: false,
             default_server: ServerLine::blank(cx.place.clone()),
             has_default_server: false,
             named_default_servers: Default::default(),

@@ -9,7 +9,6 @@ pub(crate) fn mode(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if cx.reject_extra_args(args, 1) {
         return;
     }
-    draft.has_mode = true;
     draft.proxy.mode = match args.get(1) {
         "http" => Mode::Http,
         "tcp" => Mode::Tcp,

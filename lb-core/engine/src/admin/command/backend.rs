@@ -17,7 +17,6 @@ pub(super) const DELETE: Command =
     });
 
 const USAGE: &str = "Usage: add backend <name> from <defproxy>.";
-const OPTIONS_USAGE: &str = "Usage: add backend <name> from <defproxy> [mode <px_mode>] [guid <val>].";
 
 fn add(call: &Call<'_>) -> Result<Outcome, String> {
     let words: Vec<&str> = call.args.iter().map(String::as_str).collect();
@@ -33,25 +32,14 @@ fn add(call: &Call<'_>) -> Result<Outcome, String> {
                 return Err(format!("Only backends of mode 'http' and 'tcp' can be added, not '{mode}'."));
             }
             ["guid", value] => guid = Some((*value).to_owned()),
-            _ => return Err(OPTIONS_USAGE.into()),
+            _ => return Err(USAGE.into()),
         }
-    }
-
-    // This is no part of the change's validation, because stored commands may lack a mode.
-    let section = call.plan.config.defaults.iter().rfind(|section| section.name == defaults);
-    if http.is_none() && section.is_some_and(|section| !section.has_mode) {
-        return Err(format!(
-            "Mode is required as '{defaults}' default proxy does not explicitly defines it."
-        ));
     }
     let change = Change::AddBackend { backend: name.to_owned(), defaults: defaults.to_owned(), http, guid };
     Ok(Outcome::ChangeWithMessage(change, "New backend registered.".into()))
 }
 
 fn delete(call: &Call<'_>) -> Result<Outcome, String> {
-    if call.args.len() > 1 {
-        return Err("Usage: del backend <name>.".into());
-    }
     let backend = backend(call.plan, &ids::backend_name(call.plan, call.arg(0)))?.name.clone();
     Ok(Outcome::ChangeWithMessage(Change::DeleteBackend { backend }, "Backend deleted.".into()))
 }

@@ -51,10 +51,7 @@ async fn backends_are_added_and_deleted() {
             "add backend n from d",
             "Error during backend creation : name is already used by other proxy 'backend n'.",
         ),
-        (
-            "add backend g from d guid",
-            "Usage: add backend <name> from <defproxy> [mode <px_mode>] [guid <val>].",
-        ),
+        ("add backend g from d guid", "Usage: add backend <name> from <defproxy>."),
         ("add backend g from d guid a,b", "'guid': invalid character ','"),
         ("add backend g from d guid g:1 mode tcp", "New backend registered."),
         ("add backend h from d guid g:1", "'guid': duplicate entry with backend g"),
@@ -64,7 +61,6 @@ async fn backends_are_added_and_deleted() {
         ("get weight n/s", "7 (initial 7)"),
         ("publish backend n", "Backend published."),
         ("del backend x", "No such backend."),
-        ("del backend n m", "Usage: del backend <name>."),
         (
             "del backend b",
             "This proxy cannot be removed at runtime due to other configuration elements pointing to it.",
@@ -105,28 +101,6 @@ async fn backends_are_added_and_deleted() {
     assert!(saved.lines().any(|line| line.starts_with("g:1,")), "{saved}");
     let stat = run_as(&context, Level::Admin, "show stat m 2 -1\n").await;
     assert!(stat.lines().any(|line| line.starts_with("m,BACKEND,")), "{stat}");
-}
-
-#[tokio::test]
-async fn added_backend_needs_an_explicit_mode() {
-    let context = compiled(
-        "defaults bare
-            timeout client 5s
-            timeout server 5s
-            timeout connect 5s
-        frontend f from bare
-            bind 127.0.0.1:80\n",
-    );
-    for (line, expected) in [
-        (
-            "add backend n from bare",
-            "Mode is required as 'bare' default proxy does not explicitly defines it.",
-        ),
-        ("add backend n from bare mode tcp", "New backend registered."),
-    ] {
-        let answer = run_as(&context, Level::Admin, &format!("{line}\n")).await;
-        assert_eq!(answer.trim_end(), expected, "{line}");
-    }
 }
 
 #[tokio::test]
