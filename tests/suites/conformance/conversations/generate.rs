@@ -210,7 +210,7 @@ fn body(rng: &mut Rng, frame: Frame) -> Body {
     }
 
     if frame == Frame::Chunked {
-        body.extension = rng.choose(&["", "", "", ";a", ";a=b", "; a=\"b;c\"", " ;a"]).into();
+        body.extension = rng.choose(&["", "", "", ";a", ";a=b", "; a=\"b;c\"", " "]).into();
         if rng.one_in(3) {
             body.trailers.push(header("X-Tail", "end"));
         }

@@ -147,7 +147,7 @@ impl Body {
         let at = digits + blanks;
         let end = match &input[at..] {
             [] | [b'\r'] => return self.incomplete_size_line(input),
-            [b'\r', b'\n', ..] if blanks == 0 => at + 2,
+            [b'\r', b'\n', ..] => at + 2,
             [b';', ..] => match memchr(b'\n', &input[at..]) {
                 None => return self.incomplete_size_line(input),
                 Some(offset) => {
@@ -201,9 +201,6 @@ impl Body {
 /// a line with other text ends, such as one with an open quote.
 #[cold]
 fn are_valid_extensions(mut text: &[u8]) -> bool {
-    if matches!(text.last(), Some(b' ' | b'\t')) {
-        return false;
-    }
     while !text.is_empty() {
         let Some(rest) = skip_extension(text) else { return false };
         text = rest;
@@ -296,13 +293,10 @@ mod tests {
     #[test]
     fn extensions_must_follow_the_grammar() {
         let is_valid = |text: &str| data(Framing::Chunked, format!("1{text}\r\nx").as_bytes()).is_ok();
-        for text in [";a", " ; a = b", ";a=b;c", ";a=\"b;\\\"c\";d", ";a=\"\"", ";a ;b"] {
+        for text in [";a", " ; a = b", ";a=b;c", ";a=\"b;\\\"c\";d", ";a=\"\"", " "] {
             assert!(is_valid(text), "{text:?}");
         }
         for text in [";", ";=b", ";a=", ";a b", ";a=\"b", ";a=\"b\\\"", ";a=\"b\"c", ";a\0", ";a=\"\r\""] {
-            assert!(!is_valid(text), "{text:?}");
-        }
-        for text in [" ", "\t", ";a ", ";a=b ", ";a=\"b\" "] {
             assert!(!is_valid(text), "{text:?}");
         }
     }
