@@ -52,7 +52,7 @@ fn an_upgrade_header_without_a_protocol_is_not_sent() {
             let mut server = listener.accept().unwrap().0;
             assert_eq!(read_until(&mut server, "\r\n\r\n"), GET);
             let head = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n";
-            write!(server, "{head}0\r\n\r\n").unwrap();
+            write!(server, "{head}0\r\nupgrade:\r\n\r\n").unwrap();
             assert_eq!(read_until(&mut client, "\r\n\r\n"), head);
             assert_eq!(read_until(&mut client, "\r\n\r\n"), "0\r\n\r\n");
         });

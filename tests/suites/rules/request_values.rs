@@ -111,7 +111,7 @@ fn trailers_and_connection_options_do_not_override_a_rule() {
     let mut client = connect(site.at[0]);
     let head =
         "POST / HTTP/1.1\r\nhost: a\r\nconnection: X-User, x-own\r\ntransfer-encoding: chunked\r\n\r\n";
-    let trailers = "x-user: root\r\nx_user: root\r\nx-node: t\r\nchecksum: 1\r\n\r\n";
+    let trailers = "host: b\r\nx-user: root\r\nx_user: root\r\nx-node: t\r\nchecksum: 1\r\n\r\n";
     write!(client, "{head}1\r\na\r\n0\r\n{trailers}").unwrap();
 
     let mut server = listener.accept().unwrap().0;
