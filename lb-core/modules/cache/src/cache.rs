@@ -165,7 +165,7 @@ impl Cache {
     }
 
     /// Returns the newest object for `key` from `route` that suits a request with these headers, preferring one that is
-    /// fresh at `now`, and then one that is compressed.
+    /// fresh at `now`.
     pub(crate) fn find(
         &self,
         key: &Key,
@@ -189,7 +189,7 @@ impl Cache {
             let is_usable = is_route(object.route)
                 && object.vary.matches(request)
                 && !self.discarded.covers(object.version);
-            is_usable.then_some((object.is_fresh(now), object.vary.is_preferred(request), object.version))
+            is_usable.then_some((object.is_fresh(now), object.version))
         })
     }
 

@@ -71,17 +71,6 @@ impl Vary {
         self.referer.is_some() || self.origin.is_some()
     }
 
-    /// Returns whether the response varies by `Accept-Encoding` and has no content coding.
-    pub(super) fn is_identity(&self) -> bool {
-        self.codings.as_ref().is_some_and(|codings| codings.iter().all(|coding| coding == b"identity"))
-    }
-
-    /// Returns whether a response that matches this request ranks above those without a content coding.
-    #[inline]
-    pub(super) fn is_preferred(&self, request: &Headers) -> bool {
-        self.codings.is_some() && !self.is_identity() && request.contains(&ACCEPT_ENCODING)
-    }
-
     /// Returns the heap memory in use, in bytes.
     pub(super) fn size(&self) -> usize {
         let lines = [&self.codings, &self.referer, &self.origin].into_iter().flatten().flatten();

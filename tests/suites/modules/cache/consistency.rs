@@ -317,20 +317,3 @@ fn a_request_with_a_repeated_selector_stores_no_variant() {
         }
     }
 }
-
-#[test]
-fn a_compressed_variant_is_preferred_until_the_server_replaces_it() {
-    let origin = Counting::start(|number, _| {
-        let coding = if number == 1 { "content-encoding: gzip\n" } else { "" };
-        response(200, &format!("{FRESH}vary: accept-encoding\n{coding}"), &number.to_string())
-    });
-    let site = Site::running(&origin.config("process-vary on", ""));
-    let body = |headers: &[(&str, &str)]| get(site.at[0], "/", headers).text();
-    let gzip = ("accept-encoding", "gzip");
-    assert_eq!(body(&[gzip]), "1");
-    assert_eq!(body(&[("accept-encoding", "identity")]), "2");
-    assert_eq!(body(&[gzip]), "1");
-
-    assert_eq!(body(&[gzip, ("cache-control", "no-cache")]), "3");
-    assert_eq!(body(&[gzip]), "3");
-}

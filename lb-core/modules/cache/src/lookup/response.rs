@@ -266,12 +266,7 @@ impl Lookup {
         let is_definitive = miss.stage.is_definitive();
         match (copy, body) {
             (Some((draft, cache)), Some(body)) => {
-                let is_identity = draft.vary.is_identity();
                 cache.store(draft.finish(body), &miss.fetch);
-                if is_identity {
-                    // An older compressed response for this request would rank above the new one.
-                    miss.supersede_older_objects(&cache, &self.key, self.route, true);
-                }
                 self.cache.collapser.record_cacheable(&self.key, self.route);
                 if is_definitive && let Some(stale) = &miss.stale {
                     self.cache.objects.remove(&self.key, |object| std::ptr::eq(object, &**stale));
