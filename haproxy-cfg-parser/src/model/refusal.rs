@@ -48,8 +48,6 @@ refusals! {
         "use one of those";
     IndependentHttpStreams: "HTTP", "'option independent-streams' in 'mode http'",
         "remove it";
-    LargeBuffer: "HTTP", "'http-response wait-for-body' with 'use-large-buffer'",
-        "raise 'tune.bufsize'";
     RunQueueLoad: "HTTP", "'tune.h2.fe.max-concurrent-streams' with 'rq-load'",
         "set a fixed limit";
     DisabledHttp2Listener: "HTTP", "a 'bind' line with 'proto h2' under 'tune.h2.fe.enabled off'",
@@ -86,8 +84,6 @@ refusals! {
         "use the default build, which has AWS-LC";
     Digest: "Samples", "a 'digest' or 'hmac' algorithm outside MD5, RIPEMD-160, SHA-1, SHA-2 and SHA-3",
         "use one of those";
-    Translation: "Samples", "the converter 'tr'",
-        "use 'regsub', 'lower' or 'upper'";
     CbcWithAad: "Samples", "'aes_cbc_enc' or 'aes_cbc_dec' with additional authenticated data",
         "use GCM";
     QuicInitialLog: "QUIC", "'quic-initial do-log'",

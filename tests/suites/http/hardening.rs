@@ -5,6 +5,7 @@ use crate::support::compare::{Collector, connect, exchange, on_newer, read_until
 use crate::support::message::response;
 use crate::support::origin::Origin;
 use crate::support::site::{NATIVE, Site};
+use lb_harness::wait;
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener};
 
@@ -155,6 +156,7 @@ fn invalid_profiles_are_refused() {
         ("http-hardening a\nhttp-hardening a", "has same name"),
         ("http-hardening a\n all maybe", "expects 'on' or 'off'"),
         ("http-hardening a\n reject-everything on", "unknown keyword"),
+        ("http-hardening a\n reject-advanced-method on", "Maybe you meant 'reject-advanced-methods'"),
         ("frontend web\n bind <0> http-hardening a\nhttp-hardening a", "must be declared before"),
     ] {
         let messages = Site::new().check(config).unwrap_err();
@@ -248,12 +250,27 @@ fn logs_name_the_checks_that_have_acted() {
 }
 
 #[test]
-fn the_commands_for_profiles_are_refused_by_name() {
-    let site = Site::running("frontend web\n bind <0>");
-    for command in ["show http-hardening", "set http-hardening"] {
-        let reply = site.cli(command);
-        assert!(reply.contains(&format!("lb has no '{command}'")), "{reply}");
-    }
+fn commands_show_and_change_a_profile() {
+    on_newer(|mut site| {
+        site.start(
+            "http-hardening own
+             frontend web
+                 bind <0> http-hardening own
+                 http-request return status 200",
+        );
+        assert!(site.cli("show http-hardening").contains("basic-web (implicit)\nown\n"));
+        for (change, state, expected) in [
+            ("reject-underscore-in-header-name on", " on", 400),
+            ("3 off", " off", 200),
+            ("all on", " on", 400),
+        ] {
+            assert_eq!(site.cli(&format!("set http-hardening own {change}")).trim(), "");
+            let checks = site.cli("show http-hardening own");
+            assert!(checks.lines().nth(2).unwrap().ends_with(state), "{checks}");
+            assert_eq!(get(site.at[0], "/", &[("a_b", "1")]).status, expected, "{change}");
+        }
+        assert!(site.cli("set http-hardening other all on").contains("Unknown http-hardening profile"));
+    });
 }
 
 #[test]
@@ -274,4 +291,99 @@ fn an_old_client_gets_an_interim_response_only_if_that_is_accepted() {
         ));
         assert_eq!(status(site.at[0], "GET / HTTP/1.0\r\nhost: a\r\n\r\n"), expected, "{list}");
     }
+}
+
+#[test]
+fn an_interim_response_of_an_old_server_can_be_refused() {
+    let origin = Origin::start(|_| {
+        b"HTTP/1.0 103 Early Hints\r\n\r\nHTTP/1.0 200 OK\r\ncontent-length: 0\r\n\r\n".to_vec()
+    });
+    on_newer(|mut site| {
+        site.start(&format!(
+            "global
+                 acceptable-http-response-violations none
+             listen web
+                 bind <0>
+                 option accept-unsafe-violations-in-http-response
+                 {NATIVE}
+                 server app {}",
+            origin.address
+        ));
+        assert_eq!(status(site.at[0], "GET / HTTP/1.1\r\nhost: a\r\n\r\n"), "502");
+    });
+}
+
+#[test]
+fn a_reply_that_repeats_the_method_does_not_test_it() {
+    let site = Site::running(
+        "frontend echo
+             bind <0>
+             http-request return status 200 hdr seen %[method]
+         frontend guarded
+             bind <1>
+             http-request return status 403 hdr seen %[method] if { method DELETE }
+             http-request return status 200",
+    );
+    let request = "delete / HTTP/1.1\r\nhost: a\r\n\r\n";
+    assert_eq!(status(site.at[0], request), "200");
+    assert_eq!(status(site.at[1], request), "400");
+}
+
+#[test]
+fn samples_report_what_a_request_meets() {
+    on_newer(|mut site| {
+        site.start(
+            "frontend web
+                 bind <0> http-hardening trusted
+                 bind <1> http-hardening basic-web
+                 bind <2> http-hardening untrusted
+                 http-request return status 200 hdr seen %[fs.hdng.found,htonl,hex]/%[fs.hdng.fixed,htonl,hex]",
+        );
+        let upgrade = "GET / HTTP/1.1\r\nhost: a\r\na_b: c\r\nconnection: upgrade\r\nupgrade: irc\r\n\r\n";
+        let trailer = format!("{CHUNKED}0\r\na_b: c\r\n\r\n");
+        for (index, request, seen) in [
+            (0, upgrade, "00040014/00000000"),
+            (1, upgrade, "00040014/00040010"),
+            (2, trailer.as_str(), "00020128/00000020"),
+        ] {
+            let reply = exchange(&mut connect(site.at[index]), request);
+            assert!(reply.contains(seen), "{reply}");
+        }
+    });
+}
+
+#[test]
+fn late_trailers_are_checked_before_the_rules_that_wait_for_them() {
+    on_newer(|mut site| {
+        site.start(
+            "frontend web
+                 bind <0> http-hardening untrusted
+                 option http-buffer-request
+                 http-request return status 200",
+        );
+        let mut client = connect(site.at[0]);
+        let head = CHUNKED.replace("host:", "expect: 100-continue\r\nhost:");
+        client.write_all(head.as_bytes()).unwrap();
+        read_until(&mut client, "\r\n\r\n");
+        assert!(exchange(&mut client, "0\r\na: b\x01c\r\n\r\n").starts_with("HTTP/1.1 400"));
+    });
+}
+
+#[test]
+fn a_server_profile_applies_to_health_checks() {
+    let origin = Origin::start(|_| b"HTTP/1.1 200 OK\r\ncontent-length: 00\r\n\r\n".to_vec());
+    on_newer(|mut site| {
+        let address = origin.address;
+        site.start(&format!(
+            "listen web
+                 bind <0>
+                 {NATIVE}
+                 option httpchk
+                 default-server check inter 100ms
+                 server lenient {address}
+                 server strict {address} http-hardening untrusted"
+        ));
+        wait::until("the passed check", || site.stat("web", "lenient", "check_status").ends_with("L7OK"));
+        wait::until("the failed check", || site.stat("web", "strict", "check_status").ends_with("L7RSP"));
+    });
 }

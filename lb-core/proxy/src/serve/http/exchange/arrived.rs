@@ -15,6 +15,7 @@ use crate::model::rule::{BodyWait, Room};
 use lb_wire::clock;
 use lb_wire::http::End;
 use lb_wire::http::defect::Defect;
+use lb_wire::http::hardening::check_arrived_trailers;
 use lb_wire::http::message::{Framing, Method};
 use lb_wire::net::Buffer;
 use lb_wire::sessions::Stage;
@@ -52,7 +53,11 @@ impl Run<'_> {
         cx: &mut Context<'_>,
         source: Option<&mut Source>,
     ) -> Poll<Buffered> {
-        if source.is_none() && self.holds_long_document() {
+        let is_large = match source {
+            Some(_) => self.exchange.inspection.large_response.is_some(),
+            None => self.holds_long_document(),
+        };
+        if is_large {
             return Poll::Ready(Buffered::Partial);
         }
         let link = &mut self.client.link;
@@ -232,6 +237,14 @@ impl Run<'_> {
             Buffered::Complete | Buffered::Partial => {}
         }
 
+        if let Some(screen) = &self.exchange.inspection.request_screen
+            && let Err(defect) =
+                check_arrived_trailers(screen, self.exchange.request.framing, self.work.client.filled())
+        {
+            self.exchange.error_reason = Some(ErrorReason::InvalidRequest(defect));
+            return Err(self.fail_request_body(Cause::Proxy, 400));
+        }
+
         // The request time includes the wait for the body.
         self.exchange.times.request = Some(clock::now());
         self.exchange.request_room = self.room(self.exchange.request.counted_size(), &self.work.client);
@@ -267,6 +280,28 @@ impl Run<'_> {
         self.fail(cause, Phase::Request, status)
     }
 
+    /// Waits for the view of the response's body and, with `use-large-buffer`, for the part beyond it.
+    async fn buffer_response(
+        &mut self,
+        timeout: Duration,
+        options: BodyWait,
+        source: &mut Source,
+    ) -> Result<Buffered, NoRoom> {
+        let at_least = options.at_least as usize;
+        let buffered = self.wait_for_view(Some(timeout), at_least, Some(&mut *source)).await;
+
+        let view_size = self.exchange.response_body.len();
+        let inspection = &self.exchange.inspection;
+        let is_cut = buffered == Buffered::Partial
+            || (buffered == Buffered::Complete && inspection.announced_response_size > view_size as u64);
+        let is_tunnel = matches!(&*source, Source::Server(server) if server.connection.upgrade);
+        let needs_more = options.uses_large_buffer && (at_least == 0 || view_size < at_least);
+        if needs_more && is_cut && !is_tunnel && inspection.large_response.is_none() {
+            return Box::pin(self.read_large_response(at_least, source)).await;
+        }
+        Ok(buffered)
+    }
+
     /// Implements `http-response wait-for-body`.
     pub(super) async fn wait_for_response_body(
         &mut self,
@@ -275,24 +310,36 @@ impl Run<'_> {
         source: &mut Source,
     ) -> Result<(), Stop> {
         self.set_stage(Stage::Data);
-        match self.wait_for_view(Some(timeout), options.at_least as usize, Some(source)).await {
+        let Ok(buffered) = self.buffer_response(timeout, options, source).await else {
+            return Err(self.fail(Cause::Resource, Phase::Headers, 503));
+        };
+        match buffered {
             Buffered::TimedOut if self.was_killed() => return Err(self.finish_killed()),
             Buffered::TimedOut if options.survives_timeout => {}
             Buffered::TimedOut => {
                 self.exchange.count_late_failure();
                 return Err(self.fail(Cause::ServerTimeout, Phase::Headers, 504));
             }
-            Buffered::Malformed => {
-                self.exchange.count_late_failure();
-                self.exchange.times.response = None;
-                self.exchange.error_reason = Some(ErrorReason::InvalidResponse(Defect::InvalidBody));
-                return Err(self.fail(Cause::Proxy, Phase::Headers, 502));
-            }
+            Buffered::Malformed => return Err(self.refuse_response_body(Defect::InvalidBody)),
             // A truncated body is detected later, when it is forwarded.
             Buffered::Complete | Buffered::Partial | Buffered::Ended | Buffered::Failed => {}
         }
+        if let Source::Server(server) = &*source
+            && let Some(screen) = &self.exchange.inspection.response_screen
+            && let Err(defect) = check_arrived_trailers(screen, server.framing, self.work.server.filled())
+        {
+            return Err(self.refuse_response_body(defect));
+        }
         self.exchange.response_room = self.room(self.exchange.response.counted_size(), &self.work.server);
         Ok(())
+    }
+
+    /// Selects the reply that replaces a response whose body has a `defect`.
+    fn refuse_response_body(&mut self, defect: Defect) -> Stop {
+        self.exchange.count_late_failure();
+        self.exchange.times.response = None;
+        self.exchange.error_reason = Some(ErrorReason::InvalidResponse(defect));
+        self.fail(Cause::Proxy, Phase::Headers, 502)
     }
 
     /// Computes how many bytes rules may add to a head of `head_size` bytes whose body is in `buffer`.

@@ -33,7 +33,7 @@ use lb_wire::http::Link;
 use lb_wire::http::defect::Defect;
 use lb_wire::http::h1::{Body, Connection, Lenience, Parsed, add_accept, is_accepted, parse_response_with};
 use lb_wire::http::h2::Unanswered;
-use lb_wire::http::hardening::harden_response;
+use lb_wire::http::hardening::{Screen, harden_response};
 use lb_wire::http::message::{Framing, Response, Version};
 use lb_wire::net::{Buffer, Io};
 use lb_wire::sessions::Stage;
@@ -50,6 +50,13 @@ fn forwards_interim(exchange: &Exchange) -> bool {
     exchange.request.version != Version::Http10
         || (exchange.backend.as_ref().is_some_and(|backend| backend.options.accept_invalid_response)
             && lb_wire::tuning::current().response_violations.contains(Violations::INTERIM_IN_HTTP10))
+}
+
+/// Fails for a 1xx `response` in HTTP/1.0, if `acceptable-http-response-violations` excludes that.
+fn check_interim_version(response: &Response) -> Result<(), NoResponse> {
+    let is_refused = response.version == Version::Http10
+        && !lb_wire::tuning::current().response_violations.contains(Violations::INTERIM_IN_HTTP10);
+    if is_refused { Err(NoResponse::invalid(Defect::InterimInHttp10)) } else { Ok(()) }
 }
 
 /// Reason why no response head was received.
@@ -418,7 +425,11 @@ impl Run<'_> {
             if let Some(connection) = parsed {
                 self.apply_server_profile()?;
                 self.check_upgrade(connection, &upstream.io, sent_at.is_some())?;
-                if self.exchange.response.status >= 200 || connection.upgrade {
+                if self.exchange.response.status >= 200 {
+                    return Ok(connection);
+                }
+                check_interim_version(&self.exchange.response)?;
+                if connection.upgrade {
                     return Ok(connection);
                 }
                 self.count_interim();
@@ -524,16 +535,22 @@ impl Run<'_> {
     /// Applies the server's `http-hardening` profile to the response head.
     #[inline(always)]
     fn apply_server_profile(&mut self) -> Result<(), NoResponse> {
-        let Exchange { server, response, .. } = &mut self.exchange;
-        if let Some(server) = server
-            && !server.transport.hardening.is_empty()
-            && let Err(defect) =
-                harden_response(server.transport.hardening, response, self.work.server.filled())
-        {
+        let profiles = &self.client.plan.hardening;
+        let Exchange { server, response, inspection, .. } = &mut self.exchange;
+        let profile = server.as_ref().map(|server| server.transport.hardening);
+        let Some(profile) = profile.filter(|profile| profiles.examines(*profile)) else {
+            // An earlier attempt may have used a server with a profile.
+            inspection.response_screen = None;
+            return Ok(());
+        };
+
+        let screen = Screen::new(profiles.checks(profile));
+        let result = harden_response(&screen, response, self.work.server.filled());
+        inspection.response_screen = screen.keep(response.framing);
+        if result.is_err() {
             response.clear();
-            return Err(NoResponse::invalid(defect));
         }
-        Ok(())
+        result.map_err(NoResponse::invalid)
     }
 
     /// Completes and validates the response head if it switches protocols.
