@@ -85,11 +85,7 @@ pub(super) fn digest(plan: &Plan, key: &Key) -> Digest {
                 with_file_line(plan, backend, server, |line| digest_of(pinned::hash(&line.address)));
             in_file.or_else(|| has_backend(plan, backend).then_some(UNSET))
         }
-        Key::Server { backend, server, field } => {
-            let running = find(plan, backend, server).ok();
-            let hash = |line: &ServerLine| digest_of(setting_hash(line, running.as_deref(), *field));
-            with_file_line(plan, backend, server, hash).or_else(|| Some(hash(&running.as_ref()?.config)))
-        }
+        Key::Server { backend, server, field } => setting_digest(plan, backend, server, *field),
         Key::DnsSlot { backend, server } => find(plan, backend, server).ok().map(|_| UNSET),
         Key::Frontend(name) => plan.frontend_named(name).map(|_| UNSET),
         Key::FrontendMaxconn(name) => {
@@ -170,12 +166,35 @@ fn with_file_line<T>(
     {
         return Some(read(&server.config));
     }
+    declared_line(plan, backend, name).map(read)
+}
 
+/// Searches the backend's section for the line of the server `name`.
+fn declared_line<'a>(plan: &'a Plan, backend: &str, name: &str) -> Option<&'a ServerLine> {
     let declares = |line: &&ServerLine| match line.template {
         None => line.name == name,
         Some(_) => name.starts_with(&line.name) && line.names().into_iter().any(|known| known == name),
     };
-    backend_section(plan, backend)?.servers.iter().map(|line| &**line).find(declares).map(read)
+    backend_section(plan, backend)?.servers.iter().map(|line| &**line).find(declares)
+}
+
+/// Returns the digest of what the file sets for a server's `field`, or else of what `add server` has set.
+fn setting_digest(plan: &Plan, backend: &str, name: &str, field: ServerField) -> Option<Digest> {
+    let running = find(plan, backend, name).ok();
+    if running.as_ref().is_none_or(|server| server.dynamic)
+        && let Some(line) = declared_line(plan, backend, name)
+    {
+        return Some(digest_of(setting_hash(line, running.as_deref(), field)));
+    }
+
+    let server = running.as_deref()?;
+    let mut last = server.setting_digest.lock();
+    let digest = match *last {
+        Some((known, digest)) if known == field => digest,
+        _ => digest_of(setting_hash(&server.config, Some(server), field)),
+    };
+    *last = Some((field, digest));
+    Some(digest)
 }
 
 /// Hashes what `line` sets for `field`. A server with another address is another server, so the address always counts.

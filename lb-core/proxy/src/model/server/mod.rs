@@ -55,6 +55,7 @@ use crate::model::log::Format;
 use crate::model::proxy::ProxyCounters;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use haproxy_cfg_parser::model;
+use lb_overrides::{Digest, ServerField};
 use lb_wire::connect::Route;
 use lb_wire::net::ServerAddress;
 use lb_wire::proxy_protocol;
@@ -184,6 +185,8 @@ thread_safe!(
         pub retired: AtomicBool,
         /// The server's relation to its instances in other plans.
         pub(crate) history: history::History,
+        /// The last digest that was derived from `config` and `start`, because one command needs it several times.
+        pub(crate) setting_digest: Mutex<Option<(ServerField, Digest)>>,
         /// Per-thread statistics counters.
         pub counters: Arc<PerThread<ProxyCounters>>,
     }
@@ -277,6 +280,7 @@ impl Server {
             state_lock: Mutex::new(()),
             retired: AtomicBool::new(false),
             history: history::History::default(),
+            setting_digest: Mutex::new(None),
             counters: Arc::new(PerThread::sparse(threads)),
             config,
         };
