@@ -105,7 +105,15 @@ impl Event {
         }
     }
 
-    /// Returns `record` after this event. `source` is the record of the key's source.
+    /// Returns the source whose record dates this event. A write has its own date.
+    pub(crate) fn source(&self) -> Option<Key> {
+        match self {
+            Self::Write { .. } => None,
+            Self::Load { key, .. } => key.source(),
+        }
+    }
+
+    /// Returns `record` after this event. `source` is the record of [`Self::source`].
     pub(crate) fn apply(
         &self,
         record: Option<Record>,

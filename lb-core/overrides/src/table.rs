@@ -185,7 +185,7 @@ impl Table {
 
         for event in events {
             let key = event.key();
-            let source = key.source().and_then(|source| self.get(&source));
+            let source = event.source().and_then(|source| self.get(&source));
             let mut record = event.apply(self.copy(key), source.map(Arc::as_ref), &self.members);
             if event.written().is_some() {
                 record.revision = self.revision;

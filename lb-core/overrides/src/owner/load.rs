@@ -198,10 +198,23 @@ impl Owner {
         previous: Option<Digest>,
         effect: Effect,
     ) -> bool {
+        let record = self.record(key);
+        self.report_against(site, key, record.as_deref(), previous, effect)
+    }
+
+    /// Like [`Self::report`], for a caller that has the key's `record`. The record is outdated if the result is true.
+    pub(super) fn report_against(
+        &mut self,
+        site: &dyn Site,
+        key: &Key,
+        record: Option<&Record>,
+        previous: Option<Digest>,
+        effect: Effect,
+    ) -> bool {
         let slot = self.rule(key);
         let with_rule = slot.map(|slot| slot.configured);
         // A server may return by a command, which is no edit.
-        let record = self.record(key).filter(|record| !(key.is_server_setting() && record.is_vacant()));
+        let record = record.filter(|record| !(key.is_server_setting() && record.is_vacant()));
         let recorded = record.map(|record| record.digest_on(self.me));
         let Some(known) = recorded.or(previous).or(with_rule) else { return false };
 

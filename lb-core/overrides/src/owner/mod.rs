@@ -364,7 +364,7 @@ impl Owner {
             return committed.cloned();
         }
 
-        let source = key.source().and_then(|source| self.record(&source));
+        let source = self.queue.of(key).find_map(Event::source).and_then(|source| self.record(&source));
         let members = self.members();
         let mut record = committed.map(|record| Record::clone(record));
         for event in events {

@@ -32,10 +32,10 @@ pub(super) struct Step {
 }
 
 /// The number of values that [`phase`] returns.
-const PHASES: u8 = 4;
+const PHASES: usize = 4;
 
 /// Returns when a key is assigned. A server needs its backend and its CA file, and a setting needs its server.
-fn phase(key: &Key) -> u8 {
+fn phase(key: &Key) -> usize {
     match key {
         Key::Source(_) | Key::Tls(_) => 0,
         Key::Backend(_) => 1,
@@ -45,16 +45,18 @@ fn phase(key: &Key) -> u8 {
 }
 
 impl Owner {
-    pub(super) fn reconcile(&mut self, site: &dyn Site, mut keys: BTreeSet<Key>, occasion: Occasion) {
+    pub(super) fn reconcile(&mut self, site: &dyn Site, keys: BTreeSet<Key>, occasion: Occasion) {
         let now = site.wall_millis();
         // The keys whose server, backend or list is being replaced, and so loses their values.
         let mut reset = BTreeSet::new();
         let mut steps = Vec::new();
+        let mut by_phase: [BTreeSet<Key>; PHASES] = Default::default();
+        for key in keys {
+            by_phase[phase(&key)].insert(key);
+        }
 
         for current in 0..PHASES {
-            let (due, later): (BTreeSet<Key>, _) = keys.into_iter().partition(|key| phase(key) == current);
-            keys = later;
-            for key in due {
+            for key in std::mem::take(&mut by_phase[current]) {
                 let is_reset = reset.contains(&key);
                 let before = self.command(&key).map(|entry| entry.stamp);
                 let step = self.step(site, &key, occasion, is_reset, now);
@@ -77,7 +79,9 @@ impl Owner {
                     if is_replaced && (occasion != Occasion::Load || key.list().is_some()) {
                         reset.extend(children.iter().cloned());
                     }
-                    keys.extend(children);
+                    for child in children {
+                        by_phase[phase(&child)].insert(child);
+                    }
                 }
                 steps.extend(step);
             }
@@ -131,17 +135,19 @@ impl Owner {
         now: u64,
     ) -> Option<Step> {
         let was_delayed = self.delayed.remove(key);
-        if key.parent().is_some_and(|parent| self.delayed.contains(&parent)) {
+        let parent = key.parent();
+        if parent.as_ref().is_some_and(|parent| self.delayed.contains(parent)) {
             self.delayed.insert(key.clone());
             return None;
         }
-        let has_new_files = self.report(site, key, None, Effect::Edit);
+        let record = self.record(key);
+        let has_new_files = self.report_against(site, key, record.as_deref(), None, Effect::Edit);
         if let Key::Source(_) = key {
             return None;
         }
 
-        let record = self.record(key);
-        let parent = self.parent_record(key);
+        let record = if has_new_files { self.record(key) } else { record };
+        let parent = parent.and_then(|parent| self.record(&parent));
         if let Some(record) = &record {
             self.report_repetitions(site, key, record);
         }
