@@ -198,19 +198,24 @@ impl Owner {
         keys.extend(Vec::from_iter(replaced.flat_map(|key| self.keys_within(key))));
         let were_hidden = Vec::from_iter(keys.iter().map(|key| self.hides(key)));
 
-        self.clock = self.clock.max(table.latest());
         self.table = table;
+        self.note_commit(committed);
+        // The date of an edit decides whether a cleared list has the entry, which no write does.
+        let changed = keys.iter().zip(were_hidden).filter(|(key, was_hidden)| self.hides(key) != *was_hidden);
+        self.stale_keys = changed.map(|(key, _)| key.clone()).collect();
+        self.reconcile(site, keys, if is_new { Occasion::Command } else { Occasion::Restore });
+        written
+    }
+
+    /// Advances the clock to the table's newest stamp, and forgets the queued events that are `committed` in the table.
+    fn note_commit(&mut self, committed: &[Ticket]) {
+        self.clock = self.clock.max(self.table.latest());
         for ticket in committed {
             self.queue.remove(*ticket);
         }
         if !committed.is_empty() {
             self.queue.revise();
         }
-        // The date of an edit decides whether a cleared list has the entry, which no write does.
-        let changed = keys.iter().zip(were_hidden).filter(|(key, was_hidden)| self.hides(key) != *was_hidden);
-        self.stale_keys = changed.map(|(key, _)| key.clone()).collect();
-        self.reconcile(site, keys, if is_new { Occasion::Command } else { Occasion::Restore });
-        written
     }
 
     /// Commits the queued events to this node's own table, on a single machine. Edits stay queued if `is_on_trial`.
@@ -219,11 +224,25 @@ impl Owner {
         let due = self.queue.iter().filter(|(_, queued)| !is_on_trial || queued.event.written().is_some());
         let (tickets, events): (Vec<Ticket>, Vec<&Event>) =
             due.map(|(ticket, queued)| (ticket, &queued.event)).unzip();
-        if !events.is_empty() || self.table.has_garbage(now) {
+        if self.table.has_garbage(now) || !events.iter().all(|event| self.is_isolated(event)) {
             let mut table = self.table.clone();
             table.apply(events, now);
             self.follow(site, table, &tickets, true);
+        } else if !events.is_empty() {
+            // The changed keys are known, so the table need not be copied and compared.
+            let keys = events.iter().map(|event| event.key().clone()).collect();
+            self.table.apply(events, now);
+            self.note_commit(&tickets);
+            self.stale_keys.clear();
+            self.reconcile(site, keys, Occasion::Command);
         }
+    }
+
+    /// Returns whether the commit of `event` can neither affect another key, nor hide or reveal a file's entries.
+    fn is_isolated(&self, event: &Event) -> bool {
+        let key = event.key();
+        let may_be_hidden = matches!(key, Key::Entry { .. }) && self.parent_record(key).is_some();
+        event.written().is_some() && !may_be_hidden && self.keys_within(key).is_empty()
     }
 
     /// Iterates over the events that have yet to be committed, oldest first.
