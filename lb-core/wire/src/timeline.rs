@@ -66,8 +66,13 @@ pub fn last_change_until(seconds: u64) -> Option<String> {
 
 /// Shortens a message to its first line, without the parser's diagnostics, which quote the configuration.
 pub fn summary(text: &str) -> String {
-    let end = ["\n", "[ALERT]", "[WARNING]", "[NOTICE]"].iter().filter_map(|mark| text.find(mark)).min();
-    text[..end.unwrap_or(text.len())].trim_end_matches([' ', ':']).chars().take(MAX_CHARACTERS).collect()
+    const MARKS: [&str; 3] = ["[ALERT]", "[WARNING]", "[NOTICE]"];
+
+    let line = text.split('\n').next().unwrap_or_default();
+    let mut brackets = line.match_indices('[').map(|(start, _)| start);
+    let end = brackets.find(|start| MARKS.iter().any(|mark| line[*start..].starts_with(mark)));
+    let line = line[..end.unwrap_or(line.len())].trim_end_matches([' ', ':']);
+    if line.len() <= MAX_CHARACTERS { line.to_owned() } else { line.chars().take(MAX_CHARACTERS).collect() }
 }
 
 pub fn record(kind: Kind, severity: Severity, text: &str) {
@@ -97,4 +102,16 @@ pub fn after(id: u64) -> Vec<Event> {
 pub async fn wait(id: u64) {
     // The sender is static, so the wait cannot fail.
     let _ = EVENTS.subscribe().wait_for(|events| events.back().is_some_and(|last| last.id > id)).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_summary_ends_at_the_first_line_break_or_diagnostic() {
+        assert_eq!(summary("[::1] has failed: [WARNING] one [ALERT] two"), "[::1] has failed");
+        assert_eq!(summary("Reload failed:\n[ALERT] one"), "Reload failed");
+        assert_eq!(summary(&"é".repeat(MAX_CHARACTERS + 1)), "é".repeat(MAX_CHARACTERS));
+    }
 }
