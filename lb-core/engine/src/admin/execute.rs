@@ -180,7 +180,7 @@ pub(super) async fn execute_until(
     let has_stored_tls_file = changes.iter().any(|change| {
         matches!(change, Change::Tls(Edit::Commit(kind, _) | Edit::Delete(kind, _)) if *kind != Kind::Certificate)
     });
-    let record = Record::new(actor, &changes);
+    let record = Record::new(&plan, actor, &changes);
     let mut batch = Batch {
         active_plan,
         authority,

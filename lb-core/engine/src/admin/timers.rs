@@ -92,7 +92,7 @@ fn audit_end(plan: &Plan, key: &Key, before: &Value) {
     let by = Requester { socket: "a timer".to_owned(), peer: format!("end of {FOR_PREFIX}") };
     let origin = Origin::Command { words: &words, name_length: 2 };
     if let Some(record) =
-        Record::new(&Actor { by: &by, origin, role: Role::Admin, is_local: false }, &changes)
+        Record::new(plan, &Actor { by: &by, origin, role: Role::Admin, is_local: false }, &changes)
     {
         record.write(plan);
     }

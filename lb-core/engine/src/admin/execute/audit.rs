@@ -41,7 +41,8 @@ pub enum Origin<'a> {
 
 /// The description of a command or form.
 pub(in crate::admin) struct Record {
-    text: String,
+    /// The line for the log, if changes are logged.
+    logged: Option<String>,
     /// Whether the timeline shows the record. It omits changes of entries, which are frequent and may hold secrets.
     is_notable: bool,
     /// The description without any entry, for the problems that follow.
@@ -49,21 +50,25 @@ pub(in crate::admin) struct Record {
 }
 
 impl Record {
-    pub(in crate::admin) fn new(actor: &Actor<'_>, changes: &[Change]) -> Option<Self> {
+    pub(in crate::admin) fn new(plan: &Plan, actor: &Actor<'_>, changes: &[Change]) -> Option<Self> {
+        // Log changes only if the configuration has the HTTP API. HAProxy logs none, and an ingress controller sends thousands.
+        let is_logged = crate::status::Settings::of(plan).is_some_and(|settings| settings.has_api);
         let peer = &actor.by.peer;
         match actor.origin {
-            Origin::Command { words, name_length } => Some(Self::from_command(peer, words, name_length)),
+            Origin::Command { words, name_length } => {
+                Some(Self::from_command(peer, words, name_length, is_logged))
+            }
             Origin::Form(action) => {
                 let servers = changes.iter().filter_map(Change::server);
                 let names = Vec::from_iter(servers.map(|(backend, server)| format!("{backend}/{server}")));
-                let text = format!("Statistics page: {peer}: {action} {}", names.join(" "));
-                Some(Self { public: text.clone(), text, is_notable: true })
+                let public = format!("Statistics page: {peer}: {action} {}", names.join(" "));
+                Some(Self { logged: is_logged.then(|| public.clone()), is_notable: true, public })
             }
             Origin::Request => None,
         }
     }
 
-    fn from_command(peer: &str, words: &[String], name_length: usize) -> Self {
+    fn from_command(peer: &str, words: &[String], name_length: usize, is_logged: bool) -> Self {
         let name = Vec::from_iter(words.iter().take(name_length).map(String::as_str));
         let is_notable = matches!(
             name[..],
@@ -72,25 +77,37 @@ impl Record {
         );
 
         let args = Vec::from_iter(words.iter().skip(name_length).map(String::as_str));
-        let shown = [name.join(" ")].into_iter().chain(shown_arguments(&name, &args, is_notable));
-        let text = format!("Socket: {peer}: {}", Vec::from_iter(shown).join(" ").escape_debug());
+        let with_arguments = || {
+            let shown = [name.join(" ")].into_iter().chain(shown_arguments(&name, &args, is_notable));
+            describe_command(peer, &Vec::from_iter(shown).join(" "))
+        };
+        if is_notable {
+            let public = with_arguments();
+            return Self { logged: is_logged.then(|| public.clone()), is_notable, public };
+        }
+
         let list = args.iter().find(|word| !word.starts_with('@') && matches!(name[..], [_, "acl" | "map"]));
         let command = Vec::from_iter(name.iter().chain(list).copied()).join(" ");
-        let public =
-            if is_notable { text.clone() } else { format!("Socket: {peer}: {}", command.escape_debug()) };
-        Self { text, is_notable, public }
+        Self { logged: is_logged.then(with_arguments), is_notable, public: describe_command(peer, &command) }
     }
 
     pub(in crate::admin) fn write(&self, plan: &Plan) {
         timeline::record_change(&self.public);
         if self.is_notable {
-            timeline::record(timeline::Kind::Audit, Severity::Notice, &self.text);
+            timeline::record(timeline::Kind::Audit, Severity::Notice, &self.public);
         }
-        // Log changes only if the configuration has the HTTP API. HAProxy logs none, and an ingress controller sends thousands.
-        if crate::status::Settings::of(plan).is_some_and(|settings| settings.has_api) {
-            log(plan, &self.text);
+        if let Some(text) = &self.logged {
+            log(plan, text);
         }
     }
+}
+
+fn describe_command(peer: &str, command: &str) -> String {
+    // `escape_debug` formats each character separately, which is slow.
+    if command.bytes().all(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'\\' | b'\'' | b'"')) {
+        return format!("Socket: {peer}: {command}");
+    }
+    format!("Socket: {peer}: {}", command.escape_debug())
 }
 
 /// Returns the arguments that name a command's object. Later ones are values, which may be secret.
