@@ -25,7 +25,7 @@ struct Index {
     by_id: Vec<Slot>,
 }
 
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Slot {
     key: u64,
     position: usize,
@@ -49,17 +49,33 @@ impl Index {
         }
 
         let update = |old_slots: &[Slot], key_of: fn(&Server) -> u64| {
-            let mut slots = Vec::with_capacity(servers.len());
-            for slot in old_slots {
-                if let Some(&Some(position)) = new_positions.get(slot.position) {
-                    slots.push(Slot { key: slot.key, position });
+            let mut slots: Vec<Slot> = Vec::with_capacity(servers.len());
+            if kept_count == previous.servers.len() {
+                slots.extend_from_slice(old_slots);
+            } else {
+                for slot in old_slots {
+                    if let Some(&Some(position)) = new_positions.get(slot.position) {
+                        slots.push(Slot { key: slot.key, position });
+                    }
                 }
             }
-            for (position, server) in servers.iter().enumerate().skip(kept_count) {
-                slots.push(Slot { key: key_of(server), position });
+
+            // The kept slots are still sorted.
+            match &servers[kept_count..] {
+                [] => {}
+                [server] => {
+                    let added = Slot { key: key_of(server), position: kept_count };
+                    let place = slots.partition_point(|slot| *slot < added);
+                    slots.insert(place, added);
+                }
+                added => {
+                    for (server, position) in added.iter().zip(kept_count..) {
+                        slots.push(Slot { key: key_of(server), position });
+                    }
+                    // Unlike the unstable sort, this one only merges the new slots into the sorted ones.
+                    slots.sort();
+                }
             }
-            // Unlike the unstable sort, this one only merges the new slots into the sorted ones.
-            slots.sort();
             slots
         };
         Some(Arc::new(Self {
