@@ -125,8 +125,10 @@ pub fn changes_between(key: &Key, from: &Value, to: &Value) -> Vec<Change> {
 
 /// Returns the changes that take `target` from one value to another.
 pub(super) fn transition(target: &Target, from: &TargetValue, to: &TargetValue) -> Vec<Change> {
+    if from == to {
+        return Vec::new();
+    }
     match (target.clone(), from, to) {
-        _ if from == to => Vec::new(),
         (Target::Weight { backend, server }, _, TargetValue::Weight(weight)) => {
             vec![Change::Weight { backend, server, weight: *weight }]
         }
