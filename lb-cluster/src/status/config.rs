@@ -144,7 +144,7 @@ pub(crate) async fn show(
     response.await
 }
 
-fn text(comparison: ConfigComparison) -> String {
+pub(super) fn text(comparison: ConfigComparison) -> String {
     let ConfigComparison { node, known, unknown, differences, pushed } = comparison;
     let mut out = format!("node: {node}\nknown: {}\n", known.join(" "));
     if !unknown.is_empty() {

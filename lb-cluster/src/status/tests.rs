@@ -236,6 +236,6 @@ fn stats_page_shows_node_reachability() {
 #[test]
 fn config_comparison_is_unknown_until_own_summary_is_committed() {
     let (observer, _) = observer(Some(leading()));
-    let text = super::config::text(&observer).unwrap();
+    let text = super::config::text(super::config::ConfigComparison::new(&observer));
     assert_eq!(text, "node: lb1\nknown: \nunknown: lb1 lb2\nalike: unknown\n");
 }

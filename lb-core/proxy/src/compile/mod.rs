@@ -253,10 +253,7 @@ pub fn compile(
         hard_stop_after: config.global.hard_stop_after,
         tuning: tuning::compile(&config.global),
         compression_rate: config.global.get(setting::MAXCOMPRATE).unwrap_or(0).into(),
-        hardening: lb_wire::http::hardening::Profiles::new(
-            &config.hardening,
-            config.uses.first(|word| word.name.ends_with(".hdng.found")).is_some(),
-        ),
+        hardening: hardening_profiles(config),
     };
 
     link::attach_frontends(&plan);
@@ -269,6 +266,12 @@ pub fn compile(
         registry::initialise(&plan);
     }
     Ok((plan, without_duplicates(compiler.diagnostics)))
+}
+
+/// Compiles the `http-hardening` sections. Checks that are off are evaluated only if a fetch reports their findings.
+fn hardening_profiles(config: &Config) -> lb_wire::http::hardening::Profiles {
+    let reports_findings = config.uses.first(|word| word.name.ends_with(".hdng.found")).is_some();
+    lb_wire::http::hardening::Profiles::new(&config.hardening, reports_findings)
 }
 
 /// The message bodies that a configuration reads.

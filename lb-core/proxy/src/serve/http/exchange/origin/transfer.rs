@@ -54,7 +54,8 @@ fn forwards_interim(exchange: &Exchange) -> bool {
 
 /// Fails for a 1xx `response` in HTTP/1.0, if `acceptable-http-response-violations` excludes that.
 fn check_interim_version(response: &Response) -> Result<(), NoResponse> {
-    let is_refused = response.version == Version::Http10
+    let is_refused = response.status < 200
+        && response.version == Version::Http10
         && !lb_wire::tuning::current().response_violations.contains(Violations::INTERIM_IN_HTTP10);
     if is_refused { Err(NoResponse::invalid(Defect::InterimInHttp10)) } else { Ok(()) }
 }
@@ -425,11 +426,8 @@ impl Run<'_> {
             if let Some(connection) = parsed {
                 self.apply_server_profile()?;
                 self.check_upgrade(connection, &upstream.io, sent_at.is_some())?;
-                if self.exchange.response.status >= 200 {
-                    return Ok(connection);
-                }
                 check_interim_version(&self.exchange.response)?;
-                if connection.upgrade {
+                if self.exchange.response.status >= 200 || connection.upgrade {
                     return Ok(connection);
                 }
                 self.count_interim();
