@@ -358,7 +358,12 @@ fn compile(
 
     let config = Arc::new(config);
     let (plan, limits) = build_plan(&config, options, messages, world, stage)?;
-    if !is_witness && let Some(active_cluster) = &active_cluster {
+    // Without any frontend, the VIPs are meant for other programs on the holder.
+    let has_frontend = config.proxies.iter().any(|proxy| !proxy.binds.is_empty());
+    if !is_witness
+        && has_frontend
+        && let Some(active_cluster) = &active_cluster
+    {
         print_all(&unserved_vip_warnings(active_cluster, &plan), messages);
     }
 

@@ -2,6 +2,7 @@
 //! of keepalived 2.2.7's configuration dump.
 
 use crate::support::cluster::config::keygen;
+use crate::support::machine::Machine;
 use crate::support::site::Site;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -284,6 +285,26 @@ fn check_rejects_a_listener_on_the_cluster_port() {
     let udp = "udp-lb u\n dgram-bind :7000\n server s 127.0.0.1:9";
     for lines in [" bind *:7001", " bind 127.0.0.9:7000", " bind [::]:7000 v6only", udp] {
         check(lines).unwrap();
+    }
+}
+
+#[test]
+fn check_advises_a_bind_only_beside_other_frontends() {
+    let machine = Machine::new("lb1", [127, 0, 0, 1].into(), None);
+    machine.run("echo 'a secret of sufficient length' > secret");
+    let section = "global
+            localpeer lb1
+        cluster edge
+            node lb1 127.0.0.1:7000
+            node lb2 127.0.0.2:7000
+            node lb3 127.0.0.3:7000
+            virtual-ip 127.0.0.100 bind-only
+            data-dir data
+            secret-file secret\n";
+    for (proxy, is_advised) in [("", false), ("listen l\n bind 127.0.0.1:80\n", true)] {
+        machine.configure(&format!("{proxy}{section}"));
+        let output = machine.run("lb -c -f haproxy.cfg");
+        assert_eq!(output.contains("no frontend listens on VIP"), is_advised, "{output}");
     }
 }
 
