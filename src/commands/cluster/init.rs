@@ -2,8 +2,9 @@
 //!
 //! The command first *enrolls* the node, which stores its name, address and key in the data directory. It also records
 //! the section that the options describe. A later run compares its own options with these, to decide whether it
-//! repeats a finished run, continues an interrupted one, or conflicts with the existing cluster. If the file has a
-//! section but the data directory is empty, as after restoring a backup, the command only enrolls the node.
+//! repeats a finished run, continues an interrupted one, or conflicts with the existing cluster. If the file or its
+//! kept copy has a section but the data directory is empty, as after an import or after restoring a backup, the command
+//! only enrolls the node.
 
 use super::address::{self, DEFAULT_PORT, NEEDS_ADDRESS, Requested};
 use super::push;
@@ -31,7 +32,8 @@ Usage: lb cluster init [OPTIONS] --vip IP[/LEN]...
 
 Appends a 'cluster' section to the configuration, and starts or reloads lb as the cluster's first node. The VIP may
 be an address of this machine. With --address and --set 'notify PROGRAM', --vip is optional.
-A second run with the same options changes nothing. On restored files, it starts their cluster again.
+A second run with the same options changes nothing. Without --vip, it starts the cluster of an imported or restored
+section, which is in the configuration or in .haproxy.cfg.cluster beside it.
     -f FILE              the configuration (default: $LB_CONFIG, or /etc/haproxy/haproxy.cfg)
     --name NAME          this node's name (default: the host name)
     --address IP[:PORT]  its address for other nodes (default: the one that reaches the VIP; 7000, or the next free port)
@@ -193,6 +195,7 @@ impl Arguments {
         if self.section.as_ref().is_some_and(|section| !section.describes(cluster)) {
             return Err(self.conflict("To restore that cluster, give only -f, --name and --address.").into());
         }
+        start::check_kept_section(tree)?;
 
         let data_dir = cluster.data_dir.as_str();
         let vips: Vec<IpAddr> = cluster.addresses.iter().map(|vip| vip.ip).collect();
@@ -201,7 +204,7 @@ impl Arguments {
             start::delete_enrollment(data_dir)?;
             return Err(format!("{}\nNothing was changed.", error.trim_end()).into());
         }
-        show(&format!("Restored the cluster '{}' from {}.\n", cluster.name, tree.path.display()));
+        show(&format!("Set up {} as the first node of the cluster '{}'.\n", self.name, cluster.name));
         Ok(())
     }
 

@@ -126,10 +126,10 @@ const SUBCOMMANDS: &[Subcommand] = &[
     },
     Subcommand {
         name: "import",
-        synopsis: "[<options>] <keepalived.conf>...",
+        synopsis: "<keepalived.conf>...",
         summary: "convert a keepalived configuration",
         usage: import::USAGE,
-        run: |words| print(import::run(words, &super::client::default_file())),
+        run: |words| print(import::run(words)),
         failure_code: 1,
     },
 ];

@@ -11,7 +11,7 @@ use crate::load::HostWorld;
 use crate::load::cluster::{enrollment, kept};
 use crate::sys::reason;
 use haproxy_cfg_parser::model::Config;
-use haproxy_cfg_parser::{Source, parse_with_statements, raw};
+use haproxy_cfg_parser::{Source, parse_with_statements, raw, statements};
 use lb_consensus::transport::join::Enrollment;
 use lb_push::disk::tree::{Tree, write_private};
 use nix::sys::signal::{Signal, kill};
@@ -53,6 +53,25 @@ impl Parsed {
         }
         Self::new(&text)
     }
+}
+
+/// Fails if the file with the kept section has other lines, such as the proxies of an import. The node would drop them
+/// when it rewrites that file.
+pub(super) fn check_kept_section(tree: &Tree) -> Result<(), String> {
+    let config = Source::new("", fs::read(&tree.path).unwrap_or_default());
+    let Ok(copy) = kept::copy(&tree.path, &[config], &world()) else { return Ok(()) };
+    for line in statements(std::slice::from_ref(&copy), &world()) {
+        let is_kept = line.words.first().is_some_and(|word| matches!(word.as_str(), "cluster" | "global"));
+        if line.is_header && !is_kept {
+            return Err(format!(
+                "Move the section '{}' from {} to {}. Nothing was changed.",
+                line.text(),
+                copy.name,
+                tree.path.display()
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn world() -> HostWorld {

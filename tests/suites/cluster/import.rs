@@ -1,9 +1,10 @@
 //! `lb cluster import`: keepalived's syntax, and one valid section for all machines. The expected readings are those
 //! of keepalived 2.2.7's configuration dump.
 
-use crate::support::cluster::config::keygen;
+use crate::support::cluster::config::election_timeout;
 use crate::support::machine::Machine;
 use crate::support::site::Site;
+use lb_harness::loopback::Network;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -12,7 +13,7 @@ use std::process::Command;
 fn import_files(site: &Site, arguments: &[&str]) -> Result<String, String> {
     let mut command = Command::new(crate::lb());
     command.args(["cluster", "import"]).args(arguments).current_dir(site.directory());
-    let output = command.env("LB_CONFIG", "haproxy.cfg").output().unwrap();
+    let output = command.output().unwrap();
     let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
     match output.status.code() {
         Some(0) => Ok(stdout),
@@ -156,13 +157,12 @@ fn conditions_describe_all_machines() {
         priority 1${N}0\n unicast_src_ip 192.0.2.$N\n unicast_peer {\n @^east 192.0.2.1\n @^west 192.0.2.2\n }\n \
         virtual_ipaddress {\n 192.0.2.100\n 10.0.0.1 dev net9\n }\n}\n";
     assert_eq!(
-        lines(&import(&[text]).unwrap(), &["node", "prefer", "virtual-ip", "track", "# To do"]),
+        lines(&import(&[text]).unwrap(), &["# Nodes", "prefer", "virtual-ip", "track", "# To do"]),
         [
-            "node east 192.0.2.1:7415",
-            "node west 192.0.2.2:7415",
             "prefer west",
             "virtual-ip 192.0.2.100",
             "virtual-ip 10.0.0.1 interface net9",
+            "# Nodes: east (192.0.2.1), west (192.0.2.2)",
         ]
     );
 }
@@ -171,14 +171,17 @@ fn conditions_describe_all_machines() {
 fn unknown_addresses_and_interfaces_are_not_invented() {
     let output = import(&["vrrp_instance a {\n virtual_ipaddress {\n 2001:db8::9/64\n}\n}\n"]).unwrap();
     assert_eq!(
-        lines(&output, &["node", "virtual-ip"]),
-        ["node lb1 ADDRESS-OF-LB1:7415", "node lb2 ADDRESS-OF-LB2:7415", "virtual-ip 2001:db8::9/64"]
+        lines(&output, &["# Nodes", "virtual-ip"]),
+        ["virtual-ip 2001:db8::9/64", "# Nodes: lb1, lb2"]
     );
-    assert_contains(&output, &["To do: replace each ADDRESS-OF"]);
+    let [up, down] =
+        ["up", "down"].map(|script| instance("a", "10.0.0.1", &format!("notify_master {script}")));
+    assert_contains(&import(&[&up, &down]).unwrap(), &["ADDRESS-OF-LB2", "To do: replace each ADDRESS-OF"]);
+
     let file = |peer: &str| instance("a", "10.0.0.1", &format!("unicast_peer {{ {peer} }}"));
     let [first, second] = ["192.0.2.2", "192.0.2.1"].map(file);
-    assert_contains(&import(&[&first]).unwrap(), &["lb1 ADDRESS-OF-LB1:7415", "lb2 192.0.2.2:7415"]);
-    assert_contains(&import(&[&first, &second]).unwrap(), &["lb1 192.0.2.1:7415", "lb2 192.0.2.2:7415"]);
+    assert_contains(&import(&[&first]).unwrap(), &["Nodes: lb1, lb2 (192.0.2.2)"]);
+    assert_contains(&import(&[&first, &second]).unwrap(), &["Nodes: lb1 (192.0.2.1), lb2 (192.0.2.2)"]);
 }
 
 #[test]
@@ -216,7 +219,7 @@ fn priorities_of_all_files_give_the_preference() {
 }
 
 #[test]
-fn output_is_valid_on_every_node_with_the_described_credentials() {
+fn differing_scripts_are_chosen_by_address() {
     let site = Site::new();
     let file = |own: u8| {
         let peer = 3 - own;
@@ -233,31 +236,42 @@ fn output_is_valid_on_every_node_with_the_described_credentials() {
     assert_contains(
         &output,
         &[
-            "bootstrap auto\n    pair on\n",
-            "lb cluster keygen keys lb1 lb2",
-            "install -d -m 700 /var/lib/lb",
-            "open port 7415 for TCP and UDP",
+            "\n    pair on\n",
             "elif ip -o address show to 127.0.0.2 | grep -q .; then ( /bin/echo take 127.0.0.2 ); fi",
         ],
     );
-
-    keygen(&site.path("data"), &["lb1", "lb2"].map(str::to_owned));
-    let section = output.replace("/var/lib/lb", "data");
-    for name in ["lb1", "lb2"] {
-        site.check(&format!("listen l\n bind <0>\nglobal\n localpeer {name}\n{section}")).unwrap();
-    }
+    // lb 0.8 documented this option.
+    assert_eq!(import_files(&site, &["-f", "haproxy.cfg", "2.conf", "1.conf"]).unwrap(), output);
 }
 
 #[test]
-fn cluster_port_avoids_the_proxies() {
-    let site = Site::new();
-    let services = "virtual_server 10.0.0.1 7418 {\n real_server 10.0.0.2 80 {\n}\n}";
-    site.write("a.conf", instance("a", "10.0.0.1", &unicast(1, 2)) + services);
-    site.write("haproxy.cfg", "listen a\n bind :80,:7410-7416\n server s 127.0.0.1:7417\n");
-    site.write("other.cfg", "listen stats\n bind *:7000\n");
-    assert_contains(&import_files(&site, &["a.conf"]).unwrap(), &["node lb1 192.0.2.1:7419"]);
-    assert_contains(&import_files(&site, &["-f", "other.cfg", "a.conf"]).unwrap(), &["192.0.2.1:7415"]);
-    assert_contains(&import_files(&site, &["-f", "absent.cfg", "a.conf"]).unwrap_err(), &["absent.cfg"]);
+fn init_and_join_form_the_imported_cluster_without_editing_the_configuration() {
+    let network = Network::reserve().unwrap();
+    let [first, second] =
+        [1, 2].map(|number| Machine::new(&format!("lb{number}"), network.host(number), None));
+    let vip = network.host(100);
+    // Without privileges, a node can neither add an address nor probe a tie-breaker.
+    let section = import(&[&instance("a", "10.0.0.1", &format!("state MASTER\n{}", unicast(1, 3)))])
+        .unwrap()
+        .replace("10.0.0.1 interface net0", &format!("{vip} bind-only"))
+        .replace("/var/lib/lb", "data")
+        + &format!("    election-timeout 500ms {}ms\n", election_timeout().as_millis());
+    first.configure(&format!("listen web\n bind {vip}:8080\n"));
+    let original = first.run("cat haproxy.cfg");
+    let init = format!(
+        "install -m 600 cluster.cfg .haproxy.cfg.cluster; lb cluster init --name lb1 --address {}",
+        first.address
+    );
+
+    fs::write(first.path("cluster.cfg"), format!("{section}backend imported\n")).unwrap();
+    first.expect(&init, 1, "Move the section 'backend imported'");
+    fs::write(first.path("cluster.cfg"), section).unwrap();
+    first.expect(&init, 0, "lb1 is a member of the cluster 'edge'");
+    second.join(&first);
+    for machine in [&first, &second] {
+        assert_eq!(machine.run("cat haproxy.cfg"), original);
+        machine.expect("cat .haproxy.cfg.cluster", 0, "prefer lb1");
+    }
 }
 
 #[test]

@@ -126,7 +126,7 @@ impl Unicast {
         let mut candidates = candidates.into_iter();
         let chosen = candidates.next().unwrap_or_default();
         if candidates.any(|other| !other.addresses().is_subset(&chosen.addresses())) {
-            notes.add_todo("the instances have different unicast addresses; check that the 'node' lines cover all machines");
+            notes.add_todo("the instances have different unicast addresses; check that the list of nodes has all machines");
         }
         chosen
     }
@@ -161,12 +161,12 @@ impl Unicast {
 fn node_address(word: &str, notes: &mut Notes) -> Option<IpAddr> {
     match word.split('/').next().and_then(|ip| ip.parse::<IpAddr>().ok()) {
         Some(IpAddr::V6(ip)) if ip.is_unicast_link_local() => {
-            notes.remark("link-local unicast addresses cannot be used on 'node' lines");
+            notes.remark("link-local unicast addresses cannot be a node's address");
             None
         }
         Some(ip) if !ip.is_unspecified() && !ip.is_multicast() => Some(ip),
         _ => {
-            notes.add_todo(format!("'{word}': not a machine's IP address; check the 'node' lines"));
+            notes.add_todo(format!("'{word}': not a machine's IP address; check the list of nodes"));
             None
         }
     }

@@ -1,5 +1,5 @@
-//! `lb cluster import FILE...`: converts the `keepalived.conf` of one or more machines to a `cluster` section that is
-//! valid on all of them, and to proxies. Comments report what was not converted.
+//! `lb cluster import FILE...`: converts the `keepalived.conf` of one or more machines to a `cluster` section for
+//! `lb cluster init`, and to proxies. Comments report what was not converted.
 //!
 //! One file can describe several machines, through `@host` conditions. `input` therefore yields one *view* of a file
 //! per machine. `machine` converts each view, `merge` combines the machines, and `section` writes the lines. lb's
@@ -15,7 +15,6 @@ mod merge;
 mod network;
 mod nodes;
 mod notes;
-mod port;
 mod preference;
 mod process_check;
 mod script;
@@ -30,37 +29,31 @@ use nodes::LocalAddress;
 use notes::{Notes, comment};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::path::Path;
 
 pub(super) const USAGE: &str = "\
-Usage: lb cluster import [-f FILE] KEEPALIVED.CONF...
+Usage: lb cluster import KEEPALIVED.CONF...
 
-Converts a keepalived configuration to a 'cluster' section for all nodes, and lists what it did not convert.
+Converts a keepalived configuration to a 'cluster' section, and lists what it did not convert.
 Name the file of every machine, if you have them: only together do they show all addresses and priorities.
-    -f FILE   the proxy configuration, whose ports to avoid (default: $LB_CONFIG, or /etc/haproxy/haproxy.cfg)
+Save the section as /etc/haproxy/.haproxy.cfg.cluster on the machine that holds the VIPs, and run
+'lb cluster init' there. docs/from-keepalived.md has all steps.
 ";
 
-/// Returns the text for stdout. `default_config` is read if it exists and `-f` is not given.
-pub(super) fn run(words: &[String], default_config: &Path) -> Fallible<String> {
+/// Returns the text for stdout.
+pub(super) fn run(words: &[String]) -> Fallible<String> {
     let mut files = Vec::new();
-    let mut configs = Vec::new();
     let mut words = words.iter();
     while let Some(word) = words.next() {
-        match word.as_str() {
-            "-f" => configs.push(words.next().ok_or_else(|| lexopt::Error::from("'-f' expects a file."))?),
-            _ => files.push(word.as_str()),
+        if word == "-f" {
+            // lb 0.8 avoided the ports of this proxy configuration. `lb cluster init` now does that.
+            words.next().ok_or_else(|| lexopt::Error::from("'-f' expects a file."))?;
+        } else {
+            files.push(word.as_str());
         }
     }
     if files.is_empty() {
         return Err(lexopt::Error::from("Expected a keepalived configuration.").into());
     }
-
-    let file_system = SystemWorld::default();
-    let sources = if configs.is_empty() {
-        haproxy_cfg_parser::load(&[raw::os_text(default_config)], &file_system).unwrap_or_default()
-    } else {
-        haproxy_cfg_parser::load(&configs, &file_system).map_err(|error| format!("{error}."))?
-    };
 
     let mut notes = Notes::default();
     let mut machines = Vec::new();
@@ -69,17 +62,12 @@ pub(super) fn run(words: &[String], default_config: &Path) -> Fallible<String> {
             machines.push(Machine::convert(view, &mut notes).map_err(|error| format!("{file}: {error}."))?);
         }
     }
-    convert(machines, sources, &local_addresses(), notes)
+    convert(machines, &local_addresses(), notes)
         .map_err(|error| format!("{}: {error}.", files.join(", ")).into())
 }
 
-/// Returns the configuration for `machines`. `sources` is the proxy configuration that it will be added to.
-fn convert(
-    mut machines: Vec<Machine>,
-    mut sources: Vec<Source>,
-    local: &[LocalAddress],
-    mut notes: Notes,
-) -> Result<String, String> {
+/// Returns the configuration for `machines`.
+fn convert(mut machines: Vec<Machine>, local: &[LocalAddress], mut notes: Notes) -> Result<String, String> {
     // The machines should all have the same proxies. If they differ, take the text that sorts last. That choice does
     // not depend on the order of the files, and is empty only if all texts are.
     let proxies = machines.iter().map(|machine| &machine.proxies).max().cloned().unwrap_or_default();
@@ -98,9 +86,10 @@ fn convert(
     }
 
     nodes::identify(&mut machines, local, &mut notes);
-    sources.push(Source::new("virtual servers", proxies.clone()));
-    let port = port::choose(&sources, &mut notes);
-    let mut lines = section::lines(&machines, port, &mut notes)?;
+    if !proxies.is_empty() {
+        notes.add_todo("move the proxies below to haproxy.cfg");
+    }
+    let mut lines = section::lines(&machines, &mut notes)?;
     lines.extend(notes.comments());
     comment_out_rejected_lines(&format!("cluster edge\n    {}\n{proxies}", lines.join("\n    ")))
 }

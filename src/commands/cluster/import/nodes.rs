@@ -3,9 +3,13 @@
 use super::group::State;
 use super::machine::Machine;
 use super::notes::Notes;
+use lb_consensus::transport::join::is_node_name;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
+
+/// The start of the text that stands for an unknown address in a script.
+pub(super) const PLACEHOLDER: &str = "ADDRESS-OF-";
 
 /// An address of the machine that runs the import.
 pub(super) struct LocalAddress {
@@ -34,14 +38,15 @@ pub(super) struct Node<'a> {
 impl Node<'_> {
     /// Returns the IP address, or a placeholder.
     pub(super) fn host(&self) -> String {
-        let placeholder = || format!("ADDRESS-OF-{}", self.name.to_uppercase().replace('.', "-"));
+        let placeholder = || format!("{PLACEHOLDER}{}", self.name.to_uppercase().replace('.', "-"));
         self.ip.map_or_else(placeholder, |ip| ip.to_string())
     }
 
-    pub(super) fn line(&self, port: u16) -> String {
+    /// Returns the name, with the IP address if it is known.
+    pub(super) fn description(&self) -> String {
         match self.ip {
-            Some(ip) => format!("node {} {}", self.name, SocketAddr::new(ip, port)),
-            None => format!("node {} {}:{port}", self.name, self.host()),
+            Some(ip) => format!("{} ({ip})", self.name),
+            None => self.name.clone(),
         }
     }
 }
@@ -66,7 +71,7 @@ pub(super) fn identify(machines: &mut Vec<Machine>, local: &[LocalAddress], note
         machine.unicast.own = local_source(machine, local);
         if machine.unicast.own.is_some() {
             notes.add_todo(
-                "without 'unicast_src_ip', the importing machine is taken for a node; check the 'node' lines",
+                "without 'unicast_src_ip', the importing machine is taken for a node; check the list of nodes",
             );
         }
     }
@@ -126,27 +131,21 @@ pub(super) fn list<'a>(machines: &'a [Machine], notes: &mut Notes) -> Vec<Node<'
     }
     assign_names(&mut nodes);
 
-    if is_multicast {
-        notes.add_todo("multicast does not name the machines: check that each has a 'node' line; 'pair on' is only for two");
-    } else if machines.len() == 1 && nodes.iter().any(|node| node.ip.is_none()) {
+    if !is_multicast && machines.len() == 1 && nodes.iter().any(|node| node.ip.is_none()) {
         notes.add_todo(
-            "lb1 is the machine of this file; remove its line if 'unicast_peer' lists that machine too",
+            "lb1 is the machine of this file; if 'unicast_peer' lists that machine too, import all files",
         );
-    }
-    if nodes.iter().any(|node| node.ip.is_none()) {
-        notes.add_todo("replace each ADDRESS-OF-... with that machine's IP address or host name");
+    } else if nodes.iter().all(|node| node.ip.is_none())
+        && machines.iter().all(|machine| machine.host.is_none())
+    {
+        notes.remark("multicast does not name the machines: lb1 is the master of the first VIP");
     }
     nodes
 }
 
 /// Names the nodes after their hosts in `@` conditions, or else `lb1`, `lb2` and so on.
 fn assign_names(nodes: &mut [Node<'_>]) {
-    // A name is also the name of the node's certificate file.
-    let is_valid = |name: &&String| {
-        *name != "ca"
-            && !name.starts_with('.')
-            && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
-    };
+    let is_valid = |name: &&String| is_node_name(name);
 
     let mut used = BTreeSet::new();
     for node in nodes.iter_mut() {

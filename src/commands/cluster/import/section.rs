@@ -9,7 +9,7 @@ use super::script::Script;
 const DATA_DIR: &str = "/var/lib/lb";
 
 /// Returns the lines of the section, without its header and the notes.
-pub(super) fn lines(machines: &[Machine], port: u16, notes: &mut Notes) -> Result<Vec<String>, String> {
+pub(super) fn lines(machines: &[Machine], notes: &mut Notes) -> Result<Vec<String>, String> {
     let nodes = nodes::list(machines, notes);
     let mut groups = merge::groups(machines, &nodes, notes);
     if groups.len() > 1 {
@@ -22,8 +22,7 @@ pub(super) fn lines(machines: &[Machine], port: u16, notes: &mut Notes) -> Resul
         return Err("nothing to fail over: no instance has a valid VIP or a script for the master".to_owned());
     }
 
-    let mut lines: Vec<String> = nodes.iter().map(|node| node.line(port)).collect();
-    lines.push("bootstrap auto".to_owned());
+    let mut lines = vec!["membership invited".to_owned(), "shared-config restricted".to_owned()];
     if nodes.len() == 2 {
         lines.push("pair on".to_owned());
         notes.remark(
@@ -51,7 +50,10 @@ pub(super) fn lines(machines: &[Machine], port: u16, notes: &mut Notes) -> Resul
         lines.push(line);
     }
     lines.push(format!("data-dir {DATA_DIR}"));
-    lines.extend(setup_comments(&nodes, port));
+    if lines.iter().any(|line| line.contains(nodes::PLACEHOLDER)) {
+        notes.add_todo("replace each ADDRESS-OF-... with that machine's IP address");
+    }
+    lines.extend(setup_comments(&nodes));
     Ok(lines)
 }
 
@@ -116,13 +118,12 @@ fn election_timeout(machines: &[Machine]) -> Option<String> {
     (seconds < 0.1).then(|| format!("election-timeout {:.0}ms {max_millis:.0}ms", max_millis / 2.0))
 }
 
-/// Returns the comments that explain how to prepare each node. The certificates' default paths are the same on all nodes.
-fn setup_comments(nodes: &[Node<'_>], port: u16) -> [String; 4] {
-    let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
+/// Returns the comments that name the nodes, because `prefer` depends on their names.
+fn setup_comments(nodes: &[Node<'_>]) -> [String; 2] {
+    let descriptions: Vec<String> = nodes.iter().map(Node::description).collect();
     [
-        format!("# Credentials: run `lb cluster keygen keys {}` once. On each node, run", names.join(" ")),
-        format!("# `install -d -m 700 {DATA_DIR}`, and copy keys/ca.pem and its keys/NAME.pem there."),
-        format!("# Firewall: open port {port} for TCP and UDP between the nodes."),
-        "# A machine runs the node that has its host name, or else the one that has its address.".to_owned(),
+        format!("# Nodes: {}", descriptions.join(", ")),
+        "# Use these names in `lb cluster init --name NAME --address IP` and `lb cluster invite NAME`."
+            .to_owned(),
     ]
 }
