@@ -1,8 +1,9 @@
 //! The settings that a running worker cannot change. With a master, changing one starts a new worker.
 //!
 //! [`FixedSettings`] keeps the values from the worker's start, and classifies the differences in a new configuration.
-//! A change applies in place (adding a VIP), needs a new worker (`nbthread`), or needs a manual restart because the
-//! node could not rejoin its cluster (the cluster's name). [`RejoinSettings`] has the settings of that last kind.
+//! A change applies in place (adding a VIP or a node), needs a new worker (`nbthread`), or needs a manual restart
+//! because the node could not rejoin its cluster (the cluster's name). [`RejoinSettings`] has the settings of that
+//! last kind.
 
 mod terms;
 
@@ -91,25 +92,43 @@ impl FixedSettings {
             || differ(&old.thread_groups.pinning(threads), &new.thread_groups.pinning(threads))
     }
 
-    /// Returns a clause for each changed setting of the `cluster` section.
+    /// Returns the running `cluster` section with the `node` lines of `config`, if a running member can adopt those.
+    fn section_with_peers_of(&self, config: &Config) -> Option<Cluster> {
+        let mut running = self.cluster.clone()?;
+        let Some(new) = &config.cluster else { return Some(running) };
+        let is_same_node = RejoinSettings::new(&running, &self.global)
+            .has_node_of(&RejoinSettings::new(new, &config.global));
+        // The probes of a pair without VIPs are identified by the nodes' addresses.
+        if !is_same_node || (running.pair && running.addresses.is_empty()) {
+            return Some(running);
+        }
+
+        running.nodes.clone_from(&new.nodes);
+        // A third `node` line excludes `pair on`, which has no effect anyway once that node votes.
+        if new.nodes.len() > 2 {
+            running.pair = new.pair;
+            running.tie_breaker = new.tie_breaker;
+        }
+        Some(running)
+    }
+
+    /// Returns a clause for each changed setting of the `cluster` section, except the other nodes.
     pub(super) fn cluster_changes(&self, config: &Config) -> Vec<String> {
-        let keywords = cluster::changed(self.cluster.as_ref(), config.cluster.as_ref());
+        let keywords = cluster::changed(self.section_with_peers_of(config).as_ref(), config.cluster.as_ref());
         keywords.iter().map(|name| format!("cluster setting '{name}' has changed")).collect()
     }
 
     /// Returns whether the `cluster` section of `config` differs in a way that the running node can adopt.
     pub(crate) fn changes_only_vips(&self, config: &Config) -> bool {
-        let (Some(old), Some(new)) = (&self.cluster, &config.cluster) else { return false };
-        cluster::changes_only_vips(old, new)
+        let (Some(old), Some(new)) = (self.section_with_peers_of(config), &config.cluster) else {
+            return false;
+        };
+        cluster::changes_only_vips(&old, new)
     }
 
     /// Returns whether a node that restarts with `config` could not rejoin the nodes that have not restarted yet.
-    pub(super) fn is_incompatible_with_peers(&self, config: &Config) -> bool {
-        let (Some(old), Some(new)) = (&self.cluster, &config.cluster) else { return false };
-        let has_moved_node = old.nodes.iter().any(|before| {
-            new.nodes.iter().any(|after| after.name == before.name && after.address != before.address)
-        });
-        self.check_new_worker(config).is_err() || has_moved_node
+    pub(crate) fn is_incompatible_with_peers(&self, config: &Config) -> bool {
+        self.check_new_worker(config).is_err()
     }
 
     /// Returns the settings on which the running node agrees with its peers, with the credentials that are on the disk
@@ -311,6 +330,33 @@ mod tests {
         for new in [section(&[2, 1]), old.replace("/d", "/e"), old.replace(":1", ":2")] {
             assert!(changes(&old, &new).is_empty(), "{new}");
         }
+    }
+
+    #[test]
+    fn other_nodes_change_in_place() {
+        let section = |lines: &str| {
+            format!(
+                "localpeer a
+                cluster c
+                    data-dir /d
+                    virtual-ip 10.0.0.100 interface e
+                    node b 10.0.0.2:1
+                    {lines}"
+            )
+        };
+        let pair = section("node a 10.0.0.1:1\n pair on");
+        let three = section("node a 10.0.0.1:1\n node c 10.0.0.3:1");
+        assert!(changes(&pair, &three).is_empty());
+        assert!(changes(&pair, &pair.replace("0.2:1", "0.9:1")).is_empty());
+        assert!(
+            changes(&three, &format!("{three}\n node d 10.0.0.4:1\n virtual-ip 10.0.0.101 interface e"))
+                .is_empty()
+        );
+        assert_eq!(changes(&three, &pair), ["cluster setting 'pair' has changed"]);
+        assert_eq!(
+            changes(&three, &three.replace("node a", "node d")),
+            ["cluster setting 'node' has changed"]
+        );
     }
 
     #[test]

@@ -8,6 +8,8 @@ use crate::load::reload::{Reloader, run_yielding};
 use crate::load::{HostWorld, LoadKind, Loaded, ReloadError, cluster, limits, restricted};
 use haproxy_cfg_parser::model::{Cluster, Config};
 use lb_cluster::status::Observer;
+use lb_consensus::raft::Listing;
+use lb_consensus::state::Member;
 use lb_consensus::transport::Identity;
 use lb_engine::engine::Engine;
 use lb_engine::listen::{self, Sockets};
@@ -26,6 +28,8 @@ use std::sync::atomic::Ordering;
 /// Passes the VIPs of a configuration to the privileged helpers.
 pub(crate) type VipListener = Box<dyn Fn(&Config)>;
 
+const UNFORMED_NODES_CHANGED: &str = "the 'node' lines have changed before this node has become a member";
+
 /// The worker's state that a reload updates, besides the engine.
 pub(super) struct WorkerReloader {
     /// The parsing and compiling steps, which the monitor uses too.
@@ -34,6 +38,8 @@ pub(super) struct WorkerReloader {
     pub(super) process: Arc<stats::Process>,
     /// The running node's cluster credentials.
     pub(super) identity: Option<Identity>,
+    /// The running node's list of the configured nodes.
+    pub(super) listing: Option<Listing>,
     /// The handle to the running cluster node.
     pub(super) observer: Option<Observer>,
     /// Passes changed VIPs to the privileged helpers. `None` if a monitor process runs those helpers.
@@ -57,6 +63,11 @@ impl WorkerReloader {
             reloader.compile(parsed, world, world, Some(&running), &reloader.messages)
         })?;
 
+        if self.needs_new_bootstrap(&loaded.config) {
+            reloader
+                .messages
+                .warning(&format!("config : {UNFORMED_NODES_CHANGED}; restart lb to apply them."));
+        }
         limits::apply(&loaded.limits, &loaded.config, &reloader.messages)?;
         let (sockets, socket_files) = reloader.bind(&listen::addresses(&running), &loaded.plan)?;
         engine.reload(Arc::clone(&loaded.plan), sockets, false)?;
@@ -104,10 +115,26 @@ impl WorkerReloader {
             let reason = "the configuration needs privileges while it loads".to_owned();
             return Ok(ControlFlow::Break(Attempt::NeedsWorker(reason)));
         };
+        if self.needs_new_bootstrap(&loaded.config) {
+            return Ok(ControlFlow::Break(Attempt::NeedsWorker(UNFORMED_NODES_CHANGED.to_owned())));
+        }
         let sockets = Sockets::received(&listen::addresses(&running), &loaded.plan, fds)?;
         engine.reload(Arc::clone(&loaded.plan), sockets, hard)?;
         self.commit(engine, loaded);
         Ok(ControlFlow::Continue(()))
+    }
+
+    /// Returns the nodes that `config` lists, if they differ from the running node's list.
+    fn changed_nodes(&self, config: &Config) -> Option<Vec<Member>> {
+        let running = self.listing.as_ref()?.members();
+        let listed = cluster::listed_members(config);
+        let is_applicable = !listed.is_empty() && !self.shared.fixed.is_incompatible_with_peers(config);
+        (is_applicable && listed != running).then_some(listed)
+    }
+
+    /// Returns whether the node is still forming or awaiting a cluster of other nodes than `config` lists.
+    fn needs_new_bootstrap(&self, config: &Config) -> bool {
+        self.changed_nodes(config).is_some() && !self.observer.as_ref().is_some_and(Observer::has_membership)
     }
 
     /// Shows in the status and the timeline that an operator's reload has failed with `error`, which may be empty.
@@ -126,6 +153,12 @@ impl WorkerReloader {
         // A refresh rereads only some data files, so its success does not show that a full reload would succeed.
         if !loaded.config.is_refresh {
             self.failure.replace([]);
+        }
+        if let Some(listing) = &self.listing
+            && let Some(members) = self.changed_nodes(&loaded.config)
+            && !self.needs_new_bootstrap(&loaded.config)
+        {
+            listing.replace(members);
         }
         let reloader = &mut self.shared;
         engine.resume();

@@ -63,6 +63,7 @@ impl Resources {
         self.discard_state_if_joining().map_err(|error| cannot("query the other nodes", &error))?;
         let client_hold = self.lacks_cluster_state().then(ClientHold::begin);
         let has_tables = self.plan.tables.newest_shared() != 0;
+        let listing = self.node.prepared.as_ref().map(Prepared::listing);
         let cluster = self.start_node().map_err(|error| cannot("start the cluster thread", &error))?;
         let node = cluster.as_ref();
         let observer = node.map(|node| node.observer().clone());
@@ -139,6 +140,7 @@ impl Resources {
             shared: self.reloader,
             process,
             identity: self.node.identity,
+            listing,
             observer,
             on_vip_change,
             failure: Default::default(),

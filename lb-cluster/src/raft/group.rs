@@ -91,6 +91,7 @@ impl PreparedGroup {
         let setup = NodeSetup {
             raft_identity,
             port: main.port.clone(),
+            listing: main.listing.clone(),
             is_automatic: main.is_automatic,
             ..NodeSetup::new(settings.of_node(), contents)?
         };

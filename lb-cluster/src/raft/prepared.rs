@@ -10,7 +10,9 @@ use crate::replication::tables::TableReplicator;
 use crate::state::{Member, NodeId};
 use crate::store::{Directory, Fact, Store, Writer};
 use crate::transport::{Identity, ServiceRegistry};
-use lb_consensus::raft::{Contacts, Error, Node, NodeSettings, NodeSetup, Replica, Service, listen_on};
+use lb_consensus::raft::{
+    Contacts, Error, Listing, Node, NodeSettings, NodeSetup, Replica, Service, listen_on,
+};
 use lb_push::Files;
 use lb_wire::process::Severity;
 use nix::sys::socket::{setsockopt, sockopt};
@@ -195,6 +197,11 @@ impl Prepared {
     /// Returns the handle to this node's observations of its peers.
     pub(crate) fn contacts(&self) -> Contacts {
         self.setup.contacts.clone()
+    }
+
+    /// Returns the handle through which a reload replaces the configured nodes.
+    pub fn listing(&self) -> Listing {
+        self.setup.listing.clone()
     }
 
     /// Starts Raft on the cluster port.

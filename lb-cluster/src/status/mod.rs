@@ -76,6 +76,11 @@ impl Observer {
         self.flags.reloaded_vips.send_replace(vips);
     }
 
+    /// Returns whether the node has a Raft membership, and so no longer forms a cluster from the configured nodes.
+    pub fn has_membership(&self) -> bool {
+        self.view().is_some_and(|view| !view.status.seats.is_empty())
+    }
+
     /// Returns a snapshot of the node's current status.
     pub fn report(&self) -> Report {
         let groups: Vec<_> =

@@ -20,6 +20,6 @@ pub(crate) use network::Network;
 pub(crate) use port::port_collisions;
 pub(crate) use scripts::Program;
 pub(crate) use section::{
-    Membership, all_vips, credentials, first_group_vips, has_unguarded_vips, is_witness, lists_local_node,
-    vip_guards,
+    Membership, all_vips, credentials, first_group_vips, has_unguarded_vips, is_witness, listed_members,
+    lists_local_node, vip_guards,
 };

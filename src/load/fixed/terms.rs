@@ -94,6 +94,11 @@ impl RejoinSettings {
         self.node.as_ref().map(|(_, address, _)| *address)
     }
 
+    /// Returns whether this node has the same name, address and role in `other`.
+    pub(super) fn has_node_of(&self, other: &Self) -> bool {
+        self.node == other.node
+    }
+
     /// Describes each change in `new` with which this node could not rejoin the peers that still have these settings.
     fn conflicts(&self, new: &Self) -> Vec<&'static str> {
         let name_and_role =

@@ -61,3 +61,22 @@ fn wiped_node_can_be_added_again() {
     site.stop_node(third, Signal::SIGKILL);
     assert_eq!(site.step_down(holder), lost);
 }
+
+#[test]
+fn node_lines_change_without_a_new_worker() {
+    let mut site = Nodes::new();
+    site.append_config(" bootstrap auto\n");
+    site.args = vec!["-W"];
+    site.start_all();
+    let workers = [0, 1, 2].map(|index| site.worker(index));
+
+    // The members admit the new node only if they have adopted its `node` line.
+    let new = site.allocate_node();
+    for index in 0..new {
+        std::fs::write(site.node(index).dir().join("haproxy.cfg"), site.config(index)).unwrap();
+        site.reload(index);
+    }
+    site.start_node(new);
+    site.wait_until_follower(new);
+    assert_eq!([0, 1, 2].map(|index| site.worker(index)), workers);
+}

@@ -11,7 +11,7 @@ use super::network::{Request, Response, send_request};
 use super::node::LeaderContact;
 use super::role_changes::RoleChanges;
 use super::status::seats_of;
-use super::{Role, Status, Types, listing};
+use super::{Listing, Role, Status, Types, listing};
 use crate::events::Events;
 use crate::runtime::{self, since};
 use crate::state::Member;
@@ -42,7 +42,7 @@ type PeerKey = (String, SocketAddr);
 pub(super) async fn follow_membership(
     mut changes: RoleChanges,
     roster: Roster,
-    configured_nodes: Option<Vec<Member>>,
+    configured_nodes: Option<Listing>,
     events: Events,
 ) {
     let mut previous_seats = Vec::new();
@@ -55,7 +55,7 @@ pub(super) async fn follow_membership(
 
             let differences = configured_nodes
                 .as_ref()
-                .map(|configured_nodes| listing::differences(&seats, configured_nodes))
+                .map(|configured_nodes| listing::differences(&seats, &configured_nodes.members()))
                 .unwrap_or_default();
             for text in differences.iter().filter(|text| !logged_differences.contains(*text)) {
                 events.record(Severity::Warning, format!("{text}."));
@@ -77,7 +77,7 @@ pub(super) async fn discover_members(
     leader_contact: LeaderContact,
     roster: Roster,
     caller: Caller,
-    configured_nodes: Vec<Member>,
+    configured_nodes: Listing,
     election_timeout: Duration,
 ) {
     let mut links = BTreeMap::new();
@@ -105,7 +105,7 @@ pub(super) async fn discover_members(
         let is_recovered = super::recovery::is_recovered(&metrics.borrow_watched());
         let mut peers: Vec<Member> = status.seats.into_iter().map(|seat| seat.member).collect();
         if !is_recovered {
-            peers.extend_from_slice(&configured_nodes);
+            peers.extend(configured_nodes.members());
         }
         peers.retain(|member| member.name != caller.me.name);
 

@@ -1,8 +1,30 @@
-//! Compares the configured node list with the Raft membership. If they differ, the Raft membership
+//! The configured node list, and its comparison with the Raft membership. If they differ, the Raft membership
 //! is authoritative.
 
 use super::Seat;
 use crate::state::Member;
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+/// The nodes that the configuration lists. All Raft instances of a node share one list, which a reload replaces.
+#[derive(Clone, Debug)]
+pub struct Listing(Arc<Mutex<Vec<Member>>>);
+
+impl Listing {
+    pub(super) fn new(members: Vec<Member>) -> Self {
+        Self(Arc::new(Mutex::new(members)))
+    }
+
+    /// Returns the current list.
+    pub fn members(&self) -> Vec<Member> {
+        self.0.lock().clone()
+    }
+
+    /// Replaces the list. The bootstrap of a node that is not a member yet continues with the original one.
+    pub fn replace(&self, members: Vec<Member>) {
+        *self.0.lock() = members;
+    }
+}
 
 /// Returns one warning for each difference between the Raft membership and the configured nodes.
 pub(super) fn differences(seats: &[Seat], listed: &[Member]) -> Vec<String> {

@@ -68,6 +68,7 @@ pub use bootstrap::Founding;
 pub use contacts::{Contacts, Reach};
 pub use eligibility::{PeerReport, SelfReport};
 pub use line::Line;
+pub use listing::Listing;
 pub use manager::{Manager, ManagerLink};
 pub use network::is_snapshot;
 pub use node::fits_in_entry;

@@ -22,7 +22,7 @@ use super::proposals::{LinkPool, ProposalError};
 use super::relay_inbox::RelayInbox;
 use super::role_changes::RoleChanges;
 use super::round::Round;
-use super::{Machine, Raft, Rank, Replica, Role, Status, Types, membership};
+use super::{Listing, Machine, Raft, Rank, Replica, Role, Status, Types, membership};
 use crate::events::Events;
 use crate::runtime::{Tasks, timeout};
 use crate::state::{Decision, LeaseTerm, Member, NodeId, Outcome, State, Verdicts};
@@ -110,8 +110,9 @@ pub struct Node {
     /// Deadline of the election in progress.
     round: Round,
     pub(super) events: Events,
-    /// The configured nodes, if `bootstrap auto` is set.
-    pub(super) automatic_members: Option<Vec<Member>>,
+    pub(super) listing: Listing,
+    /// Whether `bootstrap auto` is set.
+    pub(super) is_automatic: bool,
     pub(super) founding: Arc<Mutex<Founding>>,
     /// Records a report that the leader's process has died.
     departure: Arc<Departure>,

@@ -63,11 +63,14 @@ fn next_repair(status: &Status, listed: &[Member], responses: &[NodeResponse]) -
 impl Node {
     /// Keeps repairing the membership. Returns at once without `bootstrap auto`.
     pub async fn readmit_nodes(&self) {
-        let Some(listed) = &self.automatic_members else { return };
+        if !self.is_automatic {
+            return;
+        }
         loop {
             sleep_coarse(POLL_INTERVAL).await;
-            let responses = self.query_absent(listed).await;
-            let result = match next_repair(&self.status(), listed, &responses) {
+            let listed = self.listing.members();
+            let responses = self.query_absent(&listed).await;
+            let result = match next_repair(&self.status(), &listed, &responses) {
                 Some(repair) => self.apply_repair(repair).await,
                 None => Ok(()),
             };

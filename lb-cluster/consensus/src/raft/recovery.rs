@@ -12,7 +12,7 @@
 //! unfenced former members because its log is ahead of theirs.
 
 use super::network::{Request, Response, send_request};
-use super::{Error, Node, Raft, Replica, Status, Types};
+use super::{Error, Listing, Node, Raft, Replica, Status, Types};
 use crate::events::Events;
 use crate::runtime::{now, since, sleep, sleep_coarse};
 use crate::state::{Decision, Member, NodeId, Record};
@@ -183,7 +183,7 @@ pub(super) async fn fence_former_members(
     raft: Raft,
     caller: Caller,
     replica: Arc<Replica>,
-    listed: Vec<Member>,
+    listing: Listing,
     events: Events,
 ) {
     let mut links: Vec<(Member, Link)> = Vec::new();
@@ -191,7 +191,7 @@ pub(super) async fn fence_former_members(
     loop {
         let metrics = raft.metrics().borrow_watched().clone();
         let status = Status::from_metrics(&metrics);
-        let former = members_to_fence(&replica, &listed, &metrics);
+        let former = members_to_fence(&replica, &listing.members(), &metrics);
         let has_changed = links.iter().map(|(member, _)| member).ne(&former);
         if has_changed {
             for (member, _) in &links {

@@ -19,7 +19,7 @@ use super::proposals::{ProposalError, handle_proposal, handle_read_index};
 use super::relay_inbox::RelayInbox;
 use super::round::Round;
 use super::wire::{AppendResponse, Candidacy};
-use super::{Raft, Status, Types, membership, recovery};
+use super::{Listing, Raft, Status, Types, membership, recovery};
 use crate::messages::broadcasts::Update;
 use crate::messages::config::{ConfigRequest, ConfigResponse};
 use crate::messages::health::Frame;
@@ -80,7 +80,7 @@ pub struct Service {
     pub(super) manager: super::manager::ManagerSlot,
     pub(super) sessions: super::sessions::SessionInbox,
     /// The nodes that the configuration lists.
-    pub(super) listed: Vec<Member>,
+    pub(super) listing: Listing,
     /// The successor that the leader has announced for a leadership transfer.
     pub(super) handover: Arc<Handover>,
     pub(super) heartbeat_ack: Arc<HeartbeatAck>,
@@ -240,7 +240,7 @@ impl Service {
                 // A vote alone remains if a leader fails just as it begins to add this node.
                 let empty = !initialized.map_err(raft_error)?
                     || raft.metrics().borrow_watched().last_log_index.is_none();
-                Ok(Response::NodeInfo(NodeInfo { node: self.node, empty, listed: self.listed.clone() }))
+                Ok(Response::NodeInfo(NodeInfo { node: self.node, empty, listed: self.listing.members() }))
             }
             Request::OpenSession(run) => Ok(Response::Session(self.messenger.grant_session(peer, run)?)),
             Request::Condition | Request::TableUpdates | Request::Eligibility => Err(RequestError::Obsolete),

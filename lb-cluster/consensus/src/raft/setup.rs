@@ -1,7 +1,7 @@
 //! The settings and resources with which a Raft node starts.
 
 use super::encoding::{decode, encode};
-use super::{Contacts, Error, Services};
+use super::{Contacts, Error, Listing, Services};
 use crate::counts::Counts;
 use crate::events::Events;
 use crate::simulation::{is_rule_disabled, rule};
@@ -30,7 +30,7 @@ pub const MIN_ELECTION: Duration = Duration::from_millis(60);
 pub struct NodeSettings {
     pub cluster: String,
     pub me: Member,
-    /// The nodes that the configuration lists.
+    /// The nodes that the configuration lists at the start.
     pub listed: Vec<Member>,
     pub identity: Identity,
     pub heartbeat: Duration,
@@ -95,6 +95,7 @@ pub struct NodeSetup {
     /// UDP port, which all Raft instances of the node share.
     pub port: Port,
     pub contacts: Contacts,
+    pub listing: Listing,
     /// Whether `bootstrap auto` is set.
     pub is_automatic: bool,
 }
@@ -106,6 +107,7 @@ impl NodeSetup {
         let node = read_node_id(&contents)?;
         Ok(Self {
             raft_identity: settings.cluster.clone(),
+            listing: Listing::new(settings.listed.clone()),
             settings,
             config,
             node,

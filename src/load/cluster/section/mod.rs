@@ -431,6 +431,11 @@ fn notify_command(cluster: &Cluster, me: &Node) -> Option<Command> {
     })
 }
 
+/// Returns the nodes of the `node` lines, of which an invited cluster has none.
+pub(crate) fn listed_members(config: &Config) -> Vec<Member> {
+    config.cluster.iter().flat_map(|cluster| &cluster.nodes).map(member).collect()
+}
+
 fn member(node: &Node) -> Member {
     Member { name: node.name.clone(), address: node.address, witness: node.witness }
 }

@@ -89,7 +89,7 @@ impl Node {
     ) -> Result<Self, Error> {
         let longest_lease = setup.longest_lease()?;
         let caller = setup.caller()?;
-        let NodeSetup { settings, config, node, contents, port, contacts, is_automatic, .. } = setup;
+        let NodeSetup { settings, config, node, contents, port, contacts, listing, is_automatic, .. } = setup;
         let (_, election_timeout) = settings.election;
         let log = Log::new(&contents, writer.clone())?;
         let machine = Machine::with_replica(Arc::clone(&replica), writer.clone());
@@ -129,7 +129,8 @@ impl Node {
             floor,
             round,
             events: settings.events.clone(),
-            automatic_members: is_automatic.then(|| settings.listed.clone()),
+            listing,
+            is_automatic,
             founding: Arc::default(),
             departure: Arc::default(),
             last_leader_contact: Arc::new(Mutex::new(None)),
@@ -199,7 +200,7 @@ impl Node {
             self.raft.clone(),
             self.caller.clone(),
             replica,
-            settings.listed.clone(),
+            self.listing.clone(),
             settings.events.clone(),
         ));
         self.tasks.spawn(membership::complete_interrupted_changes(self.raft.clone()));
@@ -219,7 +220,7 @@ impl Node {
             raft: self.raft.clone(),
             writer: self.writer.clone(),
             node,
-            listed: settings.listed.clone(),
+            listing: self.listing.clone(),
             handover: Arc::clone(&self.handover),
             messenger: self.messenger.clone(),
             departure: Arc::clone(&self.departure),
@@ -237,14 +238,14 @@ impl Node {
             Arc::clone(&self.last_leader_contact),
             roster.clone(),
             self.caller.clone(),
-            settings.listed.clone(),
+            self.listing.clone(),
             self.election_timeout,
         ));
         self.tasks.spawn(admission::follow_membership(
             RoleChanges::new(&self.raft),
             roster,
             // With pinned keys (`membership invited`), there are no `node` lines to compare the membership with.
-            settings.identity.pins().is_none().then(|| settings.listed.clone()),
+            settings.identity.pins().is_none().then(|| self.listing.clone()),
             settings.events.clone(),
         ));
     }
@@ -259,7 +260,7 @@ impl Node {
             settings.preferred,
             settings.events,
             Arc::clone(&self.has_found_cluster),
-            self.automatic_members.is_some().then(|| Arc::clone(&self.founding)),
+            self.is_automatic.then(|| Arc::clone(&self.founding)),
         ));
     }
 }
