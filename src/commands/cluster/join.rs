@@ -15,6 +15,7 @@ use crate::commands::errors::wrong_usage;
 use crate::commands::path_value;
 use crate::load::cluster::{enrollment, host, kept};
 use haproxy_cfg_parser::model::Holding;
+use haproxy_cfg_parser::raw;
 use lb_consensus::state::Member;
 use lb_consensus::transport::Error;
 use lb_consensus::transport::join::{self, Enrollment, Token};
@@ -44,6 +45,7 @@ Usage: lb cluster join [OPTIONS] TOKEN
 
 Fetches the cluster's configuration and files, and starts or reloads lb as a new node. With '-' as TOKEN,
 reads it from the standard input. Files that it replaces are kept as .NAME.before-join.
+A node that joins again, as after a change of its address, restarts with a new key and an empty data-dir.
 A running lb loses its runtime changes and stick tables, and receives the cluster's.
 A second run with the same token continues an interrupted one, and otherwise changes nothing.
     -f FILE              where to write the configuration (default: $LB_CONFIG, or /etc/haproxy/haproxy.cfg)
@@ -155,22 +157,25 @@ fn join(token: &Token, file: &Path, requested: Requested, should_start: bool) ->
     let encoded_token = token.encode();
     let attempt_path = tree.hidden("join");
     let draft = earlier_draft(&attempt_path, &encoded_token);
-    if let Some((data_dir, _)) = Parsed::installed(&tree).section {
-        let is_same_node = start::current_enrollment(&data_dir).is_some_and(|node| {
+    let earlier_data_dir = Parsed::installed(&tree).section.map(|(data_dir, _)| data_dir);
+    if let Some(data_dir) = &earlier_data_dir {
+        let known = start::current_enrollment(data_dir);
+        let has_same_name = known.as_ref().is_some_and(|node| node.me.name == token.name);
+        let is_same_node = known.is_some_and(|node| {
             node.me.name == token.name
                 && node.inviter.as_ref() == Some(inviter)
                 && requested.allows(node.me.address)
         });
-        let has_finished = match start::recorded_input(&data_dir) {
+        let has_finished = match start::recorded_input(data_dir) {
             Some(used) => used == encoded_token,
             None => draft.is_none(),
         };
         if is_same_node && has_finished {
-            start::finish_repeated_run(&tree, &data_dir, &token.name, should_start)?;
+            start::finish_repeated_run(&tree, data_dir, &token.name, should_start)?;
             return Ok(0);
         }
-        if draft.is_none() {
-            enrollment::require_vacant(&data_dir)?;
+        if draft.is_none() && !has_same_name {
+            enrollment::require_vacant(data_dir)?;
         }
     }
 
@@ -182,6 +187,15 @@ fn join(token: &Token, file: &Path, requested: Requested, should_start: bool) ->
     let Parsed { config, section } = Parsed::new(&cluster_files.bundle.config);
     let (data_dir, section_copy) =
         section.ok_or("The inviting node's first file has no 'cluster' section.")?;
+    if let Some(earlier_data_dir) = &earlier_data_dir
+        && let Some(known) = start::current_enrollment(earlier_data_dir)
+        && !known.has_key_of(&node)
+    {
+        if node.replaces(&known) {
+            retire_predecessor(&tree, earlier_data_dir)?;
+        }
+        enrollment::require_vacant(earlier_data_dir)?;
+    }
     if !node.me.witness
         && let Some(cluster) = &config.cluster
     {
@@ -215,6 +229,21 @@ fn join(token: &Token, file: &Path, requested: Requested, should_start: bool) ->
         start::start(&tree, &data_dir)?;
     }
     Ok(0)
+}
+
+/// Stops the node that the new one replaces on this machine, and vacates its data directory.
+fn retire_predecessor(tree: &Tree, data_dir: &str) -> Fallible<()> {
+    if tree.directory().canonicalize()?.starts_with(raw::path(data_dir).canonicalize()?) {
+        return Err(format!(
+            "The data-dir {data_dir} contains the configuration; give it its own directory."
+        )
+        .into());
+    }
+    start::stop(tree)
+        .map_err(|error| format!("Cannot stop lb: {error}. Stop it, and repeat this command."))?;
+    enrollment::set_aside(data_dir).map_err(|error| format!("Cannot empty {data_dir}: {error}."))?;
+    show(&format!("Moved this node's earlier state to {data_dir}/before-join.\n"));
+    Ok(())
 }
 
 /// Redeems `token` with the key of an earlier attempt's `draft`, or with a new key that it stores at `attempt_path`.

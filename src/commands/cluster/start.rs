@@ -6,7 +6,7 @@
 use crate::cli::Options;
 use crate::cli::message::show;
 use crate::commands::client::{Target, is_packaged_file};
-use crate::commands::running::processes;
+use crate::commands::running::{Process, processes};
 use crate::load::HostWorld;
 use crate::load::cluster::{enrollment, kept};
 use crate::sys::reason;
@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A parsed configuration file.
@@ -154,6 +155,33 @@ pub(super) fn is_running(tree: &Tree) -> bool {
     !processes(&tree.path).is_empty()
 }
 
+/// Stops the lb that runs the configuration, if any, and waits for its exit.
+pub(super) fn stop(tree: &Tree) -> io::Result<()> {
+    if is_packaged_file(&tree.path)
+        && let Some(unit) = systemd_unit()
+    {
+        run(Command::new("systemctl").args(["stop", unit]))?;
+    }
+    for pid in top_level_pids(&processes(&tree.path)) {
+        kill(Pid::from_raw(pid), Signal::SIGTERM)?;
+    }
+
+    let began = Instant::now();
+    while is_running(tree) {
+        if began.elapsed() > STOP_TIMEOUT {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+/// Returns the PIDs of those `running` processes whose parent is not among them.
+fn top_level_pids(running: &[Process]) -> Vec<i32> {
+    let is_running = |pid: i32| running.iter().any(|process| process.pid == pid);
+    running.iter().filter(|process| !is_running(process.parent)).map(|process| process.pid).collect()
+}
+
 /// Starts or reloads lb, and waits until it is a member.
 pub(super) fn start(tree: &Tree, data_dir: &str) -> Result<(), String> {
     let description = launch(tree, data_dir).map_err(|error| {
@@ -194,9 +222,7 @@ fn run(command: &mut Command) -> io::Result<()> {
 /// Reloads, replaces or starts lb, and returns a description of what it has done.
 fn launch(tree: &Tree, data_dir: &str) -> io::Result<String> {
     let running = processes(&tree.path);
-    let is_running = |pid: i32| running.iter().any(|process| process.pid == pid);
-    let top_level_pids: Vec<i32> =
-        running.iter().filter(|process| !is_running(process.parent)).map(|process| process.pid).collect();
+    let top_level_pids = top_level_pids(&running);
     // One top-level process with children is a master, which can start a cluster node on a reload.
     if let [master] = top_level_pids[..]
         && running.len() > 1

@@ -8,7 +8,8 @@ use haproxy_cfg_parser::model::{Config, Node};
 use haproxy_cfg_parser::{World, raw};
 use lb_consensus::transport::join::Enrollment;
 use lb_push::disk::tree::write_private;
-use std::fs::DirBuilder;
+use std::fs::{self, DirBuilder};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
@@ -56,6 +57,25 @@ pub(crate) fn write(data_dir: &str, enrollment: &Enrollment) -> Result<(), Strin
     write_private(&path(data_dir), &serde_json::to_vec(enrollment).unwrap_or_default())
 }
 
+/// Vacates the directory of a stopped node, by moving its contents to the subdirectory `before-join`.
+pub(crate) fn set_aside(data_dir: &str) -> io::Result<()> {
+    let directory = raw::path(data_dir);
+    let backup = directory.join("before-join");
+    if backup.exists() {
+        fs::remove_dir_all(&backup)?;
+    }
+    DirBuilder::new().mode(0o700).create(&backup)?;
+
+    // The key goes first, so that an interruption leaves no node that could start with a part of its state.
+    fs::rename(path(data_dir), backup.join("node.json"))?;
+    for entry in fs::read_dir(&directory)?.collect::<io::Result<Vec<_>>>()? {
+        if entry.path() != backup {
+            fs::rename(entry.path(), backup.join(entry.file_name()))?;
+        }
+    }
+    Ok(())
+}
+
 fn removal_path(data_dir: &str) -> PathBuf {
     raw::path(data_dir).join("removed")
 }
@@ -69,7 +89,7 @@ pub(crate) fn set_removed(data_dir: &str, is_removed: bool) -> Result<(), String
     let path = removal_path(data_dir);
     match (is_removed, path.exists()) {
         (true, false) => write_private(&path, b""),
-        (false, true) => std::fs::remove_file(&path).map_err(|error| format!("{}: {error}", path.display())),
+        (false, true) => fs::remove_file(&path).map_err(|error| format!("{}: {error}", path.display())),
         _ => Ok(()),
     }
 }

@@ -94,6 +94,15 @@ impl Enrollment {
     pub fn has_key_of(&self, other: &Self) -> bool {
         self.key == other.key
     }
+
+    /// Returns whether this enrollment is the successor of `earlier`: it has the same name, in a cluster that has pinned
+    /// the earlier key.
+    pub fn replaces(&self, earlier: &Self) -> bool {
+        let Ok(identity) = Identity::pinned(earlier) else { return false };
+        let Some(pins) = identity.pins() else { return false };
+        let is_pinned = self.directory.keys.iter().any(|known| known.key == pins.me.key);
+        is_pinned && self.me.name == earlier.me.name
+    }
 }
 
 /// A new node's request to join the cluster.

@@ -71,6 +71,22 @@ fn init_and_join_can_be_repeated_and_continue_after_a_failure() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_node_joins_again_with_another_address_but_not_another_cluster() {
+    let ([first, second, third, renumbered], _) = first_node(" http-request return status 200\n");
+    second.join(&first);
+    third.join(&first);
+    third.wait_for(STATUS, 0, "OK");
+    third.crash();
+
+    let ([stranger], _) = first_node(" http-request return status 200\n");
+    third.wait_for(&third.join_command(&stranger.invite("lb3")), 1, "has the state of a cluster node");
+    third.run(&renumbered.join_command(&first.invite("lb3")));
+    first.wait_for(STATUS, 0, &format!("{}:7000", renumbered.address));
+    assert!(third.path("data/before-join/log.redb").exists());
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn a_member_survives_a_rewritten_file_until_it_is_removed() {
     let ([first, second, third], vip) = first_node(PROXY);
     // A node that an older version has set up creates its copy when it starts.
