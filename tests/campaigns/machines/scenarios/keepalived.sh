@@ -1,34 +1,97 @@
 # shellcheck shell=bash disable=SC2154
-# Follows docs/from-keepalived.md, from a running pair with HAProxy and keepalived.
-fresh_machines lb1 lb2
+# Follows docs/from-keepalived.md, from a running pair with HAProxy and keepalived. Then runs the site's old tools, and
+# adds and renumbers a node as docs/cluster/nodes.md describes.
+fresh_machines "${nodes[@]}"
+hook=/etc/letsencrypt/renewal-hooks/deploy/haproxy
+lineage=/etc/letsencrypt/live/example.com
 for node in lb1 lb2; do
     must "$node runs HAProxy" install_haproxy $node
     must "$node runs keepalived" start_keepalived $node "$vip"
-    must "$node installs lb" install_lb $node
-    on $node cat /etc/keepalived/keepalived.conf | put lb2 /srv/$node/keepalived.conf
+    on $node cat /etc/keepalived/keepalived.conf | put lb1 /srv/$node/keepalived.conf
+    put $node $hook 755 <<'END'
+#!/bin/sh -e
+cat "$RENEWED_LINEAGE/fullchain.pem" "$RENEWED_LINEAGE/privkey.pem" >/etc/haproxy/certs/site.pem
+systemctl reload haproxy
+END
 done
 must "lb1 is the master" eventually served_by lb1
 
-must "the configuration is converted" shell lb2 "
-    cd /srv
-    lb cluster import lb1/keepalived.conf lb2/keepalived.conf >cluster.cfg
-    echo '    $long_timers' >>cluster.cfg
-    lb cluster keygen keys lb1 lb2"
-for node in lb1 lb2; do
-    on lb2 cat /srv/cluster.cfg | shell $node "cat >>$config"
-    for file in ca.pem $node.pem; do
-        on lb2 cat "/srv/keys/$file" | put $node "/var/lib/lb/$file" 600
+project=$scratch/old-role
+mkdir -p "$project"
+on lb1 sed '/x-node/a\    http-response set-header x-release {{ release }}' "$config" >"$project/haproxy.cfg.j2"
+cat >"$project/site.yml" <<END
+- hosts: all
+  gather_facts: false
+  tasks:
+    - template: {src: haproxy.cfg.j2, dest: $config, validate: haproxy -c -f %s}
+      notify: reload
+  handlers:
+    - name: reload
+      command: systemctl reload haproxy
+END
+
+# play RELEASE: runs the old role on the pair, and checks that the site serves its file.
+play() {
+    env -C "$project" LC_ALL=C.UTF-8 ANSIBLE_HOME="$project/home" ANSIBLE_SSH_ARGS="-F $scratch/ssh_config" \
+        ansible-playbook --timeout 120 --inventory 10.0.0.1,10.0.0.2 --extra-vars "release=$1" site.yml |
+        cat && eventually serves_release "$1"
+}
+serves_release() { get --output /dev/null --write-out '%header{x-release}\n' "$site" | grep -x "$1"; }
+
+renew_certificate() {
+    local node file
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90 -subj /CN=example.com \
+        -keyout "$project/privkey.pem" -out "$project/fullchain.pem" || return
+    for node in lb1 lb2; do
+        for file in fullchain.pem privkey.pem; do
+            put $node $lineage/$file 600 <"$project/$file"
+        done
+        on $node env RENEWED_LINEAGE=$lineage $hook || return
     done
-    must "$node accepts it" on $node lb -c -f "$config"
+    eventually get --cacert "$project/fullchain.pem" --resolve "example.com:443:$vip" https://example.com/
+}
+
+# step NUMBER: prints the commands of a step of the switch.
+step() { manual from-keepalived.md "^$1[.] " | sed '1,/```sh/d'; }
+create_cluster() { shell lb1 "cd /srv; $(step 3)"; }
+add_node() { join_cluster "$1" && is_healthy; }
+processes() { on lb1 pgrep --exact lb && on lb2 pgrep --exact lb; }
+
+renumber_lb3() {
+    shell lb3 "sed -i s,10.0.0.3/,10.0.0.33/, /etc/systemd/network/lb3.network; networkctl reload" || return
+    eventually shell lb3 "ip address | grep -F 10.0.0.33/" || return
+    # The invitation succeeds once lb1 has noticed that the old address is silent.
+    eventually on lb1 lb cluster invite lb3 >"$scratch/token" || return
+    on lb3 lb cluster join - <"$scratch/token" && is_healthy && on lb1 lb cluster status | grep -F 10.0.0.33:7000
+}
+
+# The imported section prefers lb1, so the maintenance stays on.
+leave_vip_to_lb3() {
+    eventually on lb3 lb cluster maintenance on lb2 && eventually on lb3 lb cluster maintenance on lb1 &&
+        eventually served_by lb3
+}
+
+must "the role runs with HAProxy" play 1
+for node in "${nodes[@]}"; do
+    must "$node installs lb" install_lb "$node"
 done
+must "the configuration is converted" shell lb1 "
+    cd /srv
+    $(manual from-keepalived.md '^```sh')
+    echo '    $long_timers' >>cluster.cfg"
 
-switch_to_lb() { shell "$1" "systemctl disable --now keepalived haproxy; systemctl enable --now lb"; }
-try "lb2 switches to lb" no_request_fails switch_to_lb lb2
-try "  its tie-breaker responds" eventually shell lb2 "lb ctl show cluster | grep 'tie-breaker responds'"
-sleep 15 # longer than an election
-try "  it leaves the VIP to keepalived" shell lb2 "! ip address | grep -F $vip"
-must "keepalived stops on lb1" on lb1 systemctl stop keepalived
-must "  lb2 serves alone" eventually served_by lb2
+must "the standby stops" no_request_fails shell lb2 "$(step 1)"
+must "lb replaces keepalived and HAProxy on lb1" no_request_fails shell lb1 "$(step 2)"
+must "lb1 creates the cluster" no_request_fails create_cluster
+must "lb2 joins" no_request_fails add_node lb2
+try "  it does not have the VIP" shell lb2 "! ip address | grep -F $vip"
 
-form_pair() { switch_to_lb lb1 && is_healthy && within 180 served_by lb1; }
-try "lb1 switches to lb, and the VIP returns to it" no_request_fails form_pair
+processes >"$scratch/processes"
+try "the role runs unchanged" no_request_fails play 2
+try "the certificate hook runs unchanged" no_request_fails renew_certificate
+try "  the cluster is healthy" is_healthy
+must "lb3 joins" no_request_fails add_node lb3
+try "lb3 is renumbered" no_request_fails renumber_lb3
+try "  lb1 and lb2 have never restarted" diff "$scratch/processes" <(processes)
+try "the VIP moves to lb3" no_request_fails leave_vip_to_lb3
+try "  which has the role's file" serves_release 2
