@@ -146,6 +146,9 @@ impl Cluster {
                 .with_vips(&vips)
                 .with_serving_after_handover(may_serve_after_handover)
                 .with_parent(events.clone(), parent.clone());
+            if let Some(vip) = extra.group.addresses.first() {
+                driver_config.flags().group_vip.get_or_init(|| *vip);
+            }
             flags.push(driver_config.flags());
             group_vips.push(vips);
             groups.push(Group {

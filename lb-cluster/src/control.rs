@@ -7,8 +7,9 @@ use crate::counts::Count;
 use crate::state::{Member, NodeId};
 use lb_consensus::raft::RelayInbox;
 pub use lb_consensus::raft::View;
+use lb_vip::Preference;
 use lb_vip::kernel::InterfaceAddress;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
@@ -101,6 +102,10 @@ pub(crate) struct DriverFlags {
     pub(crate) is_restarting: parking_lot::Mutex<bool>,
     /// The VIPs since the last reload that changed them. Empty until then.
     pub(crate) reloaded_vips: watch::Sender<Vec<InterfaceAddress>>,
+    /// The state of `prefer`, which a reload changes and other nodes query.
+    pub(crate) preference: parking_lot::Mutex<Preference>,
+    /// The VIP that identifies an additional group in requests to other nodes. Unset for the first group.
+    pub(crate) group_vip: OnceLock<IpAddr>,
     /// Signal for [`DriverCommand::StepDown`], for callers that can neither wait for a full queue nor report an error.
     pub(crate) step_down: Notify,
     /// The result of the latest step-down's search for a successor.

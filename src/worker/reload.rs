@@ -154,6 +154,9 @@ impl WorkerReloader {
                 node.set_vips(vips);
             }
         }
+        if let (Some(node), Some(section)) = (&self.observer, &loaded.config.cluster) {
+            node.set_preferences(section);
+        }
 
         let options = &reloader.options;
         reloader.messages.set_quiet(loaded.config.global.quiet && !options.verbose && !options.debug);

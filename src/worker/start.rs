@@ -66,6 +66,9 @@ impl Resources {
         let cluster = self.start_node().map_err(|error| cannot("start the cluster thread", &error))?;
         let node = cluster.as_ref();
         let observer = node.map(|node| node.observer().clone());
+        if let (Some(node), Some(section)) = (&observer, &self.config.cluster) {
+            node.set_preferences(section);
+        }
 
         let messages = &self.reloader.messages;
         let process = Arc::new(self.process_info(messages));

@@ -31,6 +31,7 @@ use lb_proxy::change::peers::{Peers, QueryError, Responder};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, UNIX_EPOCH};
@@ -59,6 +60,8 @@ enum Message {
     TextHash,
     /// Requests a test of a port that leaves its clients unanswered on the sender.
     TestPort(PortTest),
+    /// Requests the node's `prefer` order for the group of this VIP, or for the first group.
+    Preferred(Option<IpAddr>),
 }
 
 pub(crate) struct Management {
@@ -267,6 +270,16 @@ pub(crate) async fn query_defects(mut link: ManagerLink) -> Option<Defects> {
     Some(findings.defects)
 }
 
+/// Returns another node's `prefer` order for the group of `vip`, or `None` if the node is too slow. The order is empty
+/// if the node rejects the request, as lb 0.8 does.
+pub(crate) async fn query_preferred(mut link: ManagerLink, vip: Option<IpAddr>) -> Option<Vec<String>> {
+    match call::<Vec<String>>(&mut link, &Message::Preferred(vip), ANSWER_TIMEOUT).await {
+        Ok(order) => Some(order),
+        Err(_) if link.is_slow() => None,
+        Err(_) => Some(Vec::new()),
+    }
+}
+
 async fn query_description(link: &mut ManagerLink) -> Result<Description, NoAnswer> {
     let answer = call::<Description>(link, &Message::Describe, ANSWER_TIMEOUT).await;
     answer.map_err(|error| match error {
@@ -304,6 +317,7 @@ impl raft::Manager for Management {
             }
             Message::TextHash => encode(&self.observer.files.text_hash()),
             Message::TestPort(test) => encode(&self.test_port(test).await),
+            Message::Preferred(vip) => encode(&self.observer.group_of(vip).preferred()),
             Message::TlsFiles => encode(&self.observer.files.tls_files()),
             Message::Directory => encode(&self.pins()?.trust().directory),
             Message::Admit => encode(&self.admit(&peer.name).await?),

@@ -6,6 +6,7 @@ mod alone;
 mod command;
 mod config;
 mod error;
+mod groups;
 mod health;
 mod maintenance;
 pub(crate) mod membership;

@@ -1,26 +1,17 @@
 //! `cluster step-down`, which hands over all VIPs that this node holds or, with `spread on`, one of them.
 
 use super::command::{ResponseFuture, require_leadership};
+use super::groups::GroupHandle;
 use super::{CommandError, NodeRole, Observer, send_command};
-use crate::control::{DriverCommand, DriverFlags, View};
+use crate::control::{DriverCommand, View};
 use crate::runtime::timeout;
 use futures_util::future::join_all;
 use lb_consensus::raft::Role;
 use std::net::IpAddr;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
 
 /// Maximum wait for the result of the search for a successor, which normally ends sooner.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
-
-/// Handle for making this node hand one group of VIPs over to another node.
-struct GroupHandle<'a> {
-    command_tx: &'a mpsc::Sender<DriverCommand>,
-    view: &'a watch::Receiver<Option<View>>,
-    flags: &'a DriverFlags,
-    /// The group's VIPs; `None` for the main group, which has all VIPs that are in no other group.
-    addresses: Option<&'a [IpAddr]>,
-}
 
 impl GroupHandle<'_> {
     fn leads(&self) -> bool {
@@ -65,19 +56,7 @@ pub(super) fn step_down(observer: &Observer, args: &[String]) -> Result<Response
 }
 
 fn select_groups<'a>(observer: &'a Observer, args: &[String]) -> Result<Vec<GroupHandle<'a>>, CommandError> {
-    let groups = observer.groups.iter().map(|group| GroupHandle {
-        command_tx: &group.command_tx,
-        view: &group.view,
-        flags: &group.flags,
-        addresses: Some(&group.addresses),
-    });
-    let first = GroupHandle {
-        command_tx: &observer.command_tx,
-        view: &observer.view,
-        flags: &observer.flags,
-        addresses: None,
-    };
-    let mut all = groups.chain([first]);
+    let all = observer.all_groups();
     let report = observer.report();
     let is_spread = !observer.groups.is_empty();
 
@@ -107,10 +86,10 @@ fn select_groups<'a>(observer: &'a Observer, args: &[String]) -> Result<Vec<Grou
                 return Err(CommandError::UnknownVip(address.clone()));
             };
 
-            let group = all.find(|group| group.addresses.is_none_or(|addresses| addresses.contains(&vip.ip)));
-            let Some(group) = group.filter(GroupHandle::leads) else {
+            let group = observer.group_of(Some(vip.ip));
+            if !group.leads() {
                 return Err(CommandError::NotHolder { ip: vip.ip, holder: vip.holder.clone() });
-            };
+            }
             Ok(vec![group])
         }
         [_, word, ..] => {

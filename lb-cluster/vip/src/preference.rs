@@ -42,13 +42,36 @@ pub struct Preference {
     /// Number of past VIP moves that are too old to lengthen the wait before the next move.
     expired_moves: u32,
     /// `preempt-delay`, which replaces the initial wait.
-    pub delay: Option<Duration>,
+    delay: Option<Duration>,
 }
 
 impl Preference {
     /// Creates the state from node names, best first. Unlisted nodes rank last.
     pub fn new(order: Vec<String>) -> Self {
         Self { order, ..Self::default() }
+    }
+
+    /// Applies the settings of a configuration load. A new order restarts the wait.
+    pub fn configure(&mut self, order: Vec<String>, delay: Option<Duration>) {
+        self.delay = delay;
+        if order != self.order {
+            self.order = order;
+            self.reset();
+        }
+    }
+
+    /// Returns the names of the preferred nodes, best first.
+    pub fn order(&self) -> &[String] {
+        &self.order
+    }
+
+    /// Returns whether the node `successor`, which this node prefers, would keep the VIPs under its own order.
+    ///
+    /// The two orders differ while the files are changed one node at a time. The successor may rank only such nodes
+    /// above itself as this node has passed over too, or it would move the VIPs again.
+    pub fn is_kept_by(&self, successor: &str, successor_order: &[String]) -> bool {
+        let mut above = successor_order.iter().take_while(|name| *name != successor);
+        above.all(|name| self.rank(name) < self.rank(successor))
     }
 
     /// Records how many times the cluster has moved the VIPs to a preferred node; recent moves lengthen the
@@ -172,6 +195,33 @@ mod tests {
         let mut none = Preference::default();
         for now in 0..60 {
             assert_eq!(none.better(s(now), "c", peers(true, true)), None);
+        }
+    }
+
+    #[test]
+    fn only_a_new_order_restarts_the_wait() {
+        let mut preference = prefers();
+        assert_eq!(preference.better(s(0), "c", peers(true, true)), None);
+        preference.configure(vec!["a".into(), "b".into()], Some(s(5)));
+        assert_eq!(preference.better(s(5), "c", peers(true, true)), Some(A));
+        preference.configure(vec!["b".into()], Some(s(5)));
+        assert_eq!(preference.better(s(6), "c", peers(true, true)), None);
+        assert_eq!(preference.better(s(11), "c", peers(true, true)), Some(B));
+    }
+
+    #[test]
+    fn successor_must_not_prefer_a_node_that_the_holder_ranks_lower() {
+        for (successor, order, is_kept) in [
+            ("a", "", true),
+            ("a", "a c", true),
+            ("b", "a b", true),
+            ("b", "a", true),
+            ("a", "b a", false),
+            ("a", "c", false),
+            ("b", "a c b", false),
+        ] {
+            let order: Vec<String> = order.split_whitespace().map(str::to_owned).collect();
+            assert_eq!(prefers().is_kept_by(successor, &order), is_kept, "{successor} with {order:?}");
         }
     }
 

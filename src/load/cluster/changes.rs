@@ -3,7 +3,7 @@
 use haproxy_cfg_parser::model::{Cluster, GroupState, Holding, VirtualAddress};
 
 /// Returns the keywords whose values differ from the running settings, or `cluster` if the section
-/// was added or removed.
+/// was added or removed. `prefer` and `preempt-delay` are left out, because every load applies them.
 pub(crate) fn changed(old: Option<&Cluster>, new: Option<&Cluster>) -> Vec<&'static str> {
     let (old, new) = match (old, new) {
         (None, None) => return Vec::new(),
@@ -16,8 +16,7 @@ pub(crate) fn changed(old: Option<&Cluster>, new: Option<&Cluster>) -> Vec<&'sta
         cluster.nodes.iter().map(|node| (node.name.clone(), node.address, node.witness)).collect()
     };
     let addresses = |cluster: &Cluster| -> Vec<_> {
-        let address =
-            |vip: &VirtualAddress| (vip.ip, vip.prefix, vip.holding.clone(), vip.with, vip.preferred.clone());
+        let address = |vip: &VirtualAddress| (vip.ip, vip.prefix, vip.holding.clone(), vip.with);
         cluster.addresses.iter().map(address).collect()
     };
     let push_access =
@@ -44,7 +43,6 @@ pub(crate) fn changed(old: Option<&Cluster>, new: Option<&Cluster>) -> Vec<&'sta
         ("crt", old.trust != new.trust),
         ("election-timeout", old.election != new.election),
         ("guard", old.guard != new.guard),
-        ("prefer", old.preferred != new.preferred),
         ("notify", old.notify != new.notify),
         ("track-script", old.scripts != new.scripts),
         ("track-interface", old.interfaces != new.interfaces || old.group_interfaces != new.group_interfaces),
@@ -58,7 +56,6 @@ pub(crate) fn changed(old: Option<&Cluster>, new: Option<&Cluster>) -> Vec<&'sta
         ("virtual-mac", old.macs != new.macs),
         ("virtual-route", old.routes != new.routes),
         ("pause-grace", old.pause_grace != new.pause_grace),
-        ("preempt-delay", old.preempt_delays != new.preempt_delays),
         ("script-user", old.script_user != new.script_user),
         ("track-bgp", old.track_bgp != new.track_bgp),
         ("notify-master", scripts_differ(GroupState::Master)),
@@ -111,6 +108,22 @@ mod tests {
         assert_eq!(changed(before.as_ref(), tracked.as_ref()), ["spread", "track-script"]);
         assert_eq!(changed(before.as_ref(), None), ["cluster"]);
         assert!(changed(None, None).is_empty());
+    }
+
+    #[test]
+    fn preferences_are_no_change() {
+        let section = |end: &str| {
+            cluster(&format!(
+                "cluster a
+                    node x 127.0.0.1:1
+                    data-dir /d
+                    spread on
+                    virtual-ip 10.0.0.1 bind-only {end}\n"
+            ))
+        };
+        for end in ["prefer x", "\n prefer x", "\n preempt-delay 1s"] {
+            assert!(changed(section("").as_ref(), section(end).as_ref()).is_empty(), "{end}");
+        }
     }
 
     #[test]

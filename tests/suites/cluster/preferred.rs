@@ -1,7 +1,8 @@
 //! The `prefer` and `notify` cluster directives.
 
 use crate::cluster::fixture::Nodes;
-use crate::support::cluster::layout::members;
+use crate::cluster::watch::Watch;
+use crate::support::cluster::layout::{self, members};
 use lb_harness::wait;
 use nix::sys::signal::Signal;
 use std::collections::HashSet;
@@ -11,6 +12,9 @@ use std::time::{Duration, Instant};
 
 /// Time for which a preferred node must be healthy before it takes over.
 const PREEMPT_DELAY: Duration = Duration::from_secs(10);
+
+/// Several times the `preempt-delay` of the tests that set it.
+const QUIET_TIME: Duration = Duration::from_secs(1);
 
 /// One call of the `notify` script.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -91,4 +95,35 @@ fn preferred_node_takes_over_after_a_delay_and_moves_are_notified() {
     let mut terms: Vec<_> = all.iter().filter(|call| call.event == "acquired").collect();
     terms.sort_by_key(|call| call.term);
     assert!(terms.windows(2).all(|pair| pair[0].term < pair[1].term), "{all:?}");
+}
+
+/// Starts nodes that prefer lb1, and waits until it holds the VIP.
+fn start_preferring_lb1() -> Nodes {
+    let mut site = Nodes::new();
+    site.append_config(" prefer lb1\n preempt-delay 100ms\n");
+    site.start_all();
+    site.holder_among(|index| index == 0);
+    site
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn changing_prefer_node_by_node_restarts_nothing_and_moves_the_vip_once() {
+    let site = start_preferring_lb1();
+    let workers = || Vec::from_iter(members().map(|index| site.worker(index)));
+    let before = workers();
+    let last = Nodes::name(layout::last());
+
+    // The holder comes first, so its successor still prefers it for a while.
+    let watch = Watch::start(site.front);
+    watch.wait_for_responses("lb1");
+    for index in members() {
+        let config = site.config(index).replace("prefer lb1", &format!("prefer {last}"));
+        fs::write(site.node(index).dir().join("haproxy.cfg"), config).unwrap();
+        site.reload(index);
+        std::thread::sleep(QUIET_TIME);
+    }
+    watch.wait_for_responses(&last);
+    assert_eq!(watch.stop().holders(), ["lb1", last.as_str()]);
+    assert_eq!(workers(), before);
 }

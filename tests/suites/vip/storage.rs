@@ -266,7 +266,7 @@ impl Scene<'_> {
         self.restart_preferring(None);
     }
 
-    /// Restarts all nodes at once, because a reload does not apply `prefer`.
+    /// Restarts all nodes at once, because `prefer` takes its value from their environment.
     fn restart_preferring(&mut self, preferred: Option<usize>) {
         let hosts = 0..self.site.world.hosts;
         self.site.preferred = preferred;

@@ -57,7 +57,6 @@ pub struct DriverConfig {
     /// without a relay.
     pub(super) is_bind_only: bool,
     pub(super) routed_vips: BTreeSet<IpAddr>,
-    pub(super) preference: Preference,
     pub(super) view_tx: watch::Sender<Option<View>>,
     pub(super) events: Events,
     pub(super) counts: Arc<Counts>,
@@ -85,7 +84,7 @@ impl DriverConfig {
         notify: Option<Sender>,
         view_tx: watch::Sender<Option<View>>,
     ) -> Self {
-        let preference = Preference::new(settings.preferred.clone());
+        let preference = Preference::new(settings.preferred.clone()).into();
         // In a two-node cluster, the node whose name sorts first wins a tie for the VIPs. The `prefer`
         // setting cannot break the tie, because it may differ between the nodes during a configuration
         // change.
@@ -105,7 +104,6 @@ impl DriverConfig {
             serves_after_handover: false,
             is_bind_only: false,
             routed_vips: BTreeSet::new(),
-            preference,
             view_tx,
             events: settings.events.clone(),
             counts: Arc::clone(&settings.counts),
@@ -113,7 +111,12 @@ impl DriverConfig {
             health: settings.health.clone(),
             replication: settings.table_replicator.clone(),
             files: settings.files.clone(),
-            flags: Arc::new(DriverFlags { catching_up: true.into(), is_pair, ..DriverFlags::default() }),
+            flags: Arc::new(DriverFlags {
+                catching_up: true.into(),
+                is_pair,
+                preference,
+                ..DriverFlags::default()
+            }),
             vip_label: "the VIPs".to_owned(),
             parent: None,
             inherits_drain: false,

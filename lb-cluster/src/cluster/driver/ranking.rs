@@ -10,6 +10,7 @@
 mod lan;
 mod lapses;
 mod ports;
+mod preferred;
 mod scripts;
 
 use super::Driver;
@@ -19,12 +20,13 @@ use crate::state::NodeId;
 use lapses::Lapses;
 use lb_consensus::raft::{Defects, Fitness, PeerReport, Rank, Replica, Seat, SelfReport, Status};
 use lb_proxy::model::written;
+use lb_vip::VipStatus;
 use lb_vip::handover::{Cause, Request};
 use lb_vip::notify::Progress;
-use lb_vip::{Peer, VipStatus};
 use lb_wire::backoff::Backoff;
 use lb_wire::process::Severity;
 use ports::Ports;
+use preferred::OrderQuery;
 use scripts::{PeerCall, ScriptState};
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -70,6 +72,8 @@ pub(super) struct Ranking {
     /// The recent lease renewals that arrived too late.
     lapses: Lapses,
     ports: Ports,
+    /// Set while a preferred peer is due to take over.
+    order_query: Option<OrderQuery>,
     leadership: Option<Leadership>,
     first_contact: Option<FirstContact>,
     /// Local copy of the replicated state, from which the maintenance flags are read.
@@ -121,6 +125,7 @@ impl Ranking {
             is_disk_stalled: false,
             lapses: Lapses::default(),
             ports: Ports::default(),
+            order_query: None,
             leadership: None,
             first_contact: None,
             replica,
@@ -432,7 +437,7 @@ impl Driver {
     ) -> Option<NodeId> {
         let best =
             self.reachable_peers(status).filter(|(_, peer)| qualifies(peer)).max_by_key(|(seat, peer)| {
-                let preference = Reverse(self.config.preference.rank(&seat.member.name));
+                let preference = Reverse(self.config.flags.preference.lock().rank(&seat.member.name));
                 (peer.report.fitness(), preference, status.acked.get(&seat.node))
             });
         best.map(|(seat, _)| seat.node)
@@ -495,30 +500,6 @@ impl Driver {
             (_, None) if preferred.is_some() => request(Cause::Preferred, preferred),
             (_, None) => None,
         }
-    }
-
-    /// Returns a peer that is preferred over this node as VIP holder and has been healthy for long enough
-    /// to take over.
-    fn preferred_peer(&mut self, status: &Status) -> Option<NodeId> {
-        let now = since(self.origin);
-        self.config.preference.delay = self.config.backend.policy().and_then(|policy| policy.preempt_delay);
-        self.config.preference.remember(now, self.node.preemptions());
-        if !self.holds_vips() {
-            self.config.preference.reset();
-            return None;
-        }
-
-        let healthy: Vec<NodeId> = self
-            .reachable_peers(status)
-            .filter(|(_, peer)| peer.report.rank == Rank::Healthy)
-            .map(|(seat, _)| seat.node)
-            .collect();
-        let peers = status.seats.iter().map(|seat| Peer {
-            node: seat.node,
-            name: &seat.member.name,
-            fit: healthy.contains(&seat.node),
-        });
-        self.config.preference.better(now, &self.config.name, peers)
     }
 }
 

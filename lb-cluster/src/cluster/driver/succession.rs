@@ -98,7 +98,7 @@ impl Driver {
         }
 
         let skipped_turns = if self.ranking.defects.is_outdated { OUTDATED_TURNS } else { 0 };
-        let turn = campaign_rank(status, &self.config.preference)
+        let turn = campaign_rank(status, &self.config.flags.preference.lock())
             .map(|turn| first_turn + stagger * (turn + skipped_turns));
         if turn.is_some_and(|turn| silence >= turn)
             && self.last_campaign.is_none_or(|at| since(at) >= stagger / CAMPAIGNS_PER_TURN)

@@ -1,4 +1,4 @@
-//! The operator's rules for one VIP group: its own track scripts, its state scripts and its delays.
+//! The operator's rules for one VIP group: its own track scripts, its state scripts and its pause grace.
 //!
 //! A track script tests the node's health. A state script, such as `notify-master`, runs when the node's role changes.
 //! Scripts may need privileges, so a [`PolicyService`] runs them, and the node's [`GroupPolicy`] communicates with it
@@ -19,7 +19,6 @@ pub struct PolicySettings {
     /// The `track-script` lines that apply to this group alone.
     pub tracked: Vec<(Script, Option<Account>)>,
     pub state_scripts: Vec<StateScript>,
-    pub preempt_delay: Option<Duration>,
     /// Time for which a new holder does not reset the connections of a silent predecessor, which may only be paused.
     pub pause_grace: Duration,
     /// Flag that the node sets while it is unhealthy, but no other node is healthier. It then announces the anycast
@@ -35,7 +34,6 @@ pub struct GroupPolicy {
     track_results: Option<Watch>,
     /// Triggers the state scripts, if there are any.
     pub states: Option<StateSender>,
-    pub preempt_delay: Option<Duration>,
     pub pause_grace: Duration,
     pub last_resort: Option<Arc<AtomicBool>>,
     pub is_external: bool,
@@ -63,11 +61,10 @@ impl PolicySettings {
     /// # Errors
     /// Fails if a socket pair cannot be created.
     pub fn open(self) -> io::Result<(GroupPolicy, PolicyService)> {
-        let Self { tracked, state_scripts, preempt_delay, pause_grace, last_resort, is_external } = self;
+        let Self { tracked, state_scripts, pause_grace, last_resort, is_external } = self;
         let mut policy = GroupPolicy {
             track_results: None,
             states: None,
-            preempt_delay,
             pause_grace,
             last_resort,
             is_external,

@@ -333,11 +333,9 @@ impl Membership {
         self.section.pause_grace.unwrap_or(DEFAULT)
     }
 
-    /// Returns a group's own scripts and its delays.
+    /// Returns a group's own scripts and its pause grace.
     pub(crate) fn policy(&self, group: usize) -> PolicySettings {
         let vips = self.vips(group);
-        // The last line wins, but one with `for` overrides those without.
-        let delays = self.section.preempt_delays.iter().filter(|delay| delay.of(vips).is_some());
         PolicySettings {
             is_external: external::is_external(
                 vips,
@@ -346,7 +344,6 @@ impl Membership {
             ),
             tracked: self.scripts.tracked_by(vips),
             state_scripts: self.scripts.states_of(vips),
-            preempt_delay: delays.max_by_key(|delay| delay.vip.is_some()).map(|delay| delay.value),
             pause_grace: self.pause_grace(),
             // The first group sets this flag while the node is unhealthy but is the best that remains. The node then
             // still announces the anycast addresses.
