@@ -247,6 +247,7 @@ impl Cluster {
     /// Returns the observer's extension, plus the commands that involve other nodes.
     pub fn extension(&self) -> lb_engine::extension::Extension {
         let mut extension = self.observer.extension();
+        self.management.extend_step_down(&mut extension.commands);
         extension.commands.extend(self.management.commands());
         extension.commands.sort_by_key(|command| command.words);
         extension
@@ -433,6 +434,7 @@ pub async fn run_node(
     match started {
         Ok(node) => {
             driver_config.flags().relay_inbox.get_or_init(|| node.relay_inbox().clone());
+            driver_config.flags().eligibility.get_or_init(|| node.eligibility().clone());
             Driver::new(node, driver_config).run(commands_rx).await;
         }
         Err(error) => events.raise_as(

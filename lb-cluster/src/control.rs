@@ -5,8 +5,8 @@
 
 use crate::counts::Count;
 use crate::state::{Member, NodeId};
-use lb_consensus::raft::RelayInbox;
 pub use lb_consensus::raft::View;
+use lb_consensus::raft::{Eligibility, RelayInbox};
 use lb_vip::Preference;
 use lb_vip::kernel::InterfaceAddress;
 use std::net::{IpAddr, SocketAddr};
@@ -20,6 +20,8 @@ use tokio::sync::{Notify, oneshot, watch};
 pub enum DriverCommand {
     /// Hands the VIPs and the Raft leadership to another node. This node may acquire them again later.
     StepDown,
+    /// Like `StepDown`, but only the named node may be the successor.
+    StepDownTo(String),
     /// Hands the VIPs over to another node and stops this node from acquiring them again. This node remains
     /// a Raft voter.
     Retire,
@@ -121,6 +123,8 @@ pub(crate) struct DriverFlags {
     pub(crate) sessions: SessionCounts,
     /// The messages of the nodes that drain connections. Set once the node has started.
     pub(crate) relay_inbox: OnceLock<RelayInbox>,
+    /// This node's report on its ability to hold the VIPs. Set once the node has started.
+    pub(crate) eligibility: OnceLock<Eligibility>,
     /// The `pause-grace`. Set once the node has started.
     pub(crate) pause_grace: OnceLock<Duration>,
 }

@@ -9,6 +9,7 @@ mod pinning;
 mod port_test;
 mod queries;
 mod renewal;
+mod step_down;
 
 pub(crate) use port_test::{PortTest, request_port_test};
 
@@ -62,6 +63,8 @@ enum Message {
     TestPort(PortTest),
     /// Requests the node's `prefer` order for the group of this VIP, or for the first group.
     Preferred(Option<IpAddr>),
+    /// One step of `cluster step-down NODE`, for the group of this VIP or for the first group.
+    StepDown(Option<IpAddr>, step_down::Step),
 }
 
 pub(crate) struct Management {
@@ -318,6 +321,7 @@ impl raft::Manager for Management {
             Message::TextHash => encode(&self.observer.files.text_hash()),
             Message::TestPort(test) => encode(&self.test_port(test).await),
             Message::Preferred(vip) => encode(&self.observer.group_of(vip).preferred()),
+            Message::StepDown(vip, step) => encode(&self.execute_step(vip, step)),
             Message::TlsFiles => encode(&self.observer.files.tls_files()),
             Message::Directory => encode(&self.pins()?.trust().directory),
             Message::Admit => encode(&self.admit(&peer.name).await?),

@@ -70,8 +70,8 @@ pub const OPERATOR_COMMANDS: &[OperatorCommand] = &[
     },
     OperatorCommand {
         words: &["cluster", "step-down"],
-        usage: "cluster step-down [<address>]",
-        doc: "hand over leadership and the VIPs, or with 'spread on' the given VIP",
+        usage: "cluster step-down [<node>] [<address>]",
+        doc: "move the VIPs, or with 'spread on' the given VIP, to the given node or off this one",
         run: step_down::step_down,
     },
 ];

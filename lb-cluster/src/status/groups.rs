@@ -1,8 +1,9 @@
 //! Uniform access to a node's VIP groups, and their `prefer` settings.
 
-use super::Observer;
+use super::{CommandError, Observer, send_command};
 use crate::control::{DriverCommand, DriverFlags, View};
 use haproxy_cfg_parser::model::Cluster;
+use lb_consensus::raft::{Eligibility, SelfReport};
 use std::net::IpAddr;
 use tokio::sync::{mpsc, watch};
 
@@ -19,6 +20,35 @@ impl GroupHandle<'_> {
     /// Returns the names of the preferred holders, best first.
     pub(crate) fn preferred(&self) -> Vec<String> {
         self.flags.preference.lock().order().to_vec()
+    }
+
+    /// Returns the argument for which [`Observer::group_of`] returns this group, on any node.
+    pub(crate) fn id(&self) -> Option<IpAddr> {
+        self.addresses?.first().copied()
+    }
+
+    /// Returns the name of the group's leader, if there is a quorum.
+    pub(crate) fn leader(&self) -> Option<String> {
+        let view = self.view.borrow();
+        let status = &view.as_ref().filter(|view| view.quorum)?.status;
+        Some(status.name(status.leader?))
+    }
+
+    pub(crate) fn holds(&self) -> bool {
+        self.view.borrow().as_ref().is_some_and(|view| view.until.is_some())
+    }
+
+    pub(crate) fn own_report(&self) -> SelfReport {
+        self.flags.eligibility.get().map(Eligibility::own_report).unwrap_or_default()
+    }
+
+    /// Suspends `prefer` for this node's current or imminent time as the holder.
+    pub(crate) fn pin(&self) {
+        self.flags.preference.lock().pin();
+    }
+
+    pub(crate) fn step_down_to(&self, successor: String) -> Result<(), CommandError> {
+        send_command(self.command_tx, DriverCommand::StepDownTo(successor))
     }
 }
 

@@ -1,4 +1,6 @@
 //! `cluster step-down`, which hands over all VIPs that this node holds or, with `spread on`, one of them.
+//!
+//! `management::step_down` handles the form that names the successor.
 
 use super::command::{ResponseFuture, require_leadership};
 use super::groups::GroupHandle;
@@ -14,7 +16,7 @@ use std::time::Duration;
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl GroupHandle<'_> {
-    fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         is_leader(self.view.borrow().as_ref())
     }
 
@@ -71,7 +73,7 @@ fn select_groups<'a>(observer: &'a Observer, args: &[String]) -> Result<Vec<Grou
         }
         [word, ..] if !is_spread => Err(CommandError::UnexpectedArgument {
             word: word.clone(),
-            hint: "this command takes no arguments",
+            hint: "without 'spread on', all VIPs move together",
         }),
         [] => {
             let led: Vec<_> = all.filter(GroupHandle::leads).collect();

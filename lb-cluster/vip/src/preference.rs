@@ -4,6 +4,8 @@
 //! period grows with each recent move, so that a flapping node does not keep moving the VIPs. Also, while
 //! the most preferred healthy node is still in its waiting period, the VIPs do not go to the second best.
 //! They thus move once instead of twice.
+//!
+//! `cluster step-down NODE` *pins* the VIPs to that node, which suspends `prefer` while the node holds them.
 
 use super::Moment;
 use crate::state::NodeId;
@@ -16,6 +18,8 @@ const HOLD_OFF_RANGE: Backoff = Backoff::new(Duration::from_secs(10), Duration::
 /// Each VIP move to a preferred node lengthens the wait before the next one. After this much time without
 /// such a move, the wait returns to its initial length.
 const BACKOFF_RESET_TIME: Duration = Duration::from_secs(1200);
+/// Time for which a pin waits for the VIPs to arrive. Exceeds the timeout of `cluster step-down NODE`.
+const PIN_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Candidate for the VIPs, as seen by the current holder.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +30,14 @@ pub struct Peer<'a> {
     pub name: &'a str,
     /// Whether the node is reachable and healthy.
     pub fit: bool,
+}
+
+/// An operator's choice of this node as the holder.
+#[derive(Clone, Copy, Debug)]
+enum Pin {
+    Requested,
+    Waiting { until: Moment },
+    Holding,
 }
 
 /// State that decides when the VIPs move to a preferred node: the order of preference, how long each peer
@@ -43,6 +55,7 @@ pub struct Preference {
     expired_moves: u32,
     /// `preempt-delay`, which replaces the initial wait.
     delay: Option<Duration>,
+    pin: Option<Pin>,
 }
 
 impl Preference {
@@ -51,13 +64,30 @@ impl Preference {
         Self { order, ..Self::default() }
     }
 
-    /// Applies the settings of a configuration load. A new order restarts the wait.
+    /// Applies the settings of a configuration load. A new order restarts the wait, and ends a pin.
     pub fn configure(&mut self, order: Vec<String>, delay: Option<Duration>) {
         self.delay = delay;
         if order != self.order {
             self.order = order;
+            self.pin = None;
             self.reset();
         }
+    }
+
+    /// Keeps the VIPs on this node, which holds them or is about to, until it loses them.
+    pub fn pin(&mut self) {
+        self.pin = Some(Pin::Requested);
+    }
+
+    /// Updates the pin. Returns whether this node holds the VIPs and may hand them to a preferred node.
+    pub fn may_yield(&mut self, now: Moment, holds: bool) -> bool {
+        self.pin = match self.pin {
+            Some(_) if holds => Some(Pin::Holding),
+            Some(Pin::Requested) => Some(Pin::Waiting { until: now + PIN_TIMEOUT }),
+            Some(Pin::Waiting { until }) if now < until => self.pin,
+            _ => None,
+        };
+        holds && self.pin.is_none()
     }
 
     /// Returns the names of the preferred nodes, best first.
@@ -223,6 +253,32 @@ mod tests {
             let order: Vec<String> = order.split_whitespace().map(str::to_owned).collect();
             assert_eq!(prefers().is_kept_by(successor, &order), is_kept, "{successor} with {order:?}");
         }
+    }
+
+    #[test]
+    fn pin_lasts_until_the_vips_leave_or_the_order_changes() {
+        let mut preference = prefers();
+        preference.pin();
+        assert!(!preference.may_yield(s(0), false));
+        assert!(!preference.may_yield(s(1), true));
+        preference.configure(prefers().order, None);
+        assert!(!preference.may_yield(s(5000), true));
+        assert!(!preference.may_yield(s(5001), false));
+        assert!(preference.may_yield(s(5002), true));
+
+        preference.pin();
+        assert!(!preference.may_yield(s(5003), true));
+        preference.configure(vec!["b".into()], None);
+        assert!(preference.may_yield(s(5004), true));
+    }
+
+    #[test]
+    fn pin_expires_if_the_vips_do_not_arrive() {
+        let mut preference = prefers();
+        preference.pin();
+        assert!(!preference.may_yield(s(0), false));
+        assert!(!preference.may_yield(PIN_TIMEOUT, false));
+        assert!(preference.may_yield(PIN_TIMEOUT, true));
     }
 
     #[test]

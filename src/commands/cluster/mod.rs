@@ -78,8 +78,8 @@ const SUBCOMMANDS: &[Subcommand] = &[
     },
     Subcommand {
         name: "step-down",
-        synopsis: "[<options>] [<vip>]",
-        summary: "move this node's VIPs to another node",
+        synopsis: "[<options>] [<node>] [<vip>]",
+        summary: "move the VIPs to the given node, or off this one",
         usage: orders::STEP_DOWN_USAGE,
         run: orders::step_down,
         failure_code: 1,

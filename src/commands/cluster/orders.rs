@@ -8,6 +8,7 @@ use crate::commands::errors::wrong_usage;
 use crate::commands::path_value;
 use lb_cluster::status::OperatorCommand;
 use lexopt::prelude::*;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 pub(super) const MAINTENANCE_USAGE: &str = "\
@@ -19,9 +20,12 @@ Drains a node, by default this one, and keeps the VIPs off it; or puts it back i
 ";
 
 pub(super) const STEP_DOWN_USAGE: &str = "\
-Usage: lb cluster step-down [-f FILE] [--socket ADDRESS] [VIP]
+Usage: lb cluster step-down [-f FILE] [--socket ADDRESS] [NODE] [VIP]
 
-Moves this node's VIPs to another node, or with 'spread on' the given one.
+Moves the VIPs, or with 'spread on' the given one, to NODE. Works on any node, and exits with 0 once NODE holds them.
+'prefer' is then suspended until it is changed, or NODE loses the VIPs.
+
+Without NODE, starts to move this node's VIPs to another node.
 ";
 
 /// Long enough for `add-node`, which transfers the replicated state.
@@ -66,7 +70,11 @@ fn wait_for_move(target: &Target, node: Option<&str>) -> Result<(), String> {
 }
 
 pub(super) fn step_down(words: &[String]) -> Fallible<u8> {
-    let command = run("step-down", words, "at most one VIP", 0..=1)?;
+    let command = run("step-down", words, "at most one node and one VIP", 0..=2)?;
+    // With a node, the response has reported the completed move.
+    if command.operands.iter().any(|word| word.parse::<IpAddr>().is_err()) {
+        return Ok(0);
+    }
     let vips = command.operands.first().map_or("its VIPs", String::as_str);
     note(&format!("This node is handing over {vips}; 'lb cluster status' shows the new holder."));
     Ok(0)

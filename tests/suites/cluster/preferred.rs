@@ -127,3 +127,64 @@ fn changing_prefer_node_by_node_restarts_nothing_and_moves_the_vip_once() {
     assert_eq!(watch.stop().holders(), ["lb1", last.as_str()]);
     assert_eq!(workers(), before);
 }
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn step_down_to_a_node_suspends_prefer_while_that_node_holds_the_vip() {
+    let site = start_preferring_lb1();
+    let last = Nodes::name(layout::last());
+    let step_down = format!("cluster step-down {last}");
+    let moved = format!(
+        "{last} holds the VIPs.\n'prefer' is suspended until it is changed, or {last} loses the VIPs.\n"
+    );
+
+    // The command works on a standby, and succeeds again without a move.
+    assert_eq!(site.command(1, &step_down).trim_end(), moved.trim_end());
+    site.holder_among(|index| index == layout::last());
+    let watch = Watch::start(site.front);
+    assert_eq!(site.command(0, &step_down).trim_end(), moved.trim_end());
+    std::thread::sleep(QUIET_TIME);
+    watch.stop().assert_all_by(&last);
+
+    assert_eq!(site.command(0, "cluster step-down lb1").trim_end(), "lb1 holds the VIPs.");
+    site.holder_among(|index| index == 0);
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn step_down_to_an_unhealthy_node_or_a_witness_is_refused() {
+    let mut site = Nodes::new();
+    site.witness = members().nth(2);
+    site.append_config(" prefer lb1\n");
+    site.start_node(0);
+    site.append_config(" track-script /bin/false\n");
+    for index in members().skip(1) {
+        site.start_node(index);
+    }
+    site.holder_among(|index| index == 0);
+    site.wait_for_status(1, "\nholder: lb1\n");
+
+    site.wait_for_output(0, "cluster step-down lb2", "lb2 is unhealthy");
+    if !layout::is_pair() {
+        site.wait_for_output(0, "cluster step-down lb3", "lb3 is a witness");
+    }
+    assert_eq!(site.holder(), 0);
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn step_down_to_a_node_is_refused_with_the_cause() {
+    let mut site = start_preferring_lb1();
+    let assert_refused = |site: &Nodes, operands: &str, cause: &str| {
+        let response = site.command(0, &format!("cluster step-down {operands}"));
+        assert!(response.contains(cause), "{operands}: {response}");
+    };
+    assert_refused(&site, "lb9", "has no node 'lb9'");
+    assert_refused(&site, "lb2 192.0.2.1", "is not a VIP");
+    assert_refused(&site, "192.0.2.1 lb2", "Expects a node name");
+    assert_eq!(site.command(0, "cluster maintenance on lb2"), "\n");
+    assert_refused(&site, "lb2", "lb2 is in maintenance");
+    site.stop_node(1, Signal::SIGKILL);
+    assert_refused(&site, "lb2", "lb2 is down");
+    assert_eq!(site.holder(), 0);
+}

@@ -74,6 +74,22 @@ fn each_node_holds_one_vip_and_a_crash_moves_only_that_one() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn step_down_to_a_node_moves_one_group_or_all() {
+    let spread = Spread::start();
+    wait::for_value([Some(0), Some(1), Some(2)], || spread.holders());
+    let third = spread.fronts[2].ip();
+    spread.site.wait_for_status(0, &format!("address: {third} (bind-only), held by lb3\n"));
+
+    let response = spread.site.command(0, &format!("cluster step-down lb2 {third}"));
+    assert!(response.starts_with(&format!("lb2 holds {third}.")), "{response}");
+    wait::for_value([Some(0), Some(1), Some(1)], || spread.holders());
+    let response = spread.site.command(1, "cluster step-down lb3");
+    assert!(response.starts_with("lb3 holds the VIPs."), "{response}");
+    wait::for_value([Some(2); 3], || spread.holders());
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn wiped_node_regains_its_vote_for_every_vip() {
     let mut spread = Spread::start();
     wait::for_value([Some(0), Some(1), Some(2)], || spread.holders());

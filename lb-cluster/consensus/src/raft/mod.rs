@@ -66,7 +66,7 @@ mod wire;
 pub use crate::messages::rank::{Defects, Fitness, Rank};
 pub use bootstrap::Founding;
 pub use contacts::{Contacts, Reach};
-pub use eligibility::{PeerReport, SelfReport};
+pub use eligibility::{Eligibility, PeerReport, SelfReport};
 pub use line::Line;
 pub use manager::{Manager, ManagerLink};
 pub use network::is_snapshot;

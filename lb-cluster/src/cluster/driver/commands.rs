@@ -20,7 +20,8 @@ impl Driver {
     pub(super) fn execute(&mut self, command: DriverCommand) {
         let node = Arc::clone(&self.node);
         match command {
-            DriverCommand::StepDown => self.request_step_down(),
+            DriverCommand::StepDown => self.request_step_down(None),
+            DriverCommand::StepDownTo(name) => self.request_step_down(Some(name)),
             DriverCommand::Retire => self.retire(),
             DriverCommand::Stop => self.stopping_since = Some(now()),
             DriverCommand::Admit(member, reply) => {
@@ -52,7 +53,7 @@ impl Driver {
     }
 
     /// Requests a step-down, unless this node is the leader and no successor is reachable.
-    fn request_step_down(&mut self) {
+    fn request_step_down(&mut self, successor: Option<String>) {
         let status = self.node.status();
         if status.role == Role::Leader && self.reachable_peers(&status).next().is_none() {
             let _handover = operation::handover(status.term).entered();
@@ -62,6 +63,7 @@ impl Driver {
             return;
         }
         self.step_down = (status.role == Role::Leader).then(|| (status.term, now()));
+        self.ranking.named_successor = successor;
     }
 
     /// Starts giving up the VIPs permanently, after allowing their connections time to finish.

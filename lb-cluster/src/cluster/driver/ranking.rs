@@ -63,6 +63,8 @@ const NOTIFY_PENALTY: Backoff = Backoff::new(Duration::from_secs(30), Duration::
 pub(super) struct Ranking {
     pub(super) rank: Rank,
     pub(super) defects: Defects,
+    /// The node that the latest step-down has named.
+    pub(super) named_successor: Option<String>,
     /// Whether this node is an outdated leader, and a better node is reachable.
     is_outdated_with_better_peer: bool,
     lag: Option<Lag>,
@@ -119,6 +121,7 @@ impl Ranking {
         Self {
             rank: Rank::Unable,
             defects: Defects::default(),
+            named_successor: None,
             is_outdated_with_better_peer: false,
             lag: None,
             lowered_at: now(),
@@ -478,8 +481,16 @@ impl Driver {
 
         if let Some((_, requested)) = self.step_down {
             let own = self.ranking.fitness();
-            let successor = self.best_peer(status, |peer| may_step_down_to(peer.report, own));
-            if successor.is_none() && since(requested) < SUCCESSOR_TIMEOUT {
+            let successor = match &self.ranking.named_successor {
+                Some(name) => self
+                    .reachable_peers(status)
+                    .find(|(seat, peer)| seat.member.name == *name && may_step_down_to(peer.report, own))
+                    .map(|(seat, _)| seat.node),
+                None => self.best_peer(status, |peer| may_step_down_to(peer.report, own)),
+            };
+            // The wait for a named successor must not delay a move to a fitter node.
+            let may_wait = self.ranking.named_successor.is_none() || self.better_peer(status).is_none();
+            if successor.is_none() && may_wait && since(requested) < SUCCESSOR_TIMEOUT {
                 return request(Cause::Operator, None);
             }
             self.config.flags.step_down_has_successor.send_replace(successor.is_some());
@@ -487,8 +498,9 @@ impl Driver {
                 return request(Cause::Operator, successor);
             }
             self.step_down = None;
-            let text = "cannot step down: every other node is unhealthy or in maintenance.";
-            self.config.events.record(Severity::Warning, text.to_owned());
+            let nodes = self.ranking.named_successor.as_deref().unwrap_or("every other node");
+            let text = format!("cannot step down: {nodes} is unhealthy or in maintenance.");
+            self.config.events.record(Severity::Warning, text);
         }
 
         match (self.ranking.rank, self.better_peer(status)) {

@@ -43,7 +43,7 @@ impl Driver {
         let now = since(self.origin);
         let mut preference = self.config.flags.preference.lock();
         preference.remember(now, self.node.preemptions());
-        if !self.holds_vips() {
+        if !preference.may_yield(now, self.holds_vips()) {
             preference.reset();
             return None;
         }
