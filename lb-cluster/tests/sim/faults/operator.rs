@@ -12,7 +12,14 @@ pub(super) fn step_down(index: usize) {
             return;
         }
         sim.record_fault(index, "step-down requested", None);
-        sim.send_command(index, DriverCommand::StepDown);
+        // Every other machine names its successor, which may be down, a witness or no member.
+        let command = if index.is_multiple_of(2) {
+            DriverCommand::StepDown
+        } else {
+            let successor = (index + 1) % sim.world.machines.len();
+            DriverCommand::StepDownTo(sim.world.machines[successor].member.name.clone())
+        };
+        sim.send_command(index, command);
         if sim.world.one_in(3) && !sim.world.machines[index].kernel.is_unguarded() {
             // Pause the VIP agent (the helper that configures the kernel), so that it is late in blocking
             // the VIPs' traffic after the step-down.
