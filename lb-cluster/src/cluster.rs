@@ -146,6 +146,9 @@ impl Cluster {
                 .with_vips(&vips)
                 .with_serving_after_handover(may_serve_after_handover)
                 .with_parent(events.clone(), parent.clone());
+            if let Some(vip) = extra.group.addresses.first() {
+                driver_config.flags().group_vip.get_or_init(|| *vip);
+            }
             flags.push(driver_config.flags());
             group_vips.push(vips);
             groups.push(Group {
@@ -244,6 +247,7 @@ impl Cluster {
     /// Returns the observer's extension, plus the commands that involve other nodes.
     pub fn extension(&self) -> lb_engine::extension::Extension {
         let mut extension = self.observer.extension();
+        self.management.extend_step_down(&mut extension.commands);
         extension.commands.extend(self.management.commands());
         extension.commands.sort_by_key(|command| command.words);
         extension
@@ -430,6 +434,7 @@ pub async fn run_node(
     match started {
         Ok(node) => {
             driver_config.flags().relay_inbox.get_or_init(|| node.relay_inbox().clone());
+            driver_config.flags().eligibility.get_or_init(|| node.eligibility().clone());
             Driver::new(node, driver_config).run(commands_rx).await;
         }
         Err(error) => events.raise_as(
