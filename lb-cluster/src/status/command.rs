@@ -2,7 +2,8 @@
 //! `show cluster events` and `cluster step-down`.
 
 use super::{
-    CommandError, NodeRole, Observer, Report, alone, config, health, maintenance, membership, step_down,
+    CommandError, NodeRole, Observer, Report, alone, config, health, maintenance, membership, removal,
+    step_down,
 };
 use crate::events::Event;
 use haproxy_cfg_parser::model::Level;
@@ -59,8 +60,8 @@ pub const OPERATOR_COMMANDS: &[OperatorCommand] = &[
     OperatorCommand {
         words: &["cluster", "remove-node"],
         usage: "cluster remove-node <name>",
-        doc: "remove a node from the cluster",
-        run: membership::remove,
+        doc: "move the VIPs off a node, and remove it from the cluster",
+        run: removal::remove,
     },
     OperatorCommand {
         words: &["cluster", "serve-alone"],

@@ -35,10 +35,16 @@ pub(crate) enum CommandError {
     NoFitSuccessor,
     #[error("{0} is a witness, which never holds a VIP.")]
     Witness(String),
-    #[error("{0} is the leader; run 'cluster step-down' first, then remove it.")]
-    RemovesLeader(String),
-    #[error("{0} holds a VIP; run 'cluster maintenance on {0}' first, then remove it.")]
-    RemovesHolder(String),
+    #[error(
+        "No other node can take over from {0}: each is unreachable, in maintenance or a witness. Nothing was changed."
+    )]
+    RemovesLastCandidate(String),
+    #[error("Without {name} there would be no quorum; unreachable: {unreachable}. Nothing was changed.")]
+    RemovesQuorum { name: String, unreachable: String },
+    #[error("No other node has taken over from {0}, so it was not removed; see 'lb status'.")]
+    NotReplaced(String),
+    #[error("{name} is in maintenance, but still a member; repeat the command later. Cause: {cause}")]
+    RemovalUnfinished { name: String, cause: Box<CommandError> },
     #[error("{0} is still draining connections; wait until they have ended, or stop lb on {0} first.")]
     RemovesDrainingNode(String),
     #[error("This cluster has 'membership invited'; use 'lb cluster invite'.")]

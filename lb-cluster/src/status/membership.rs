@@ -1,10 +1,9 @@
-//! `cluster add-node` and `cluster remove-node`: membership changes in a running cluster.
+//! `cluster add-node`, and the submission of membership changes in a running cluster.
 
 use super::command::{ResponseFuture, require_leadership};
 use super::{CommandError, Observer, Report};
 use crate::control::{CommandReply, DriverCommand};
-use crate::state::{Member, NodeId};
-use std::sync::atomic::Ordering::Relaxed;
+use crate::state::Member;
 use tokio::sync::oneshot;
 
 /// Handles `cluster add-node NAME IP:PORT [witness]`.
@@ -35,53 +34,20 @@ pub(crate) fn admit(observer: &Observer, member: Member) -> Result<ResponseFutur
         return Ok(Box::pin(super::alone::replace_peer(observer.clone(), member)));
     }
     require_known_leader(&report)?;
-    submit(observer, |reply| DriverCommand::Admit(member, reply))
-}
 
-/// Handles `cluster remove-node NAME`.
-pub(super) fn remove(observer: &Observer, args: &[String]) -> Result<ResponseFuture, CommandError> {
-    let [name] = args else { return Err(CommandError::Expects("a node name")) };
-    let report = observer.report();
-    require_known_leader(&report)?;
-    if report.leader.as_ref() == Some(name) {
-        return Err(CommandError::RemovesLeader(name.clone()));
+    // A removal leaves the maintenance flag behind, because a node that has removed itself cannot clear it.
+    let is_new = report.nodes.iter().all(|node| node.name != member.name);
+    let has_stale_flag = is_new && observer.replica.look(|state, _| state.in_maintenance(&member.name));
+    if !has_stale_flag {
+        return submit(observer, |reply| DriverCommand::Admit(member, reply));
     }
-
-    let known = report.nodes.iter().find(|node| node.name == *name);
-    let id = known.and_then(|node| u64::from_str_radix(node.id.as_deref()?, 16).ok());
-    let id = id.ok_or_else(|| CommandError::UnknownNode(name.clone()))?;
-    let is_reachable = known.is_some_and(|node| node.reachable != Some(false));
-    if report.is_spread
-        && is_reachable
-        && report.addresses.iter().any(|vip| vip.holder.as_ref() == Some(name))
-    {
-        return Err(CommandError::RemovesHolder(name.clone()));
-    }
-
+    let cleared = submit(observer, |reply| DriverCommand::Maintenance(member.name.clone(), false, reply))?;
     let observer = observer.clone();
-    let name = name.clone();
     Ok(Box::pin(async move {
-        if drains_additional_group(&observer, &name).await {
-            return Err(CommandError::RemovesDrainingNode(name));
-        }
-        let result = submit(&observer, |reply| DriverCommand::Remove(NodeId(id), reply))?;
-        result.await
+        cleared.await?;
+        let admitted = submit(&observer, |reply| DriverCommand::Admit(member, reply))?;
+        admitted.await
     }))
-}
-
-/// Returns whether the node `name` drains connections of an additional VIP group. The leader checks the main group.
-async fn drains_additional_group(observer: &Observer, name: &str) -> bool {
-    for group in observer.groups.iter() {
-        let is_draining = match group.flags.relay_inbox.get() {
-            _ if name == observer.about.me.name => group.flags.keeps_connections.load(Relaxed),
-            Some(inbox) => inbox.keeps_draining(name).await,
-            None => false,
-        };
-        if is_draining {
-            return true;
-        }
-    }
-    false
 }
 
 /// Fails if there is no known leader to forward the change to.

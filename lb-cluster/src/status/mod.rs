@@ -13,6 +13,7 @@ mod metrics;
 pub mod overview;
 mod panel;
 mod reachability;
+mod removal;
 mod report;
 mod restart;
 mod role;

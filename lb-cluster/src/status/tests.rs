@@ -178,7 +178,7 @@ fn add_node_and_remove_node_validate_and_submit_changes() {
         ("cluster add-node lb4", "Expects"),
         ("cluster add-node lb4 host:7000", "'host:7000' is not an IP address"),
         ("cluster remove-node lb9", "has no node 'lb9'"),
-        ("cluster remove-node lb1", "'cluster step-down' first"),
+        ("cluster remove-node lb1", "no quorum; unreachable: lb3. Nothing was changed."),
     ] {
         let response = call(&leader, line).unwrap_err();
         assert!(response.contains(expected), "{line}: {response}");

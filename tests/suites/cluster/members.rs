@@ -41,6 +41,46 @@ fn nodes_can_be_added_and_removed() {
 }
 
 #[test]
+fn holder_hands_over_before_it_is_removed() {
+    let mut site = Nodes::start();
+    let first = site.holder();
+    let remove = |index: usize| format!("cluster remove-node {}", Nodes::name(index));
+    let others = [(first + 1) % 3, (first + 2) % 3];
+    let set_maintenance = |mode: &str| {
+        for other in others {
+            let command = format!("cluster maintenance {mode} {}", Nodes::name(other));
+            assert_eq!(site.command(first, &command), "\n");
+        }
+    };
+    set_maintenance("on");
+    let response = site.command(first, &remove(first));
+    assert!(response.contains("No other node can take over"), "{response}");
+    set_maintenance("off");
+
+    // The holder removes itself.
+    assert_eq!(site.command(first, &remove(first)), "\n");
+    site.wait_for_log(first, "this node was removed from the cluster");
+    site.stop_node(first, Signal::SIGKILL);
+
+    // The follower removes the next holder.
+    let second = site.holder_among(|index| index != first);
+    let third = 3 - first - second;
+    site.wait_for_status(third, &format!("\nholder: {}\n", Nodes::name(second)));
+    assert_eq!(site.command(third, &remove(second)), "\n");
+    site.wait_for_log(second, "this node was removed from the cluster");
+    site.holder_among(|index| index == third);
+
+    // A new node with the name of a removed one is in service.
+    std::fs::remove_dir_all(site.data_dir(first)).unwrap();
+    site.stop_node(second, Signal::SIGKILL);
+    site.start_node(first);
+    let add_node = format!("cluster add-node {} {}", Nodes::name(first), site.link(first));
+    wait::until("the addition", || site.command(third, &add_node) == "\n");
+    let status = site.command(third, "show cluster");
+    assert!(!status.contains("\nmaintenance: "), "{status}");
+}
+
+#[test]
 #[ignore = "runs with ./tests/run --all"]
 fn wiped_node_can_be_added_again() {
     let mut site = Nodes::start();

@@ -138,3 +138,21 @@ fn node_is_removed_only_after_its_drain() {
     drop(kept);
     site.wait_until("the removal", || site.command(second, &remove) == "\n");
 }
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn removal_of_the_holder_waits_for_its_sessions() {
+    let Some(site) = site_with_sessions("ph") else { return };
+    let first = site.holder();
+    let mut kept = sessions(&site, 2);
+    let remove = format!("cluster remove-node {}", Lan::name(first));
+    let socket = site.socket(first);
+    let removal = std::thread::spawn(move || lb_harness::command(&socket, &remove, RELOAD_TIMEOUT).unwrap());
+    site.holder_among(|host| host != first);
+    std::thread::sleep(4 * OBSERVATION_TIME);
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+    assert!(!removal.is_finished(), "{}", site.all_logs());
+
+    drop(kept);
+    assert_eq!(removal.join().unwrap(), "\n");
+}
