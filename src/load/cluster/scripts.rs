@@ -44,8 +44,8 @@ pub(super) struct Scripts {
 }
 
 impl Scripts {
-    /// Looks up the account of each script. The error names an unknown user or group.
-    pub(super) fn resolve(cluster: &Cluster) -> Result<Self, String> {
+    /// Looks up the account of each script of the node `node`. The error names an unknown user or group.
+    pub(super) fn resolve(cluster: &Cluster, node: &str) -> Result<Self, String> {
         let account = |own: Option<&ScriptUser>| {
             let user = own.or(cluster.script_user.as_ref());
             user.map(|user| Account::find(&user.user, user.group.as_deref())).transpose()
@@ -56,6 +56,7 @@ impl Scripts {
             let account = account(script.user.as_ref())?;
             let script = Script {
                 words: script.words.clone(),
+                node: node.to_owned(),
                 interval: script.interval,
                 limit: script.timeout,
                 rise: script.rise,
@@ -72,7 +73,13 @@ impl Scripts {
                 GroupState::Stop => State::Stop,
             };
             let account = account(script.user.as_ref())?;
-            let value = StateScript { state, words: script.words.clone(), limit: script.timeout, account };
+            let value = StateScript {
+                state,
+                words: script.words.clone(),
+                node: node.to_owned(),
+                limit: script.timeout,
+                account,
+            };
             scripts.states.push(Scoped { vip: *vip, value });
         }
         Ok(scripts)

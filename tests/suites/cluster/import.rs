@@ -176,7 +176,7 @@ fn unknown_addresses_and_interfaces_are_not_invented() {
     );
     let [up, down] =
         ["up", "down"].map(|script| instance("a", "10.0.0.1", &format!("notify_master {script}")));
-    assert_contains(&import(&[&up, &down]).unwrap(), &["ADDRESS-OF-LB2", "To do: replace each ADDRESS-OF"]);
+    assert_contains(&import(&[&up, &down]).unwrap(), &["LB_NODE in lb1) (", ";; lb2) ("]);
 
     let file = |peer: &str| instance("a", "10.0.0.1", &format!("unicast_peer {{ {peer} }}"));
     let [first, second] = ["192.0.2.2", "192.0.2.1"].map(file);
@@ -219,7 +219,7 @@ fn priorities_of_all_files_give_the_preference() {
 }
 
 #[test]
-fn differing_scripts_are_chosen_by_address() {
+fn differing_scripts_are_chosen_by_name() {
     let site = Site::new();
     let file = |own: u8| {
         let peer = 3 - own;
@@ -237,7 +237,8 @@ fn differing_scripts_are_chosen_by_address() {
         &output,
         &[
             "\n    pair on\n",
-            "elif ip -o address show to 127.0.0.2 | grep -q .; then ( /bin/echo take 127.0.0.2 ); fi",
+            r"case \$LB_NODE in lb1) ( /bin/echo take 127.0.0.1 );; lb2) ( /bin/echo take 127.0.0.2 );; esac",
+            "edit it if you renumber that node",
         ],
     );
     // lb 0.8 documented this option.

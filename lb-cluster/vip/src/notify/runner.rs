@@ -352,9 +352,9 @@ fn execute(
         Job::Verify(_) => ("verify", true),
     };
     let term = job.term().to_string();
-    let mut call = child::command(program, account);
+    let mut call = child::command(program, &command.node, account);
     call.args([event, &term]).args(command.addresses.iter().map(ToString::to_string));
-    call.env("LB_CLUSTER", &command.cluster).env("LB_NODE", &command.node);
+    call.env("LB_CLUSTER", &command.cluster);
 
     // The closure returns whether the call may continue. A queued notification means that the lease has ended.
     let mut released: Option<Instant> = None;

@@ -18,6 +18,8 @@ pub struct StateScript {
     pub state: State,
     /// The executable followed by its arguments.
     pub words: Vec<String>,
+    /// This node's name, passed as `LB_NODE`.
+    pub node: String,
     /// Time after which the script is killed.
     pub limit: Duration,
     pub account: Option<Account>,
@@ -136,7 +138,7 @@ impl StateRunner {
         let mut succeeded = true;
         for script in self.scripts.iter().filter(|script| script.state == state) {
             let Some((program, arguments)) = script.words.split_first() else { continue };
-            let mut command = child::command(program, script.account.as_ref());
+            let mut command = child::command(program, &script.node, script.account.as_ref());
             let wait = |pause| {
                 thread::sleep(pause);
                 true

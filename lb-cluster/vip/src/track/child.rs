@@ -46,10 +46,10 @@ impl Failure {
     }
 }
 
-/// Prepares a script for [`run`].
-pub(crate) fn command(program: &str, account: Option<&Account>) -> Command {
+/// Prepares a script for [`run`]. `node` is this node's name.
+pub(crate) fn command(program: &str, node: &str, account: Option<&Account>) -> Command {
     let mut command = process::program(program);
-    command.stdin(Stdio::null());
+    command.stdin(Stdio::null()).env("LB_NODE", node);
     if let Some(Account(user)) = account {
         command.uid(user.uid.as_raw()).gid(user.gid.as_raw());
         command.env("HOME", &user.dir).env("USER", &user.name).env("LOGNAME", &user.name);

@@ -18,6 +18,8 @@ use std::time::Duration;
 pub struct Script {
     /// The executable followed by its arguments.
     pub words: Vec<String>,
+    /// This node's name, passed as `LB_NODE`.
+    pub node: String,
     /// Interval between the starts of two runs.
     pub interval: Duration,
     /// Time after which a run is killed and counts as failed.

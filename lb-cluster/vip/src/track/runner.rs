@@ -178,7 +178,7 @@ fn run(
 /// `channel` socket to stop the scripts.
 fn run_once(script: &Script, account: Option<&Account>, channel: &Reports) -> Option<Result<(), String>> {
     let (program, arguments) = script.words.split_first()?;
-    let mut command = child::command(program, account);
+    let mut command = child::command(program, &script.node, account);
     command.args(arguments).stdout(Stdio::null()).stderr(Stdio::null());
     let result = child::run(&mut command, script.limit, |pause| {
         thread::sleep(pause);
@@ -195,7 +195,7 @@ mod tests {
 
     fn script(line: &str, limit: Duration) -> Script {
         let words = ["sh", "-c", line].map(str::to_owned).to_vec();
-        Script { words, interval: Duration::from_millis(5), limit, rise: 1, fall: 1 }
+        Script { words, node: "lb1".to_owned(), interval: Duration::from_millis(5), limit, rise: 1, fall: 1 }
     }
 
     fn start(watch: OwnedFd, scripts: Vec<Script>) -> Tracker {
@@ -222,6 +222,14 @@ mod tests {
         assert!(!watch.is_passing(), "the second script still fails");
         std::fs::remove_file(&second).unwrap();
         wait::until("both scripts pass", || watch.is_passing());
+    }
+
+    #[test]
+    fn script_receives_the_name_of_its_node() {
+        let (watch, theirs) = pair().unwrap();
+        let scripts = vec![script("test \"$LB_NODE\" = lb1", Duration::from_secs(30))];
+        let mut watch = watch.with(start(theirs, scripts));
+        wait::until("the script passes", || watch.is_passing() && watch.have_all_passed());
     }
 
     #[test]

@@ -28,14 +28,11 @@ impl Command {
         }
     }
 
-    /// Returns a command that runs each of `choices` only on the machine that has its address.
-    pub(super) fn by_address(choices: &[(&str, &Self)]) -> Self {
-        let branch = |(address, command): &(&str, &Self)| {
-            format!("if ip -o address show to {address} | grep -q .; then ( {} );", command.text)
-        };
+    /// Returns a command that runs each of `choices` only on the node of its name.
+    pub(super) fn by_node(choices: &[(&str, &Self)]) -> Self {
+        let branch = |(name, command): &(&str, &Self)| format!("{name}) ( {} );;", command.text);
         let branches: Vec<String> = choices.iter().map(branch).collect();
-        // The separator turns each further `if` into `elif`.
-        Self { text: format!("{} fi", branches.join(" el")), needs_shell: true }
+        Self { text: format!("case $LB_NODE in {} esac", branches.join(" ")), needs_shell: true }
     }
 
     pub(super) fn needs_shell(&self) -> bool {

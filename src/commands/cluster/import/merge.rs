@@ -147,7 +147,7 @@ fn vips(versions: &[&Group], machine_count: usize, notes: &mut Notes) -> Vec<Vip
 }
 
 /// Returns the scripts of all versions. The nth script of a keyword becomes one line, which chooses the command by
-/// the node's address if the machines' commands differ.
+/// the node's name if the machines' commands differ.
 fn scripts(versions: &[Version<'_>], nodes: &[Node<'_>], notes: &mut Notes) -> Vec<Script> {
     let has_script = |version: &Version<'_>, script: &Script| {
         version.group.scripts.iter().any(|own| own.keyword == script.keyword && own.command == script.command)
@@ -176,7 +176,7 @@ fn scripts(versions: &[Version<'_>], nodes: &[Node<'_>], notes: &mut Notes) -> V
 
     let has_all_nodes = versions.iter().filter(|version| version.node.is_some()).count() == nodes.len();
     for variants in differing.values() {
-        let combined = if has_all_nodes { combine_variants(variants, notes) } else { None };
+        let combined = if has_all_nodes { combine_variants(variants, nodes, notes) } else { None };
         if let Some(script) = combined {
             merged.push(script);
             continue;
@@ -189,28 +189,39 @@ fn scripts(versions: &[Version<'_>], nodes: &[Node<'_>], notes: &mut Notes) -> V
 }
 
 /// Returns one script that runs each variant on its own node, or `None` if the node of a variant is unknown.
-fn combine_variants(variants: &[Variant<'_>], notes: &mut Notes) -> Option<Script> {
+fn combine_variants(variants: &[Variant<'_>], nodes: &[Node<'_>], notes: &mut Notes) -> Option<Script> {
     let (_, first) = *variants.first()?;
-    let hosts: Vec<String> = variants.iter().map(|(node, _)| node.map(Node::host)).collect::<Option<_>>()?;
-    let commands = variants.iter().map(|(_, script)| &script.command);
-    let choices: Vec<_> = hosts.iter().map(String::as_str).zip(commands).collect();
+    let mut choices = Vec::new();
+    for &(node, script) in variants {
+        choices.push((node?.name.as_str(), &script.command));
+    }
 
-    notes.remark("a script that differs between machines is chosen by the node's IP address");
+    notes.remark(
+        "a script that differs between machines is chosen by the node's name; add any new node to it",
+    );
+    if variants.iter().any(|(_, script)| names_node_address(script, nodes)) {
+        notes.remark("a script contains a node's IP address; edit it if you renumber that node");
+    }
     if variants.iter().any(|(_, script)| script.options != first.options) {
         notes.add_todo(format!("'{}': its user or timing differs between machines", first.command.text()));
     }
-    Some(Script { command: Command::by_address(&choices), ..first.clone() })
+    Some(Script { command: Command::by_node(&choices), ..first.clone() })
 }
 
 /// Reports a command that names a node, because each machine's file probably has its own version.
 fn note_node_addresses(script: &Script, nodes: &[Node<'_>], notes: &mut Notes) {
-    let text = script.command.text();
-    let is_part = |c: char| c.is_ascii_hexdigit() || c == '.';
-    // A colon ends an IPv4 address but belongs to an IPv6 address, so split in both ways.
-    let mut ips = text.split(|c| !is_part(c)).chain(text.split(|c| !is_part(c) && c != ':'));
-    if ips.any(|word| word.parse::<IpAddr>().is_ok_and(|ip| nodes.iter().any(|node| node.ip == Some(ip)))) {
+    if names_node_address(script, nodes) {
+        let text = script.command.text();
         notes.add_todo(format!(
             "'{text}' names one node, but runs on all; import all machines' files together"
         ));
     }
+}
+
+fn names_node_address(script: &Script, nodes: &[Node<'_>]) -> bool {
+    let text = script.command.text();
+    let is_part = |c: char| c.is_ascii_hexdigit() || c == '.';
+    // A colon ends an IPv4 address but belongs to an IPv6 address, so split in both ways.
+    let mut ips = text.split(|c| !is_part(c)).chain(text.split(|c| !is_part(c) && c != ':'));
+    ips.any(|word| word.parse::<IpAddr>().is_ok_and(|ip| nodes.iter().any(|node| node.ip == Some(ip))))
 }

@@ -8,9 +8,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// The start of the text that stands for an unknown address in a script.
-pub(super) const PLACEHOLDER: &str = "ADDRESS-OF-";
-
 /// An address of the machine that runs the import.
 pub(super) struct LocalAddress {
     pub(super) interface: String,
@@ -36,12 +33,6 @@ pub(super) struct Node<'a> {
 }
 
 impl Node<'_> {
-    /// Returns the IP address, or a placeholder.
-    pub(super) fn host(&self) -> String {
-        let placeholder = || format!("{PLACEHOLDER}{}", self.name.to_uppercase().replace('.', "-"));
-        self.ip.map_or_else(placeholder, |ip| ip.to_string())
-    }
-
     /// Returns the name, with the IP address if it is known.
     pub(super) fn description(&self) -> String {
         match self.ip {

@@ -50,9 +50,6 @@ pub(super) fn lines(machines: &[Machine], notes: &mut Notes) -> Result<Vec<Strin
         lines.push(line);
     }
     lines.push(format!("data-dir {DATA_DIR}"));
-    if lines.iter().any(|line| line.contains(nodes::PLACEHOLDER)) {
-        notes.add_todo("replace each ADDRESS-OF-... with that machine's IP address");
-    }
     lines.extend(setup_comments(&nodes));
     Ok(lines)
 }
@@ -118,7 +115,7 @@ fn election_timeout(machines: &[Machine]) -> Option<String> {
     (seconds < 0.1).then(|| format!("election-timeout {:.0}ms {max_millis:.0}ms", max_millis / 2.0))
 }
 
-/// Returns the comments that name the nodes, because `prefer` depends on their names.
+/// Returns the comments that name the nodes, because `prefer` and scripts depend on their names.
 fn setup_comments(nodes: &[Node<'_>]) -> [String; 2] {
     let descriptions: Vec<String> = nodes.iter().map(Node::description).collect();
     [

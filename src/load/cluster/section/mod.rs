@@ -187,7 +187,7 @@ impl Membership {
         // A witness never holds VIPs, so it needs no interface addresses, `notify` command or track scripts.
         let interface_vips = if me.witness { vec![Vec::new(); address_groups.len()] } else { interface_vips };
         let notify = if me.witness { None } else { notify_command(cluster, me) };
-        let resolved = if me.witness { Ok(Scripts::default()) } else { Scripts::resolve(cluster) };
+        let resolved = if me.witness { Ok(Scripts::default()) } else { Scripts::resolve(cluster, &me.name) };
         let scripts = match resolved {
             Ok(scripts) => scripts,
             Err(problem) => {
