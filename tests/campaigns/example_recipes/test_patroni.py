@@ -2,6 +2,7 @@
 import contextlib
 import json
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import monitoring
 from database import VIP, DatabaseTest
@@ -54,33 +55,54 @@ class Patroni(DatabaseTest):
 
     @contextlib.contextmanager
     def new_connections(self):
-        """Opens one connection after another during the block, and checks that each reaches a primary."""
+        """Opens connections during the block, also while earlier ones wait, and writes on each. Yields their errors."""
+        errors = []
         results = []
         stopping = threading.Event()
 
+        def write():
+            query = f"INSERT INTO numbers VALUES ({next(self.spare_numbers)})"
+            result = self.client.attempt(self.client_command, input=query)
+            results.append(result)
+            if result.returncode != 0:
+                errors.append(result.stderr.strip())
+
         def connect():
-            while not stopping.wait(0.05):
-                result = self.client.attempt(self.client_command, input="SELECT pg_is_in_recovery()")
-                results.append((result.stdout + result.stderr).strip())
+            with ThreadPoolExecutor(max_workers=50) as pool:
+                while not stopping.wait(0.2):
+                    pool.submit(write)
 
         thread = threading.Thread(target=connect)
         thread.start()
         try:
             wait_until(lambda: results, "the first connection")
-            yield
+            yield errors
         finally:
             stopping.set()
             thread.join()
-        self.assertEqual(set(results), {"f"})
 
-    def switch_over(self, old):
-        """Runs the commands of the page."""
+    def switch_over(self, old, *, drains=True):
+        """Runs the commands of the page, or only Patroni's."""
         candidate = next(member["name"] for member in self.members() if member["role"] == "sync_standby")
         page = (self.files / "README.md").read_text()
         commands = page.split("## Switchover")[1].split("```sh\n")[1].split("```")[0]
+        if not drains:
+            commands = next(line for line in commands.splitlines() if line.startswith("patronictl "))
         # With `pipefail`, an early exit of `grep -q` could count as a failure.
         old.run(["sh", "-ec", commands.replace("db1", "$old").replace("db2", "$new").replace("'", '"')],
                 env={"old": old.name, "new": candidate})
+
+    def check_switchovers(self):
+        for drains in (True, False):
+            with self.step("switchover" if drains else "switchover without a drain"):
+                old = self.primary()
+                with self.new_connections() as errors:
+                    self.switch_over(old, drains=drains)
+                    self.wait_for_successor(old)
+                    self.wait_for_recovery()
+                # Without a drain, the stopping primary ends some connections, but none may reach it as a replica.
+                unexpected = [error for error in errors if drains or "read-only" in error or "starting up" in error]
+                self.assertEqual(unexpected, [])
 
     def test_moves_and_crashes(self):
         for node in self.nodes:
@@ -91,12 +113,7 @@ class Patroni(DatabaseTest):
         self.move_and_crash_holder()
         self.check_replica_port()
 
-        with self.step("switchover"):
-            old = self.primary()
-            with self.new_connections():
-                self.switch_over(old)
-                self.wait_for_successor(old)
-                self.wait_for_recovery()
+        self.check_switchovers()
 
         for with_vip in (False, True):
             old = self.crash_primary(with_vip=with_vip)
