@@ -1,14 +1,30 @@
-"""Runs examples/recipes/patroni with PostgreSQL, Patroni and etcd."""
+"""Runs examples/recipes/patroni with PostgreSQL, Patroni and etcd, and a VIP that follows the same database's primary."""
 import contextlib
 import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import cluster
 import monitoring
-from database import VIP, DatabaseTest
+from database import VIP, DatabaseTest, Session, Writer
 from machines import wait_until
 
 PSQL = f"PGPASSWORD=change-me-postgres exec psql -XqAt -v ON_ERROR_STOP=1 -h {VIP} -U postgres"
+
+# As in the guides for keepalived, clients connect to the PostgreSQL of the VIP's holder: directly, or through a proxy.
+LOCAL_PROXY = f"""\
+global
+    stats socket /run/haproxy/admin.sock mode 600 level admin
+
+listen local
+    mode tcp
+    bind {VIP}:5000
+    timeout connect 3s
+    timeout client 1h
+    timeout server 1h
+    server local 127.0.0.1:5432
+"""
+TRACK_SCRIPT = 'track-script "curl -fs http://127.0.0.1:8008/primary" interval 1s timeout 5s'
 
 
 class Patroni(DatabaseTest):
@@ -25,7 +41,7 @@ class Patroni(DatabaseTest):
     def start_database(self, node):
         node.run("install -d -o postgres /run/postgresql")
         node.start("set -a; . /etc/default/etcd; exec etcd", user="etcd", log="etcd")
-        node.start("exec patroni /etc/patroni/config.yml", user="postgres", log="patroni", env={"HOME": "/var/lib/postgresql"})
+        return node.start("exec patroni /etc/patroni/config.yml", user="postgres", log="patroni", env={"HOME": "/var/lib/postgresql"})
 
     def write(self, session, number):
         return session.query(f"INSERT INTO numbers VALUES ({number}); SELECT 'committed';") == "committed"
@@ -121,3 +137,55 @@ class Patroni(DatabaseTest):
                 self.reboot(old)
         monitoring.assert_healthy(self.nodes, self.client)
         self.check_replica_port()
+
+    def form_cluster_with_track_script(self):
+        for node in self.nodes:
+            # With synchronous replication, a former primary could not acknowledge writes anyway.
+            node.run("sed -i /synchronous_mode/d /etc/patroni/config.yml")
+            node.run(["sed", "-i", f's/listen: "{node.address}/listen: "0.0.0.0/; s,all all 10.0.0.0/24,all all all,',
+                      "/etc/patroni/config.yml"])
+        patronis = {node: self.start_database(node) for node in self.nodes}
+        wait_until(lambda: [member["state"] for member in self.members()] == ["running"] * 3, "the database", timeout=300)
+
+        first, *others = self.nodes
+        first.write("/etc/haproxy/haproxy.cfg", LOCAL_PROXY, mode=0o640)
+        first.run(f"lb cluster init --no-start --vip {VIP}")
+        first.run(["sed", "-i", f"/^cluster /a\\    {TRACK_SCRIPT}", "/etc/haproxy/haproxy.cfg"])
+        first.start_lb()
+        for node in others:
+            cluster.join(node, first)
+        return patronis
+
+    def test_track_script_ends_writes_to_the_old_primary(self):
+        def query_on(node, text):
+            return node.run(["psql", "-XqAt", "-c", text], user="postgres")
+
+        def count_rows(node):
+            return int(query_on(node, "SELECT count(*) FROM numbers"))
+
+        def start_writer(port):
+            writer = Writer(lambda: Session(self.client, f"{PSQL} -p {port}"), self.write)
+            self.addCleanup(writer.stopping.set)
+            writer.start()
+            writer.wait_for_progress()
+            return writer
+
+        patronis = self.form_cluster_with_track_script()
+        leader = next(member["name"] for member in self.members() if member["role"] == "leader")
+        old = next(node for node in self.nodes if node.name == leader)
+        cluster.holder([old], VIP)
+        query_on(old, "CREATE TABLE numbers (n integer)")
+        writers = [start_writer(port) for port in (5432, 5000)]
+
+        # Without its Patroni, PostgreSQL remains writable. The check then fails on all nodes, which moves no VIP, until
+        # the lock expires and another node is promoted.
+        patronis[old].kill()
+        new = cluster.holder([node for node in self.nodes if node is not old], VIP)
+        rows = count_rows(old)
+        self.assertEqual([query_on(node, "SELECT pg_is_in_recovery()") for node in (old, new)], ["f", "f"])
+
+        start_writer(5432).wait_for_progress()
+        self.assertEqual(count_rows(old), rows, "open sessions still write to the old primary")
+        for writer in writers:
+            writer.wait_for_progress()
+        self.assertEqual(count_rows(old), rows, "new sessions write to the old primary")
