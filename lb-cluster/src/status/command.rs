@@ -1,7 +1,10 @@
 //! The table of cluster runtime API commands, and the handlers of `show cluster`,
 //! `show cluster events` and `cluster step-down`.
 
-use super::{CommandError, NodeRole, Observer, Report, alone, health, maintenance, membership, step_down};
+use super::{
+    CommandError, NodeRole, Observer, Report, alone, health, maintenance, membership, removal,
+    step_down,
+};
 use crate::events::Event;
 use haproxy_cfg_parser::model::Level;
 use lb_engine::extension::{Command, Run};
@@ -57,8 +60,8 @@ pub const OPERATOR_COMMANDS: &[OperatorCommand] = &[
     OperatorCommand {
         words: &["cluster", "remove-node"],
         usage: "cluster remove-node <name>",
-        doc: "remove a node from the cluster",
-        run: membership::remove,
+        doc: "move the VIPs off a node, and remove it from the cluster",
+        run: removal::remove,
     },
     OperatorCommand {
         words: &["cluster", "serve-alone"],
