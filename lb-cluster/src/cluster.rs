@@ -31,7 +31,7 @@ use lb_proxy::model::check::ProbePolicy;
 use lb_vip::notify::Sender;
 use lb_vip::route::{NodeStatus, RouteAnnouncer, RouteClient};
 use lb_vip::track::Watch;
-use lb_vip::{VipBackend, kernel};
+use lb_vip::{VipBackend, VipKind, kernel};
 use lb_wire::lease::ListenLeases;
 use lb_wire::process::Severity;
 use members::MainNode;
@@ -59,14 +59,14 @@ impl Cluster {
     /// Starts a cluster node. After a restart, [`Self::view`] returns `None` until any earlier VIP lease
     /// has expired.
     ///
-    /// `addresses` pairs each VIP with its `guard` setting, which selects how traffic is blocked while this
+    /// `addresses` pairs each VIP with its kind, which selects how traffic is blocked while this
     /// node has no lease. `notify` receives a message whenever this node acquires or releases the VIPs.
     ///
     /// # Errors
     /// Fails if the cluster thread cannot be spawned.
     pub fn start(
         prepared: Prepared,
-        addresses: Vec<(IpAddr, &'static str)>,
+        addresses: Vec<(IpAddr, VipKind)>,
         vip_backend: Box<dyn VipBackend>,
         notify: Option<Sender>,
     ) -> io::Result<Self> {
@@ -81,7 +81,7 @@ impl Cluster {
     /// Fails if `backends` is empty or the cluster thread cannot be spawned.
     pub fn start_spread(
         mut prepared: Prepared,
-        addresses: Vec<(IpAddr, &'static str)>,
+        addresses: Vec<(IpAddr, VipKind)>,
         backends: Vec<(Box<dyn VipBackend>, Option<Sender>)>,
     ) -> io::Result<Self> {
         let mut backends = backends.into_iter();
@@ -392,7 +392,7 @@ async fn run_all(
     while tasks.join_next().await.is_some() {}
 }
 
-fn describe_node(settings: &Settings, addresses: Vec<(IpAddr, &'static str)>) -> About {
+fn describe_node(settings: &Settings, addresses: Vec<(IpAddr, VipKind)>) -> About {
     About {
         cluster: settings.cluster.clone(),
         me: settings.me.clone(),
@@ -409,9 +409,9 @@ fn describe_node(settings: &Settings, addresses: Vec<(IpAddr, &'static str)>) ->
 /// Some kinds of VIP rule that out. With a loopback VIP, traffic reaches every node on the machine. With
 /// `guard weak`, there is no packet filter to stop the old holder from responding on the VIP. A routed VIP is
 /// announced for as long as it is served.
-fn may_serve_after_handover(addresses: &[(IpAddr, &'static str)]) -> bool {
-    let excluded_guards = [kernel::GuardKind::Weak.name(), "routed"];
-    addresses.iter().all(|(ip, guard)| !excluded_guards.contains(guard) && !ip.is_loopback())
+fn may_serve_after_handover(addresses: &[(IpAddr, VipKind)]) -> bool {
+    let excluded = [VipKind::Interface(kernel::GuardKind::Weak), VipKind::Routed];
+    addresses.iter().all(|(ip, kind)| !excluded.contains(kind) && !ip.is_loopback())
 }
 
 /// Starts a Raft node and runs its VIP failover event loop until the node stops.

@@ -207,7 +207,7 @@ impl Resources {
         let helpers = std::mem::take(&mut self.helpers);
         let Some(node) = self.node.prepared.take() else { return Ok(None) };
         let addresses = match &self.config.cluster {
-            Some(section) => cluster::vip_guards(section),
+            Some(section) => cluster::vip_kinds(section),
             None => Vec::new(),
         };
 

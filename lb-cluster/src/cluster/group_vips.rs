@@ -1,16 +1,17 @@
 //! The kinds of VIP in a group. They decide what a planned move does with the group's connections.
 
 use crate::raft::Group;
+use lb_vip::VipKind;
 use lb_vip::kernel::GuardKind;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// The VIPs of one group, each with the name of its guard.
-pub(super) struct GroupVips(Vec<(IpAddr, &'static str)>);
+/// The VIPs of one group, each with its kind.
+pub(super) struct GroupVips(Vec<(IpAddr, VipKind)>);
 
 impl GroupVips {
     /// Takes those of the cluster's `addresses` that `is_member` accepts.
-    pub(super) fn select(addresses: &[(IpAddr, &'static str)], is_member: impl Fn(&IpAddr) -> bool) -> Self {
+    pub(super) fn select(addresses: &[(IpAddr, VipKind)], is_member: impl Fn(&IpAddr) -> bool) -> Self {
         Self(addresses.iter().copied().filter(|(ip, _)| is_member(ip)).collect())
     }
 
@@ -25,14 +26,14 @@ impl GroupVips {
 
     /// Returns whether all VIPs are behind the packet filter.
     pub(super) fn is_guarded(&self) -> bool {
-        self.0.iter().all(|(_, guard)| *guard == GuardKind::Kernel.name())
+        self.0.iter().all(|(_, kind)| *kind == VipKind::Interface(GuardKind::Kernel))
     }
 
     pub(super) fn is_bind_only(&self) -> bool {
-        self.0.iter().all(|(_, guard)| *guard == "bind-only")
+        self.0.iter().all(|(_, kind)| *kind == VipKind::BindOnly)
     }
 
     pub(super) fn routed(&self) -> BTreeSet<IpAddr> {
-        self.0.iter().filter(|(_, guard)| *guard == "routed").map(|(ip, _)| *ip).collect()
+        self.0.iter().filter(|(_, kind)| *kind == VipKind::Routed).map(|(ip, _)| *ip).collect()
     }
 }

@@ -101,14 +101,14 @@ impl Observer {
     }
 
     /// Returns the node's settings with the VIPs of the last reload. The reloaded VIPs are all enforced in the same
-    /// way, so they inherit the `guard` mode of the first original VIP.
+    /// way, so they inherit the kind of the first original VIP.
     pub(crate) fn current_about(&self) -> Arc<About> {
         let mut about = Arc::clone(&self.about);
         let vips = self.flags.reloaded_vips.borrow();
         if !vips.is_empty()
-            && let Some(&(_, guard)) = about.addresses.first()
+            && let Some(&(_, kind)) = about.addresses.first()
         {
-            Arc::make_mut(&mut about).addresses = vips.iter().map(|vip| (vip.ip, guard)).collect();
+            Arc::make_mut(&mut about).addresses = vips.iter().map(|vip| (vip.ip, kind)).collect();
         }
         about
     }

@@ -6,7 +6,7 @@ use crate::control::View;
 use crate::state::{Member, NodeId};
 use crate::transport::{Counted, Identity};
 use lb_consensus::raft::{Role, Seat};
-use lb_vip::Lease;
+use lb_vip::{Lease, VipKind};
 use serde::Serialize;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -20,9 +20,7 @@ pub(crate) struct About {
     pub(crate) me: Member,
     /// All nodes listed in the configuration.
     pub(crate) listed: Vec<Member>,
-    /// Each VIP and how an expired lease is enforced for it: `kernel` (nftables blocks its traffic) or `weak`
-    /// (the address expires from the interface).
-    pub(crate) addresses: Vec<(IpAddr, &'static str)>,
+    pub(crate) addresses: Vec<(IpAddr, VipKind)>,
     /// Minimum and maximum Raft election timeout.
     pub(crate) election: (Duration, Duration),
     /// Interval between the leader's heartbeats.
@@ -171,12 +169,12 @@ impl Report {
         };
         let leader = view.filter(|view| view.quorum).and_then(|view| view.status.leader);
         let left = view.and_then(remaining_lease);
-        let addresses = about.addresses.iter().map(|(ip, guard)| {
+        let addresses = about.addresses.iter().map(|(ip, kind)| {
             let group = groups.iter().find(|(ips, _)| ips.contains(ip));
             let view = group.map_or(view, |(_, view)| view.as_ref());
             let ip = *ip;
             let holds = view.and_then(remaining_lease).is_some();
-            Address { ip, guard, holder: view.and_then(holder), holds }
+            Address { ip, guard: kind.name(), holder: view.and_then(holder), holds }
         });
 
         Self {

@@ -8,6 +8,7 @@ use crate::transport::{Counted, Credentials, Identity};
 use lb_consensus::raft::{Role, Seat, Status};
 use lb_engine::extension::RowStatus;
 use lb_proxy::model::module::Reading;
+use lb_vip::VipKind;
 use lb_wire::process::Severity;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -48,7 +49,7 @@ fn observer(view: Option<View>) -> (Observer, mpsc::Receiver<DriverCommand>) {
         cluster: "edge".into(),
         me: member(1),
         listed: (1..=3).map(member).collect(),
-        addresses: vec![("127.0.9.9".parse().unwrap(), "bind-only")],
+        addresses: vec![("127.0.9.9".parse().unwrap(), VipKind::BindOnly)],
         election: (Duration::from_millis(150), Duration::from_millis(300)),
         heartbeat: Duration::from_millis(50),
         identity: Identity::new(&Credentials::Secret(b"0123456789abcdef".to_vec())).unwrap(),
@@ -119,7 +120,7 @@ fn spread_vips_are_shown_and_handed_over_individually() {
     let (_, view) = watch::channel(Some(elsewhere));
     let addresses = vec!["127.0.9.10".parse().unwrap()];
     let about = Arc::make_mut(&mut observer.about);
-    about.addresses.push((addresses[0], "bind-only"));
+    about.addresses.push((addresses[0], VipKind::BindOnly));
     observer.groups = [Group { addresses, view, command_tx, flags: Default::default() }].into();
 
     let text = call(&observer, "show cluster").unwrap();

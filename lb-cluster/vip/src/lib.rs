@@ -46,6 +46,7 @@ pub mod handover;
 mod holder;
 mod interface;
 pub mod kernel;
+mod kind;
 mod lease;
 pub mod notify;
 pub mod pair;
@@ -60,6 +61,7 @@ pub use backend::DefaultVipBackend;
 pub use holder::MAX_PAUSE;
 pub use holder::{Action, Holder, Inputs, Reason};
 pub use interface::{SessionParts, VipBackend, VipStatus};
+pub use kind::VipKind;
 pub use lease::Lease;
 pub use preference::{Peer, Preference};
 

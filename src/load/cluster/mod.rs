@@ -21,5 +21,5 @@ pub(crate) use port::port_collisions;
 pub(crate) use scripts::Program;
 pub(crate) use section::{
     Membership, all_vips, credentials, first_group_vips, has_unguarded_vips, is_witness, lists_local_node,
-    vip_guards,
+    vip_kinds,
 };

@@ -21,12 +21,12 @@ use lb_consensus::counts::Counts;
 use lb_consensus::state::Member;
 use lb_consensus::transport::Identity;
 use lb_proxy::compile::Vip;
-use lb_vip::Lease;
 use lb_vip::kernel::{GuardKind, InterfaceAddress, VipOptions, VirtualRoute};
 use lb_vip::notify::{Command, Verification};
 use lb_vip::route::RouteSettings;
 use lb_vip::track::policy::PolicySettings;
 use lb_vip::track::{Account, Script};
+use lb_vip::{Lease, VipKind};
 use lb_wire::process::hostname;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -63,17 +63,13 @@ pub(crate) fn all_vips(cluster: &Cluster) -> Vec<Vip> {
     cluster.addresses.iter().map(to_vip).chain(anycast).chain(external::placeholders(cluster)).collect()
 }
 
-/// Returns each VIP with the mechanism that stops its traffic when this node's lease expires: `kernel`
-/// (nftables rules), `weak` (the address expires from the interface), `routed` (its route is withdrawn) or
-/// `bind-only` (lb stops listening).
-pub(crate) fn vip_guards(cluster: &Cluster) -> Vec<(IpAddr, &'static str)> {
-    let kind = guard_kind(cluster).name();
-    let guard = |address: &VirtualAddress| match address.holding {
-        Holding::BindOnly if cluster.routed.contains(&address.ip) => (address.ip, "routed"),
-        Holding::BindOnly => (address.ip, "bind-only"),
-        Holding::Interface(_) => (address.ip, kind),
+pub(crate) fn vip_kinds(cluster: &Cluster) -> Vec<(IpAddr, VipKind)> {
+    let kind = |address: &VirtualAddress| match address.holding {
+        Holding::BindOnly if cluster.routed.contains(&address.ip) => VipKind::Routed,
+        Holding::BindOnly => VipKind::BindOnly,
+        Holding::Interface(_) => VipKind::Interface(guard_kind(cluster)),
     };
-    cluster.addresses.iter().map(guard).collect()
+    cluster.addresses.iter().map(|address| (address.ip, kind(address))).collect()
 }
 
 /// Returns whether the group with this index has `bind-only` or `routed` VIPs.
