@@ -27,6 +27,7 @@ mod ranking;
 mod registration;
 mod relay;
 mod reporting;
+mod right;
 mod sessions;
 mod succession;
 mod ticks;
@@ -47,7 +48,7 @@ use grace::Grace;
 use handover::OutgoingHandover;
 use lb_consensus::raft::{Node, Role, Status};
 use lb_vip::pair::Pair;
-use lb_vip::{Holder, Lease, VipStatus};
+use lb_vip::{Holder, Moment, VipStatus};
 use lb_wire::process::Severity;
 use pause_recovery::PauseRecovery;
 use ranking::Ranking;
@@ -174,7 +175,7 @@ impl Driver {
         Self {
             commands: config.commands(),
             tasks: spawn_services(&node, &mut config),
-            holder: Holder::new(Lease::new(config.election_timeout), config.succession),
+            holder: Holder::new(config.succession),
             ranking: Ranking::new(
                 config.parent.as_ref().map_or_else(|| node.replica(), |main| Arc::clone(&main.replica)),
             ),
@@ -300,6 +301,11 @@ impl Driver {
         self.holder.held_until().is_some()
     }
 
+    /// Returns whether this node holds the VIPs under a lease that has not expired at `now`.
+    fn holds_at(&self, now: Moment) -> bool {
+        self.holder.held_until().is_some_and(|until| now < until)
+    }
+
     /// Runs all VIP state machines once, and publishes the result.
     fn step(&mut self, status: &Status) {
         // Set up packet relaying before this node can acquire the VIPs, because some incoming packets will
@@ -334,12 +340,9 @@ impl Driver {
 
         self.advance_handover(status, leader_term);
 
-        // Each of the following calls may adjust the inputs, to extend, simulate or withhold the lease.
-        let mut inputs = self.holder_inputs(status, leader_term, &backend);
-        self.keep_granted_lease(&mut inputs);
-        self.apply_alone_rules(status, &backend, &mut inputs);
-        self.step_conflict(status, is_claimed, &mut inputs);
-        self.await_catch_up(status, &mut inputs);
+        self.advance_retirement();
+        let grounds = self.collect_grounds(status, leader_term, &backend, is_claimed);
+        let inputs = self.holder_inputs(status, &grounds, &backend);
         self.step_holder(status, &inputs);
         self.advance_grace();
         self.publish(status);

@@ -1,13 +1,14 @@
 //! The VIP state machine: takes a node's observations and returns the actions to execute, in order.
 //!
-//! It is a pure step function of the time, the Raft status and the state of the guard (the nftables filter
+//! It is a pure step function of the time, the [`Right`] to serve and the state of the guard (the nftables filter
 //! on VIP traffic). Being the Raft leader is not enough to hold the VIPs, because a partitioned leader
 //! still considers itself the leader.
 //!
 //! When the lease expires, the connections may be *paused*: their sockets stay open behind the closed guard, and
 //! continue if this node reacquires the VIPs before another node does.
 
-use super::{Announcer, Lease, Moment};
+use super::right::Right;
+use super::{Announcer, Moment};
 use lb_wire::backoff::Backoff;
 use std::time::Duration;
 
@@ -35,19 +36,15 @@ pub const MAX_PAUSE: Duration = Duration::from_secs(10);
 pub struct Inputs {
     /// Current monotonic time.
     pub now: Moment,
-    /// Current term, if this node is the leader and has committed an entry in that term.
+    /// Term in which this node leads, or may serve alone.
     pub leads: Option<u64>,
-    /// Send time of the latest request acknowledged by a quorum.
-    pub acked: Option<Moment>,
+    pub right: Right,
     /// Whether the interfaces have carrier and the listeners on the VIPs are responsive.
     pub fit: bool,
     /// Whether another node that is eligible to hold the VIPs is healthy.
     pub other_fit: bool,
     /// Whether the guard (the VIP packet filter) is installed and accepted the last lease renewal.
     pub guarded: bool,
-    /// Whether the node must give up the VIPs, because of shutdown, an operator's request or a
-    /// handover.
-    pub leaving: bool,
     /// Whether the VIPs must be announced again, because a network link or cluster member recovered or
     /// another host claimed a VIP.
     pub stirred: bool,
@@ -106,7 +103,6 @@ struct ActiveLease {
 /// State machine that decides when this node acquires, renews and releases the VIPs.
 #[derive(Clone, Debug)]
 pub struct Holder {
-    lease: Lease,
     /// Delay before a new leader acquires the VIPs, in case the previous holder keeps responding on them
     /// after its lease has expired.
     succession_delay: Duration,
@@ -130,9 +126,8 @@ pub struct Holder {
 impl Holder {
     /// Creates a state machine that holds no VIPs. `succession_delay` is how long a previous holder may keep
     /// responding on the VIPs after its lease has expired.
-    pub fn new(lease: Lease, succession_delay: Duration) -> Self {
+    pub fn new(succession_delay: Duration) -> Self {
         Self {
-            lease,
             succession_delay,
             leads: None,
             active_lease: None,
@@ -162,16 +157,6 @@ impl Holder {
         self.active_lease = self.active_lease.map(|active| ActiveLease { term, ..active });
         self.term = term;
         self.handed_over_term = None;
-    }
-
-    /// Sets the length of future renewals.
-    pub fn set_lease(&mut self, lease: Lease) {
-        self.lease = lease;
-    }
-
-    /// Returns the start of the current lease, which is the value of [`Inputs::acked`] that gives its expiry.
-    pub fn lease_start(&self) -> Option<Moment> {
-        self.held_until()?.checked_sub(self.lease.length())
     }
 
     /// Returns the term in which this node holds the VIPs.
@@ -220,11 +205,11 @@ impl Holder {
             _ => (term, inputs.now),
         });
 
-        let lease = self.valid_lease(inputs);
+        let lease = inputs.leads.zip(inputs.right.until());
         let mut actions = Vec::new();
         match self.active_lease {
             Some(active) => {
-                let reason = self.reason_to_release(&active, lease, inputs);
+                let reason = self.reason_to_release(&active, inputs);
                 match (reason, lease) {
                     (Some(reason), _) => self.release(active, reason, inputs, &mut actions),
                     (None, Some((_, until))) => self.renew(active, until, inputs, &mut actions),
@@ -248,15 +233,7 @@ impl Holder {
     fn should_transfer(&self, inputs: &Inputs) -> bool {
         let is_unfit = self.unhealthy_too_long(inputs) || inputs.now < self.not_before;
         let can_transfer = inputs.leads.is_some_and(|term| self.handed_over_term != Some(term));
-        can_transfer && (inputs.leaving || (is_unfit && inputs.other_fit))
-    }
-
-    /// Returns the term and expiry of the lease, if this node leads and its quorum acknowledgement
-    /// is recent enough.
-    fn valid_lease(&self, inputs: &Inputs) -> Option<(u64, Moment)> {
-        let until = self.lease.end(inputs.acked?);
-        let term = inputs.leads?;
-        (inputs.now < until).then_some((term, until))
+        can_transfer && (inputs.right.is_departure() || (is_unfit && inputs.other_fit))
     }
 
     fn may_acquire(&self, term: u64, until: Moment, inputs: &Inputs) -> bool {
@@ -267,22 +244,18 @@ impl Holder {
             && predecessor_expired
             && inputs.now >= self.not_before
             && inputs.fit
-            && !inputs.leaving
             && term >= self.term
             && self.handed_over_term != Some(term)
     }
 
-    fn reason_to_release(
-        &self,
-        active: &ActiveLease,
-        lease: Option<(u64, Moment)>,
-        inputs: &Inputs,
-    ) -> Option<Reason> {
-        if lease.is_none_or(|(term, _)| term != active.term) || inputs.now >= active.until {
+    fn reason_to_release(&self, active: &ActiveLease, inputs: &Inputs) -> Option<Reason> {
+        let is_leaving = inputs.right.is_departure();
+        let is_revoked = inputs.right.until().is_none() && !is_leaving;
+        if is_revoked || inputs.leads != Some(active.term) || inputs.now >= active.until {
             Some(Reason::Lapsed)
         } else if !inputs.guarded {
             Some(Reason::Unguarded)
-        } else if inputs.leaving {
+        } else if is_leaving {
             Some(Reason::Leaving)
         } else if self.unhealthy_too_long(inputs) && inputs.other_fit {
             Some(Reason::Unfit)

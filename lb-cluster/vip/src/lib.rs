@@ -20,6 +20,7 @@
 //!
 //! | Modules | Contents |
 //! |---|---|
+//! | `right` | The one function that decides whether a node may serve, and until when. |
 //! | `holder`, `handover`, `pair` | State machines without I/O: the lease, planned moves, and two nodes without a quorum. |
 //! | `agent`, `route`, `tie_breaker` | The privileged threads, and their clients in the worker. |
 //! | `kernel` | Addresses, routes, ARP and nftables. The *guard* drops a VIP's packets without a lease, and the *relay* forwards those of a previous holder's connections. |
@@ -51,6 +52,7 @@ mod lease;
 pub mod notify;
 pub mod pair;
 mod preference;
+pub mod right;
 pub mod route;
 mod sys;
 pub mod tie_breaker;

@@ -80,7 +80,7 @@ const CRATES: &[(&str, &[&str])] = &[
     (
         "lb-cluster/vip",
         &[
-            "agent announce backend drain handover holder interface kernel kind lease pair preference route tie_breaker",
+            "agent announce backend drain handover holder interface kernel kind lease pair preference right route tie_breaker",
             "track notify",
             "sys",
         ],

@@ -8,9 +8,8 @@
 //! - An operator has run `cluster serve-alone on`, which grants a *permit*.
 //! - With `bootstrap auto`, the cluster has not formed yet. The best node grants itself a *provisional* permit.
 //!
-//! The VIP state machine supports only leases. This module therefore rewrites its [`Inputs`], as if this node were the
-//! leader of a term (`leads`) and a quorum had just acknowledged it (`acked`). The *prober* sends ARP or NDP queries
-//! before and during that time, to detect another machine that has the VIPs.
+//! Each yields an [`Exception`], which is one of the grounds for the right to serve. The *prober* sends ARP or NDP
+//! queries before and during that time, to detect another machine that has the VIPs.
 
 use super::Driver;
 use crate::cluster::permit::{self, OtherHolderCheck, Permit};
@@ -20,13 +19,14 @@ use crate::runtime::since;
 use crate::state::{Decision, LeaseTerm};
 use lb_consensus::raft::{Founding, Rank, SelfReport, Status};
 use lb_vip::pair::{Probe, ProbeEvent};
-use lb_vip::{Inputs, Lease, Moment, VipStatus};
+use lb_vip::right::Exception;
+use lb_vip::{Lease, Moment, VipStatus};
 use lb_wire::process::Severity;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Maximum interval at which a node that holds the VIPs alone renews its simulated lease.
+/// Maximum interval at which a node that holds the VIPs alone renews its lease.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(40);
 /// Time for which a holder keeps the VIPs although its VIP agent is slow or an interface has no carrier.
 const UNABLE_GRACE: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ const PROVISIONAL_RETRY_MILLIS: u64 = 1000;
 pub(super) struct ServeAloneState {
     /// Whether this node may be serving the VIPs without a Raft lease.
     is_active: bool,
-    /// Time at which the simulated lease was last renewed.
+    /// Time at which the exception was last renewed.
     renewed_at: Moment,
     /// Term in which this node is about to acquire the VIPs alone.
     next_term: Option<u64>,
@@ -86,19 +86,21 @@ impl Driver {
         self.serve_alone.is_active
     }
 
-    /// Adjusts the inputs of the VIP state machine for this or another node holding the VIPs alone.
-    pub(super) fn apply_alone_rules(&mut self, status: &Status, backend: &VipStatus, inputs: &mut Inputs) {
-        let now = inputs.now;
-        let holds = self.holder.held_until().is_some_and(|until| now < until);
-        self.track_contact(status, inputs);
-        let must_yield = self.check_other_holders(status, holds, inputs);
+    /// Steps the rules for holding the VIPs alone, and returns the exception that they grant, if any.
+    ///
+    /// `has_lease` is whether a quorum grants this node a lease. `must_yield` is whether this leader has found another
+    /// node that holds the VIPs alone.
+    pub(super) fn step_alone(
+        &mut self,
+        status: &Status,
+        backend: &VipStatus,
+        now: Moment,
+        has_lease: bool,
+        must_yield: bool,
+    ) -> Option<Exception> {
+        let holds = self.holds_at(now);
 
-        // Determine whether any node serves under a real Raft lease, which ends an outage.
-        let lease = Lease::new(self.config.election_timeout);
-        let is_transferring = self.is_transferring(status);
-        let has_lease = inputs.leads.is_some()
-            && !is_transferring
-            && inputs.acked.is_some_and(|acked| now < lease.end(acked));
+        // Determine whether any node serves under a Raft lease, which ends an outage.
         let is_other = |holder: LeaseTerm| holder.node != status.node && holder.term == status.term;
         let is_leased_elsewhere = self.has_quorum(status) && self.node.holder().is_some_and(is_other);
         let is_leased_anywhere = (has_lease && holds) || is_leased_elsewhere;
@@ -133,13 +135,14 @@ impl Driver {
         // The tie-breaker allows serving until a deadline. A permit has no deadline, which `Moment::MAX` represents.
         let next_term = self.serve_alone.next_term.take();
         let deadline = if is_permitted { Some(Moment::MAX) } else { tie_breaker_deadline };
+        let mut exception = None;
         if let Some(deadline) = deadline {
             let term = match self.holder.held_term().or(next_term) {
                 Some(term) => term,
                 None => self.start_term(status),
             };
             self.serve_alone.next_term = (!self.holds_vips()).then_some(term);
-            self.simulate_lease(term, deadline, inputs);
+            exception = Some(self.renew_exception(term, deadline, now));
         } else if self.serve_alone.is_active && holds && has_lease {
             // The quorum is back, so this node keeps the VIPs under a Raft lease.
             self.serve_alone.is_active = false;
@@ -148,34 +151,26 @@ impl Driver {
                 node: status.node,
                 term: status.term,
             }));
-        } else {
+        } else if !self.holds_vips() && backend.settled {
             // The node counts as serving until the backend has confirmed the release.
-            if !self.holds_vips() && backend.settled {
-                self.serve_alone.is_active = false;
-            }
-            // During a leadership transfer, the VIP state machine must treat this node as a non-leader.
-            // Otherwise it could reacquire the VIPs, because `Holder::continue_in` erases its record of the
-            // transfer.
-            if is_transferring {
-                inputs.leads = None;
-            }
+            self.serve_alone.is_active = false;
         }
         self.report_alone(has_lease);
+        exception
     }
 
     /// Records the latest contact with a leader or a quorum, and detects outages.
-    fn track_contact(&mut self, status: &Status, inputs: &Inputs) {
-        let acked = if inputs.leads.is_some() { status.quorum_acked } else { None };
+    pub(super) fn track_contact(&mut self, status: &Status, is_leader: bool, now: Moment) {
+        let acked = if is_leader { status.quorum_acked } else { None };
         let contact = acked.max(self.node.last_leader_contact()).max(self.node.eligibility().last_query());
         let serve_alone = &mut self.serve_alone;
         let election = self.config.election_timeout;
-        let is_older =
-            |contact: Option<Moment>, age: Duration| contact.is_none_or(|at| inputs.now > at + age);
+        let is_older = |contact: Option<Moment>, age: Duration| contact.is_none_or(|at| now > at + age);
 
         // A long gap in the contact is an outage, after which a leader must query the members (see `clearance`). An
         // ordinary failover is shorter. A follower that had contact at its last step is exempt: it skips steps while
         // idle, so its stored time can be old although heartbeats have kept arriving.
-        let was_cut_off = serve_alone.quorum_since.is_none() || inputs.leads.is_some();
+        let was_cut_off = serve_alone.quorum_since.is_none() || is_leader;
         if was_cut_off && is_older(serve_alone.contact, election * (permit::QUIET_TIMEOUTS - 1)) {
             serve_alone.follows_outage = true;
             serve_alone.quorum_since = None;
@@ -186,7 +181,7 @@ impl Driver {
         if is_older(serve_alone.contact, election) {
             serve_alone.quorum_since = None;
         } else {
-            serve_alone.quorum_since.get_or_insert(inputs.now);
+            serve_alone.quorum_since.get_or_insert(now);
         }
     }
 
@@ -223,21 +218,15 @@ impl Driver {
         term
     }
 
-    /// Presents the VIP state machine with a lease in `term` that ends no later than `limit`.
-    fn simulate_lease(&mut self, term: u64, limit: Moment, inputs: &mut Inputs) {
+    /// Starts or continues holding the VIPs alone in `term`, until `limit` at the latest.
+    fn renew_exception(&mut self, term: u64, limit: Moment, now: Moment) -> Exception {
         let lease = Lease::new(self.config.election_timeout);
         self.serve_alone.is_active = true;
         self.holder.continue_in(term);
-        if inputs.now >= self.serve_alone.renewed_at + RENEWAL_INTERVAL.min(lease.length() / 8) {
-            self.serve_alone.renewed_at = inputs.now;
+        if now >= self.serve_alone.renewed_at + RENEWAL_INTERVAL.min(lease.length() / 8) {
+            self.serve_alone.renewed_at = now;
         }
-        let until = lease
-            .end(self.serve_alone.renewed_at)
-            .min(limit)
-            .max(self.holder.held_until().unwrap_or_default());
-        // The state machine derives the end of the lease from `acked`, so pass the time that results in `until`.
-        let acked = until.checked_sub(lease.length());
-        *inputs = Inputs { leads: Some(term), acked, fit: true, other_fit: false, ..*inputs };
+        Exception { term, renewed_at: self.serve_alone.renewed_at, limit }
     }
 
     pub(super) fn send_probe(&mut self, probe: Option<Probe>) {

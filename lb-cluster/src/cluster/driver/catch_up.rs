@@ -13,7 +13,6 @@ use crate::runtime::{now, since, sleep, timeout};
 use crate::state::NodeId;
 use futures_util::future::{join, join_all};
 use lb_consensus::raft::{Node, Seat, Status};
-use lb_vip::Inputs;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -111,12 +110,12 @@ impl Driver {
         }
     }
 
-    /// Withholds a new lease from `inputs` until this node has caught up, or has waited for too long.
-    pub(super) fn await_catch_up(&mut self, status: &Status, inputs: &mut Inputs) {
+    /// Returns whether a new lease in `term` must wait. It does until this node has caught up, or has waited for too long.
+    pub(super) fn awaits_catch_up(&mut self, status: &Status, term: Option<u64>) -> bool {
         let may_acquire = !self.holds_vips() && (self.has_quorum(status) || self.holds_alone());
-        let (Some(term), true) = (inputs.leads, may_acquire) else {
+        let (Some(term), true) = (term, may_acquire) else {
             self.acquisition = None;
-            return;
+            return false;
         };
         let acquisition = match self.acquisition.take() {
             Some(acquisition) if acquisition.term == term => acquisition,
@@ -129,14 +128,10 @@ impl Driver {
         };
         let lacks_tables =
             acquisition.tables.iter().any(|(peer, fetch)| is_reachable(peer) && !fetch.is_done());
-        if (waited < TAKEOVER_TABLES_TIMEOUT && lacks_tables)
+        self.acquisition = Some(acquisition);
+        (waited < TAKEOVER_TABLES_TIMEOUT && lacks_tables)
             || (waited < TAKEOVER_COMMANDS_TIMEOUT
                 && (self.lacks_commands() || self.is_installing_missed_version()))
-        {
-            // Without a quorum's acknowledgement, the VIP state machine starts no lease.
-            inputs.acked = None;
-        }
-        self.acquisition = Some(acquisition);
     }
 
     fn start_acquisition(&mut self, status: &Status, term: u64) -> Acquisition {

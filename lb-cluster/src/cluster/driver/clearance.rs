@@ -1,9 +1,8 @@
 //! Keeps a leader from starting a lease while another node holds the VIPs without a quorum.
 //!
 //! The *lease* is the time for which the leader may serve the VIPs. While there was no quorum, another node may have
-//! begun to serve them *alone*, as the survivor of two nodes or by `cluster serve-alone`. The leader therefore
-//! withholds the quorum's acknowledgement (`Inputs::acked`) from the VIP state machine, and queries the other nodes
-//! first:
+//! begun to serve them *alone*, as the survivor of two nodes or by `cluster serve-alone`. The leader therefore needs a
+//! [`Clearance`] besides the quorum's acknowledgement, and queries the other nodes first:
 //!
 //! - If none holds the VIPs, the lease starts. The query counts as contact with the leader, so no node can
 //!   take the VIPs alone during the lease.
@@ -14,8 +13,8 @@ use super::pair::only_peer;
 use crate::runtime::since;
 use crate::state::NodeId;
 use lb_consensus::raft::Status;
-use lb_vip::Inputs;
 use lb_vip::Moment;
+use lb_vip::right::Clearance;
 use lb_wire::backoff::Backoff;
 use std::time::Duration;
 
@@ -26,6 +25,16 @@ const REPORT_TIMEOUTS: u32 = 12;
 const IMMEDIATE_TRANSFERS: u32 = 3;
 /// Delays before the later transfers.
 const TRANSFER_BACKOFF: Backoff = Backoff::new(Duration::from_secs(4), Duration::from_secs(60));
+
+/// Another node that holds the VIPs alone, as the leader knows it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OtherHolder {
+    Absent,
+    /// The leadership must go to that node now.
+    TransferDue,
+    /// Earlier transfers to that node have failed.
+    TransferPostponed,
+}
 
 /// Back-off for leadership transfers to a node that holds the VIPs alone. They keep failing if that node cannot connect
 /// to this one, and each attempt interrupts the cluster's commits.
@@ -53,28 +62,30 @@ impl TransferBackoff {
 }
 
 impl Driver {
-    /// Withholds the lease from `inputs` until it may start. Returns true if the leadership must go to a node that
-    /// holds the VIPs.
-    pub(super) fn check_other_holders(&mut self, status: &Status, holds: bool, inputs: &mut Inputs) -> bool {
+    /// Returns what the other nodes have reported about holding the VIPs alone.
+    pub(super) fn check_other_holders(
+        &mut self,
+        status: &Status,
+        is_leader: bool,
+        now: Moment,
+    ) -> (Clearance, OtherHolder) {
         // Another node leads, so any transfer has succeeded.
-        if inputs.leads.is_none()
-            && self.has_quorum(status)
-            && status.leader.is_some_and(|leader| leader != status.node)
+        if !is_leader && self.has_quorum(status) && status.leader.is_some_and(|leader| leader != status.node)
         {
             self.serve_alone.transfer_backoff = TransferBackoff::default();
         }
         // Only a leader that is about to start a Raft lease must check.
-        if inputs.leads.is_none() || holds && !self.holds_alone() {
-            return false;
+        if !is_leader || self.holds_at(now) && !self.holds_alone() {
+            return (Clearance::Complete, OtherHolder::Absent);
         }
 
-        let must_transfer = match only_peer(status) {
-            Some(peer) => self.limit_lease_by_peer(peer, inputs),
-            None => self.serve_alone.follows_outage && self.withhold_lease_after_outage(status, inputs),
+        let (clearance, must_transfer) = match only_peer(status) {
+            Some(peer) => self.clearance_by_peer(peer),
+            None if self.serve_alone.follows_outage => self.clearance_after_outage(status, now),
+            None => (Clearance::Complete, false),
         };
-
         if !must_transfer {
-            return false;
+            return (clearance, OtherHolder::Absent);
         }
 
         // Back off only with two nodes, and only if the holder is at least as fit as this node.
@@ -83,44 +94,40 @@ impl Driver {
             latest.is_some_and(|peer| peer.report.fitness() < self.own_report().fitness())
         };
         let may_wait = only_peer(status).is_some_and(|peer| !outranks(peer));
-        let is_postponed = if may_wait {
-            self.serve_alone.transfer_backoff.record_and_postpone(status.term, inputs.now)
+        if may_wait && self.serve_alone.transfer_backoff.record_and_postpone(status.term, now) {
+            (clearance, OtherHolder::TransferPostponed)
         } else {
-            false
-        };
-        // `leaving` makes the VIP state machine transfer the leadership.
-        inputs.leaving |= !is_postponed;
-        true
+            (clearance, OtherHolder::TransferDue)
+        }
     }
 
-    /// Limits the lease in a two-node cluster, and returns whether `peer` holds the VIPs.
+    /// Returns the clearance in a two-node cluster, and whether `peer` holds the VIPs.
     ///
-    /// The lease is measured from the last query to which the peer responded that it does not hold them, if that is
-    /// earlier than the quorum's acknowledgement.
-    fn limit_lease_by_peer(&self, peer: NodeId, inputs: &mut Inputs) -> bool {
+    /// The clearance dates from the last query to which the peer responded that it does not hold them.
+    fn clearance_by_peer(&self, peer: NodeId) -> (Clearance, bool) {
         let peer = self
             .node
             .eligibility()
             .peer(peer)
             .filter(|peer| since(peer.queried) < self.config.election_timeout);
         let non_holder = peer.filter(|peer| !peer.report.holds_alone);
-        // `None` is the minimum, so there is no lease without such a query.
-        inputs.acked =
-            inputs.acked.min(non_holder.and_then(|peer| peer.queried.checked_duration_since(self.origin)));
-        peer.is_some_and(|peer| peer.report.holds_alone)
+        let queried = non_holder.and_then(|peer| peer.queried.checked_duration_since(self.origin));
+        let is_holder = peer.is_some_and(|peer| peer.report.holds_alone);
+        (queried.map_or(Clearance::Missing, Clearance::AsOf), is_holder)
     }
 
-    /// Withholds the lease until each member has reported that it does not hold the VIPs, or has timed out. The timeout
-    /// is short for an unreachable member, which is probably down. Returns whether a reachable member holds the VIPs.
-    fn withhold_lease_after_outage(&self, status: &Status, inputs: &mut Inputs) -> bool {
+    /// Returns the clearance after an outage, and whether a reachable member holds the VIPs. Each member must have
+    /// reported that it does not, or have timed out. The timeout is short for an unreachable one, which is probably down.
+    fn clearance_after_outage(&self, status: &Status, now: Moment) -> (Clearance, bool) {
         // The simulator disables safety rule 5, the wait after a restart, to prove that it detects two holders. Waiting
         // here would prevent that overlap, so skip this wait too.
         if crate::simulation::is_rule_disabled(5) {
-            return false;
+            return (Clearance::Complete, false);
         }
 
         let election = self.config.election_timeout;
-        let waited = inputs.now.saturating_sub(self.serve_alone.quorum_since.unwrap_or(inputs.now));
+        let waited = now.saturating_sub(self.serve_alone.quorum_since.unwrap_or(now));
+        let mut clearance = Clearance::Complete;
         let mut must_transfer = false;
         for node in status.proxy_peers().into_keys() {
             let peer =
@@ -132,10 +139,10 @@ impl Driver {
                 None => waited >= election / 2,
             };
             if !allows_lease {
-                inputs.acked = None;
+                clearance = Clearance::Missing;
             }
             must_transfer |= is_reachable && peer.is_some_and(|peer| peer.report.holds_alone);
         }
-        must_transfer
+        (clearance, must_transfer)
     }
 }

@@ -14,8 +14,9 @@ use super::{Driver, is_warning_due};
 use crate::cluster::conflict::{Conflict, Stage};
 use crate::runtime::now;
 use lb_consensus::raft::Status;
+use lb_vip::Moment;
 use lb_vip::pair::{Pair, Probe};
-use lb_vip::{Inputs, Moment};
+use lb_vip::right::Rival;
 use lb_wire::process::Severity;
 use std::time::Duration;
 
@@ -49,32 +50,31 @@ impl Driver {
         true
     }
 
-    /// Follows an address conflict, and withholds the lease from `inputs` while this node yields. `is_claimed` is
+    /// Follows an address conflict, and returns whether this node yields to a rival. `is_claimed` is
     /// whether another machine has claimed a VIP since the last step.
-    pub(super) fn step_conflict(&mut self, status: &Status, is_claimed: bool, inputs: &mut Inputs) {
+    pub(super) fn step_conflict(&mut self, status: &Status, is_claimed: bool, now: Moment) -> Rival {
         let is_only_voter = status.seats.iter().filter(|seat| seat.voter).count() == 1;
-        if is_only_voter && self.awaits_survivor(inputs.now) {
+        if is_only_voter && self.awaits_survivor(now) {
             // Collect probe events, and withhold the lease meanwhile. A survivor has no quorum, so it would give up the
             // VIPs as soon as this node announced them.
             self.conflict.get_or_insert_with(Conflict::default);
-            inputs.acked = None;
-            return;
+            return Rival::Possible;
         }
         if !is_claimed && self.conflict.is_none() {
-            return;
+            return Rival::Absent;
         }
-        let holds = self.holder.held_until().is_some_and(|until| inputs.now < until);
+        let holds = self.holds_at(now);
 
         // Drain the prober's queue before creating the conflict, so that events from before the claim are ignored.
-        self.receive_probe_events(status.term, inputs.now);
+        self.receive_probe_events(status.term, now);
         let conflict = self.conflict.get_or_insert_with(Conflict::default);
         let before = conflict.stage();
-        let probe = conflict.step(inputs.now, is_only_voter);
+        let probe = conflict.step(now, is_only_voter);
         let stage = conflict.stage();
         // Stop once this node has released the VIPs, because the machine that responds may then be its successor.
         if conflict.is_over() || !holds && stage != Stage::Yielding {
             self.end_conflict();
-            return;
+            return Rival::Absent;
         }
 
         // Send probes unless the logic for serving without a quorum already sends the same ones.
@@ -92,10 +92,7 @@ impl Driver {
         if stage != Stage::Suspected {
             self.report_conflict(stage);
         }
-        if stage == Stage::Yielding {
-            // The VIP state machine does not hold the VIPs on a node that is not the leader.
-            inputs.leads = None;
-        }
+        if stage == Stage::Yielding { Rival::Serving } else { Rival::Absent }
     }
 
     /// Returns whether this node of a pair has just started, and must listen for a survivor before taking the VIPs.

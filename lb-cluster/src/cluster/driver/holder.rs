@@ -17,6 +17,7 @@ use crate::state::{Decision, LeaseTerm, NodeId};
 use lb_consensus::raft::{Rank, Role, Status};
 use lb_vip::handover::Cause;
 use lb_vip::notify::Notice;
+use lb_vip::right::{Grounds, Right};
 use lb_vip::{Action, Inputs, Lease, Moment, Reason, VipStatus};
 use lb_wire::operation;
 use lb_wire::process::Severity;
@@ -27,29 +28,28 @@ use std::time::Duration;
 const PREVIOUS_HOLDER_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Driver {
-    /// Builds the inputs for one step. `leader_term` is the current term if this node is the established leader.
-    pub(super) fn holder_inputs(
-        &mut self,
-        status: &Status,
-        leader_term: Option<u64>,
-        backend: &VipStatus,
-    ) -> Inputs {
-        let prepared_handover = self.handover.machine.ready();
-        // A retiring node, which gives up the VIPs permanently, releases them by becoming ineligible. It does so once
-        // the handover is prepared. If its connections cannot drain afterwards, it first gives them time to finish.
+    /// Makes a retiring node, which gives up the VIPs permanently, ineligible once the handover is prepared. If its
+    /// connections cannot drain afterwards, it first gives them time to finish.
+    pub(super) fn advance_retirement(&mut self) {
+        let is_prepared = self.handover.machine.ready().is_some();
         if let Some(begun) = self.retiring_since
             && !self.ineligible
         {
-            if !self.holds_vips() || (prepared_handover.is_some() && self.drains_on_release()) {
+            if !self.holds_vips() || (is_prepared && self.drains_on_release()) {
                 self.ineligible = true;
-            } else if prepared_handover.is_some() {
+            } else if is_prepared {
                 self.ineligible = self.config.backend.advance_retirement(since(begun));
             }
         }
+    }
 
-        let hands_over = prepared_handover
-            .is_some_and(|handover| handover.request.cause != Cause::Retirement)
-            || self.yields_after_lapses(status);
+    /// Builds the inputs for one step.
+    pub(super) fn holder_inputs(
+        &mut self,
+        status: &Status,
+        grounds: &Grounds,
+        backend: &VipStatus,
+    ) -> Inputs {
         let reachable =
             status.acked.values().filter(|acked| since(**acked) < self.config.election_timeout).count();
         let has_follower_returned = reachable > self.reachable_followers;
@@ -63,25 +63,24 @@ impl Driver {
             own => fit && self.best_peer(status, |peer| peer.report.rank >= own).is_some(),
         };
 
+        // Without a quorum, the rules that grant the exception judge the health of the nodes.
+        let is_alone = grounds.candidacy.exception.is_some();
         Inputs {
-            leads: leader_term,
-            acked: status.quorum_acked.and_then(|acked| acked.checked_duration_since(self.origin)),
-            fit,
-            other_fit: leader_term.is_some() && other_fit,
+            now: grounds.now,
+            leads: grounds.candidacy.term(),
+            right: Right::decide(grounds),
+            fit: fit || is_alone,
+            other_fit: other_fit && grounds.candidacy.leadership.is_some() && !is_alone,
             guarded: backend.guarded,
-            leaving: self.stopping_since.is_some() || self.ineligible || hands_over,
             // Whether the VIPs must be announced again.
             stirred: backend.stirred || has_follower_returned,
-            now: since(self.origin),
         }
     }
 
     /// Steps the VIP state machine and executes its actions.
     pub(super) fn step_holder(&mut self, status: &Status, inputs: &Inputs) {
         let previous_expiry = self.holder.held_until();
-        // A membership change resets Raft's record of acknowledgements, but does not shorten a running lease.
-        let lease_start = if self.holds_alone() { None } else { self.holder.lease_start() };
-        let actions = self.holder.step(&Inputs { acked: inputs.acked.max(lease_start), ..*inputs });
+        let actions = self.holder.step(inputs);
 
         let prepared_handover = self.handover.machine.ready();
         let is_planned_release =

@@ -13,7 +13,6 @@
 use super::Driver;
 use crate::runtime::{Interval, now, since};
 use lb_consensus::raft::{DEFAULT_ELECTION_TIMEOUT, Role, Status};
-use lb_vip::{Inputs, Lease};
 use std::time::{Duration, Instant};
 
 /// Tick interval while a VIP transition may be in progress.
@@ -73,31 +72,7 @@ impl Driver {
         if timing.election_timeout != self.config.election_timeout {
             self.config.election_timeout = timing.election_timeout;
             self.config.heartbeat = timing.heartbeat;
-            self.holder.set_lease(Lease::new(timing.election_timeout));
             self.next_heartbeat = now();
-        }
-    }
-
-    /// Keeps the running lease from ending early when the lease length shrinks.
-    ///
-    /// A leader uses the shortest election timeout among the nodes, so a new follower can shorten its leases. The state
-    /// machine computes the expiry as `inputs.acked` plus the new length, which may lie in the past. This function
-    /// advances `acked` so that the expiry stays the same. That is safe, because the quorum that granted the lease did
-    /// not include the new follower.
-    pub(super) fn keep_granted_lease(&self, inputs: &mut Inputs) {
-        let configured_timeout = self.node.timing(Role::Follower).election_timeout;
-        let is_shortened = self.config.election_timeout < configured_timeout;
-        let current_term = inputs.leads;
-        if !is_shortened || self.holder.held_term() != current_term || self.holds_alone() {
-            return;
-        }
-
-        let length = Lease::new(self.config.election_timeout).length();
-        if let Some(expiry) = self.holder.held_until()
-            && let Some(equivalent_ack) = expiry.checked_sub(length)
-            && inputs.acked.is_none_or(|acked| acked < equivalent_ack)
-        {
-            inputs.acked = Some(equivalent_ack);
         }
     }
 

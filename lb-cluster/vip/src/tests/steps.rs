@@ -1,5 +1,6 @@
 //! Unit tests that drive the VIP state machine step by step.
 
+use crate::right::{Obstacle, Right};
 use crate::{Action, Announcer, Holder, Inputs, Lease, Moment, Reason};
 use std::time::Duration;
 
@@ -7,20 +8,21 @@ const fn ms(ms: u64) -> Moment {
     Duration::from_millis(ms)
 }
 
-/// Returns a state machine with a 300 ms election timeout and hence a 225 ms lease.
+const LEAVING: Right = Right::Withheld(Obstacle::Handover);
+
 fn holder() -> Holder {
-    Holder::new(Lease::new(ms(300)), ms(0))
+    Holder::new(ms(0))
 }
 
+/// Returns the inputs of a leader with a 300 ms election timeout and hence a 225 ms lease.
 fn leader(now: u64, acked: u64) -> Inputs {
     Inputs {
         now: ms(now),
         leads: Some(4),
-        acked: Some(ms(acked)),
+        right: Right::Quorum { until: Lease::new(ms(300)).end(ms(acked)) },
         fit: true,
         other_fit: true,
         guarded: true,
-        leaving: false,
         stirred: false,
     }
 }
@@ -44,8 +46,8 @@ fn vips_need_leadership_quorum_and_health() {
     let all = leader(1000, 990);
     for inputs in [
         Inputs { leads: None, ..all },
-        Inputs { acked: None, ..all },
-        Inputs { acked: Some(ms(770)), ..all },
+        Inputs { right: Right::Withheld(Obstacle::NoQuorum), ..all },
+        leader(1000, 770),
         Inputs { fit: false, ..all },
     ] {
         assert_eq!(holder().step(&inputs), [], "{inputs:?}");
@@ -75,14 +77,15 @@ fn release_closes_the_guard_before_removing_vips() {
     over(leader(1215, 990), Reason::Lapsed);
     over(Inputs { leads: None, ..leader(1020, 1010) }, Reason::Lapsed);
     over(Inputs { leads: Some(5), ..leader(1020, 1010) }, Reason::Lapsed);
+    over(Inputs { right: Right::Withheld(Obstacle::NoQuorum), ..leader(1020, 1010) }, Reason::Lapsed);
     over(Inputs { guarded: false, ..leader(1020, 1010) }, Reason::Unguarded);
-    over(Inputs { leaving: true, ..leader(1020, 1010) }, Reason::Leaving);
+    over(Inputs { right: LEAVING, ..leader(1020, 1010) }, Reason::Leaving);
 }
 
 #[test]
 fn vips_are_not_reacquired_in_the_term_of_a_handover() {
     let mut holder = holding();
-    let leaving = Inputs { leaving: true, ..leader(1020, 1010) };
+    let leaving = Inputs { right: LEAVING, ..leader(1020, 1010) };
     assert_eq!(holder.step(&leaving).last(), Some(&Action::Transfer));
     assert_eq!(holder.step(&leaving), []);
     assert_eq!(holder.step(&leader(1040, 1030)), []);
@@ -93,7 +96,7 @@ fn vips_are_not_reacquired_in_the_term_of_a_handover() {
 #[test]
 fn leaving_leader_without_vips_transfers_once() {
     let mut holder = holder();
-    let inputs = Inputs { leaving: true, ..leader(1000, 990) };
+    let inputs = Inputs { right: LEAVING, ..leader(1000, 990) };
     assert_eq!(holder.step(&inputs), [Action::Transfer]);
     assert_eq!(holder.step(&inputs), []);
 }
@@ -137,7 +140,7 @@ fn second_guard_loss_transfers_leadership() {
 
 #[test]
 fn successor_waits_for_a_late_guard() {
-    let mut holder = Holder::new(Lease::new(ms(300)), ms(1750));
+    let mut holder = Holder::new(ms(1750));
     let mut taken = (1000..5000).filter(|now| !holder.step(&leader(*now, now - 5)).is_empty());
     assert_eq!(taken.next(), Some(2750));
 }

@@ -1,0 +1,81 @@
+//! Collects the grounds from which `lb_vip::right` decides whether this node may serve the VIPs.
+
+use super::Driver;
+use super::clearance::OtherHolder;
+use crate::runtime::since;
+use lb_consensus::raft::{Role, Status};
+use lb_vip::handover::Cause;
+use lb_vip::right::{Candidacy, Grounds, Leadership, Obstacle, Tenure};
+use lb_vip::{Lease, Moment, VipStatus};
+
+impl Driver {
+    /// Steps the state machines that contribute to the right to serve, and returns their results. `leader_term` is the
+    /// current term if this node is the established leader. `is_claimed` is whether another machine has claimed a VIP.
+    pub(super) fn collect_grounds(
+        &mut self,
+        status: &Status,
+        leader_term: Option<u64>,
+        backend: &VipStatus,
+        is_claimed: bool,
+    ) -> Grounds {
+        let now = since(self.origin);
+        let lease = Lease::new(self.config.election_timeout);
+
+        self.track_contact(status, leader_term.is_some(), now);
+        let (clearance, other_holder) = self.check_other_holders(status, leader_term.is_some(), now);
+        let leadership = leader_term.map(|term| Leadership {
+            term,
+            acked: status.quorum_acked.and_then(|acked| acked.checked_duration_since(self.origin)),
+            clearance,
+            is_transferring: self.is_transferring(status),
+        });
+
+        let has_lease = leadership.is_some_and(|leadership| self.has_raft_lease(leadership, now));
+        let exception = self.step_alone(status, backend, now, has_lease, other_holder != OtherHolder::Absent);
+        let rival = self.step_conflict(status, is_claimed, now);
+        let candidacy = Candidacy { leadership, exception, rival };
+        let is_catching_up = self.awaits_catch_up(status, candidacy.term());
+
+        Grounds {
+            now,
+            lease,
+            candidacy,
+            tenure: self.holder.held_until().map(|until| Tenure { until, is_alone: self.holds_alone() }),
+            is_catching_up,
+            departure: self.departure(status, other_holder),
+        }
+    }
+
+    /// Returns whether this leader has a lease from a quorum, and so needs no exception.
+    ///
+    /// A leader uses the shortest election timeout among the nodes, so a new follower can shorten its leases. The
+    /// running lease still counts, because the quorum that granted it did not include that follower.
+    fn has_raft_lease(&self, leadership: Leadership, now: Moment) -> bool {
+        let election = self.config.election_timeout;
+        let is_shortened = election < self.node.timing(Role::Follower).election_timeout;
+        let keeps_longer_lease = is_shortened
+            && self.holder.held_term() == Some(leadership.term)
+            && !self.holds_alone()
+            && self.holds_at(now);
+        let is_renewed = leadership.lease_end(Lease::new(election)).is_some_and(|end| now < end);
+        !leadership.is_transferring && (is_renewed || keeps_longer_lease)
+    }
+
+    /// Returns the reason for which this node gives up the VIPs and the leadership now, if it does.
+    fn departure(&self, status: &Status, other_holder: OtherHolder) -> Option<Obstacle> {
+        // A retirement ends by making this node ineligible.
+        let is_prepared =
+            self.handover.machine.ready().is_some_and(|ready| ready.request.cause != Cause::Retirement);
+        if self.ineligible && self.config.witness {
+            Some(Obstacle::Witness)
+        } else if self.ineligible || self.stopping_since.is_some() {
+            Some(Obstacle::Stopping)
+        } else if is_prepared || self.yields_after_lapses(status) {
+            Some(Obstacle::Handover)
+        } else if other_holder == OtherHolder::TransferDue {
+            Some(Obstacle::HeldElsewhere)
+        } else {
+            None
+        }
+    }
+}
