@@ -85,18 +85,10 @@ pub(crate) struct DriverFlags {
     pub(crate) catching_up: AtomicBool,
     /// Whether a `notify` or `notify-master` script moves the VIPs, for example through a cloud provider's API.
     pub(crate) has_notify_script: AtomicBool,
-    /// Whether this is a two-node cluster with `pair on`, in which a node may serve without its peer.
-    pub(crate) is_pair: AtomicBool,
-    /// Whether this node holds the VIPs without a quorum.
-    pub(crate) holds_alone: AtomicBool,
-    /// Whether `cluster serve-alone on` is in effect.
-    pub(crate) is_serve_alone_on: AtomicBool,
-    /// Whether `bootstrap auto` lets this node serve before the cluster has formed.
-    pub(crate) is_provisional: AtomicBool,
+    /// Written only by the driver, through [`Self::update_standing`].
+    pub(crate) standing: watch::Sender<Standing>,
     /// Whether this machine appears to be a clone: it lacks the node's address, and another machine responds at it.
     pub(crate) is_duplicate: AtomicBool,
-    /// Whether a pair's `tie-breaker` host has stopped responding, so that this node could not serve without its peer.
-    pub(crate) tie_breaker_down: AtomicBool,
     /// Whether it is this node's turn in a rolling restart. The lock is held while the node takes or ends its turn.
     pub(crate) is_restarting: parking_lot::Mutex<bool>,
     /// The VIPs since the last reload that changed them. Empty until then.
@@ -118,6 +110,45 @@ pub(crate) struct DriverFlags {
     pub(crate) relay_inbox: OnceLock<RelayInbox>,
     /// The `pause-grace`. Set once the node has started.
     pub(crate) pause_grace: OnceLock<Duration>,
+}
+
+impl DriverFlags {
+    pub(crate) fn standing(&self) -> Standing {
+        *self.standing.borrow()
+    }
+
+    /// Applies `change`, and returns the previous value.
+    pub(crate) fn update_standing(&self, change: impl FnOnce(&mut Standing)) -> Standing {
+        let before = self.standing();
+        let mut after = before;
+        change(&mut after);
+        // Taking the write lock could make the cluster thread wait for one of lower priority.
+        if after != before {
+            self.standing.send_replace(after);
+        }
+        before
+    }
+}
+
+/// The state of a node's right to serve one group of VIPs, as other threads read it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Standing {
+    /// Whether this node holds the VIPs without a quorum.
+    pub(crate) holds_alone: bool,
+    /// Whether `cluster serve-alone on` is in effect.
+    pub(crate) is_serve_alone_on: bool,
+    /// Whether this node serves before the cluster has formed.
+    pub(crate) is_provisional: bool,
+    /// `None` unless this is a two-node cluster with `pair on`, in which a node may serve without its peer.
+    pub(crate) tie_breaker: Option<TieBreaker>,
+}
+
+/// The state of a pair's `tie-breaker` host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TieBreaker {
+    Responds,
+    /// This node could not serve without its peer.
+    Silent,
 }
 
 /// Counters for `option session-failover`, with which another node can resume a TCP session when its holder fails.

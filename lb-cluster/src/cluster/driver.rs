@@ -169,7 +169,7 @@ fn spawn_services(node: &Arc<Node>, config: &mut DriverConfig) -> Tasks {
 impl Driver {
     pub(super) fn new(node: Arc<Node>, mut config: DriverConfig) -> Self {
         let origin = now();
-        let is_pair = config.flags.is_pair.load(Ordering::Relaxed);
+        let is_pair = config.flags.standing().tie_breaker.is_some();
         let pause_grace = config.backend.policy().map_or(Duration::ZERO, |policy| policy.pause_grace);
         config.flags.pause_grace.get_or_init(|| pause_grace);
         Self {

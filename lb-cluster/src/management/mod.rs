@@ -31,7 +31,6 @@ use lb_proxy::change::peers::{Peers, QueryError, Responder};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -181,7 +180,7 @@ impl Management {
         Findings {
             problems,
             defects: defects.unwrap_or_default(),
-            is_provisional: self.observer.flags.is_provisional.load(Ordering::Relaxed),
+            is_provisional: self.observer.flags.standing().is_provisional,
             other_files: Vec::new(),
             has_same_text: false,
             traffic: None,

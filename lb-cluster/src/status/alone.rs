@@ -7,14 +7,13 @@ use super::command::ResponseFuture;
 use super::metrics::{bool_value, gauge, unlabelled};
 use super::report::PairStatus;
 use super::{CommandError, Observer, Report, send_command};
-use crate::control::{DriverCommand, DriverFlags, ServeAloneError};
+use crate::control::{DriverCommand, ServeAloneError, Standing, TieBreaker};
 use crate::state::Member;
 use futures_util::future::{join_all, try_join_all};
 use lb_proxy::model::module::{Metric, Reading};
 use lb_wire::process::Severity;
 use std::fmt::Write;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{mpsc, oneshot};
 
 /// Sends a command to one VIP group's event loop and waits for the reply.
@@ -99,34 +98,32 @@ pub(super) async fn replace_peer(observer: Observer, member: Member) -> Result<S
     Ok(String::new())
 }
 
-fn is_set(flag: &AtomicBool) -> bool {
-    flag.load(Ordering::Relaxed)
-}
-
-fn all_flags(observer: &Observer) -> impl Iterator<Item = &DriverFlags> {
-    std::iter::once(&*observer.flags).chain(observer.groups.iter().map(|group| &*group.flags))
+/// Returns this node's standing in each VIP group.
+fn standings(observer: &Observer) -> impl Iterator<Item = Standing> {
+    let groups = observer.groups.iter().map(|group| group.flags.standing());
+    std::iter::once(observer.flags.standing()).chain(groups)
 }
 
 /// Returns whether `cluster serve-alone on` is in effect.
 pub(super) fn is_serve_alone_on(observer: &Observer) -> bool {
-    all_flags(observer).any(|flags| is_set(&flags.is_serve_alone_on))
+    standings(observer).any(|standing| standing.is_serve_alone_on)
 }
 
 /// Returns whether a pair's node serves any VIP group alone, and whether the tie-breakers of all groups respond.
 pub(super) fn pair_status(observer: &Observer) -> Option<PairStatus> {
-    is_set(&observer.flags.is_pair).then(|| PairStatus {
-        alone: all_flags(observer).any(|flags| is_set(&flags.holds_alone)),
-        tie_breaker: !all_flags(observer).any(|flags| is_set(&flags.tie_breaker_down)),
+    observer.flags.standing().tie_breaker.is_some().then(|| PairStatus {
+        alone: standings(observer).any(|standing| standing.holds_alone),
+        tie_breaker: standings(observer).all(|standing| standing.tie_breaker != Some(TieBreaker::Silent)),
     })
 }
 
 /// Returns the status of the pair's VIP group that contains `ip`.
 fn group_status(observer: &Observer, ip: IpAddr) -> Option<PairStatus> {
     let group = observer.groups.iter().find(|group| group.addresses.contains(&ip));
-    let flags = group.map_or(&observer.flags, |group| &group.flags);
-    is_set(&flags.is_pair).then(|| PairStatus {
-        alone: is_set(&flags.holds_alone),
-        tie_breaker: !is_set(&flags.tie_breaker_down),
+    let standing = group.map_or(&observer.flags, |group| &group.flags).standing();
+    Some(PairStatus {
+        alone: standing.holds_alone,
+        tie_breaker: standing.tie_breaker? == TieBreaker::Responds,
     })
 }
 

@@ -316,7 +316,8 @@ impl Driver {
     /// Raises or resolves the problem that this node serves the VIPs before its cluster has formed.
     fn report_provisional(&self, is_provisional: bool) {
         let addresses = &self.config.vip_label;
-        let was_provisional = self.config.flags.is_provisional.swap(is_provisional, Ordering::Relaxed);
+        let before = self.config.flags.update_standing(|standing| standing.is_provisional = is_provisional);
+        let was_provisional = before.is_provisional;
         if is_provisional && !was_provisional {
             let text = format!(
                 "serving {addresses} provisionally. The cluster forms, and accepts cluster-wide changes, once all \
@@ -379,7 +380,7 @@ impl Driver {
         match result {
             Err(reason) => self.end_permit(reason),
             Ok(true) if inputs.holds && self.serve_alone.provisional.is_none() => {
-                self.config.flags.is_serve_alone_on.store(true, Ordering::Relaxed);
+                self.config.flags.update_standing(|standing| standing.is_serve_alone_on = true);
                 reply_all(&mut self.serve_alone.pending_replies, Ok(()));
             }
             Ok(_) => {}
@@ -394,7 +395,8 @@ impl Driver {
             self.serve_alone.provisional_retry_at = since(self.origin) + Duration::from_millis(delay);
         }
         reply_all(&mut self.serve_alone.pending_replies, Err(reason));
-        if self.config.flags.is_serve_alone_on.swap(false, Ordering::Relaxed) {
+        let before = self.config.flags.update_standing(|standing| standing.is_serve_alone_on = false);
+        if before.is_serve_alone_on {
             let is_expected = matches!(reason, ServeAloneError::Quorum | ServeAloneError::Revoked);
             let text = format!("'cluster serve-alone' has ended for {}: {reason}.", self.config.vip_label);
             self.config.events.record(if is_expected { Severity::Notice } else { Severity::Warning }, text);
@@ -408,13 +410,13 @@ impl Driver {
 
         // Warn about serving without a quorum only after the VIP lease has expired. A shorter loss of
         // contact is not worth a warning.
-        let was_alone = flags.holds_alone.load(Ordering::Relaxed);
+        let was_alone = flags.standing().holds_alone;
         let is_alone = self.serve_alone.is_active && (was_alone || !has_lease);
-        flags.holds_alone.store(is_alone, Ordering::Relaxed);
+        flags.update_standing(|standing| standing.holds_alone = is_alone);
 
         if is_alone
             && !was_alone
-            && !flags.is_provisional.load(Ordering::Relaxed)
+            && !flags.standing().is_provisional
             && self.serve_alone.provisional.is_none()
         {
             let cause = match self.serve_alone.permit {

@@ -2,7 +2,7 @@
 
 use super::super::group_vips::GroupVips;
 use super::super::members::MainNode;
-use crate::control::{DriverFlags, View};
+use crate::control::{DriverFlags, Standing, TieBreaker, View};
 use crate::counts::Counts;
 use crate::events::Events;
 use crate::health::Health;
@@ -90,7 +90,9 @@ impl DriverConfig {
         // setting cannot break the tie, because it may differ between the nodes during a configuration
         // change.
         let senior = settings.listed.iter().min_by_key(|member| &member.name);
-        let is_pair = backend.prober().is_some_and(|prober| prober.is_pair()).into();
+        let is_pair = backend.prober().is_some_and(|prober| prober.is_pair());
+        let tie_breaker = is_pair.then_some(TieBreaker::Responds);
+        let standing = watch::Sender::new(Standing { tie_breaker, ..Standing::default() });
         Self {
             sessions: backend.take_sessions().map(replication::sessions::Prepared::new),
             witness: settings.me.witness,
@@ -113,7 +115,7 @@ impl DriverConfig {
             health: settings.health.clone(),
             replication: settings.table_replicator.clone(),
             files: settings.files.clone(),
-            flags: Arc::new(DriverFlags { catching_up: true.into(), is_pair, ..DriverFlags::default() }),
+            flags: Arc::new(DriverFlags { catching_up: true.into(), standing, ..DriverFlags::default() }),
             vip_label: "the VIPs".to_owned(),
             parent: None,
             inherits_drain: false,

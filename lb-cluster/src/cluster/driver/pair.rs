@@ -5,6 +5,7 @@
 //! NDP queries. Whatever would prevent such a takeover is a [`Hindrance`], and is reported in the status.
 
 use super::Driver;
+use crate::control::TieBreaker;
 use crate::state::NodeId;
 use lb_consensus::raft::{Rank, Status};
 use lb_vip::pair::{Findings, Hindrance, Situation};
@@ -105,7 +106,9 @@ impl Driver {
     fn report_tie_breaker(&self, is_down: bool, findings: &Findings) {
         let events = &self.config.events;
         let addresses = &self.config.vip_label;
-        let was_down = self.config.flags.tie_breaker_down.swap(is_down, Ordering::Relaxed);
+        let state = if is_down { TieBreaker::Silent } else { TieBreaker::Responds };
+        let before = self.config.flags.update_standing(|standing| standing.tie_breaker = Some(state));
+        let was_down = before.tie_breaker == Some(TieBreaker::Silent);
         if is_down {
             let cause = match findings.tie_breaker {
                 Some(_) => "the tie-breaker does not answer ping",

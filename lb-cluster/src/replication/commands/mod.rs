@@ -199,7 +199,7 @@ impl Handle {
 
     /// Returns whether this node holds the VIPs without a quorum.
     fn serves_alone(&self) -> bool {
-        self.flags.holds_alone.load(Ordering::Relaxed)
+        self.flags.standing().holds_alone
     }
 
     fn count_proposal(&self, begun: Instant, error: Option<&CommitError>) {

@@ -103,7 +103,7 @@ impl Driver {
         }
 
         // A peer may serve alone at the same time, unless an operator has chosen this node with `cluster serve-alone`.
-        let is_contested = self.holds_alone() && !self.config.flags.is_serve_alone_on.load(Ordering::Relaxed);
+        let is_contested = self.holds_alone() && !self.config.flags.standing().is_serve_alone_on;
         if self.ranking.scripts.is_contested != is_contested {
             self.ranking.scripts.is_contested = is_contested;
             sender.report_alone(is_contested);
