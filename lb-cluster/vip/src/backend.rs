@@ -43,6 +43,7 @@ pub struct DefaultVipBackend {
     prober: Option<Box<dyn Prober>>,
     policy: GroupPolicy,
     defects: Defects,
+    failing_scripts: u8,
     sessions: Option<SessionParts>,
 }
 
@@ -61,6 +62,7 @@ impl DefaultVipBackend {
             prober: None,
             policy: GroupPolicy::default(),
             defects: Defects::default(),
+            failing_scripts: 0,
             sessions: None,
         }
     }
@@ -103,7 +105,7 @@ impl DefaultVipBackend {
         self
     }
 
-    fn failing_scripts(&mut self) -> u8 {
+    fn poll_scripts(&mut self) -> u8 {
         let common = match &self.scripts {
             Some(watch) => watch.lock().unwrap_or_else(PoisonError::into_inner).failing(),
             None => 0,
@@ -176,7 +178,8 @@ impl VipBackend for DefaultVipBackend {
             Some(agent) => agent.status(),
             None => VipStatus { guarded: true, settled: true, fit: true, ..VipStatus::default() },
         };
-        let mut checks = self.failing_scripts();
+        self.failing_scripts = self.poll_scripts();
+        let mut checks = self.failing_scripts;
         if !status.fit {
             checks = checks.saturating_add(1);
         }
@@ -192,6 +195,10 @@ impl VipBackend for DefaultVipBackend {
 
     fn defects(&self) -> Defects {
         self.defects
+    }
+
+    fn failing_scripts(&self) -> u8 {
+        self.failing_scripts
     }
 
     fn is_unverified(&self) -> bool {

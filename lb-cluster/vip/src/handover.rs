@@ -249,6 +249,11 @@ impl Handover {
         });
     }
 
+    /// Records that the caller has cut the drain short.
+    pub fn abort_drain(&mut self) {
+        self.drain = None;
+    }
+
     /// Records that this node acquired the VIPs, which ends any drain.
     pub fn acquired(&mut self, now: Moment) {
         self.drain = None;

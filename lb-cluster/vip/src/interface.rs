@@ -36,6 +36,10 @@ pub trait VipBackend: Send {
     fn defects(&self) -> Defects {
         Defects::default()
     }
+    /// Returns how many `track-script` commands fail, as of the last [`Self::status`].
+    fn failing_scripts(&self) -> u8 {
+        0
+    }
     /// Returns whether this node has yet to reach one of the proxy's backends, as after its start or a cut.
     fn is_unverified(&self) -> bool {
         false

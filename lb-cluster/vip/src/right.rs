@@ -4,6 +4,7 @@
 //! The grounds are independent observations, so the order in which they are collected cannot extend a lease.
 
 use super::{Lease, Moment};
+use lb_consensus::raft::{Rank, SelfReport};
 
 /// A node's right to accept new connections on the VIPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,12 +39,23 @@ pub enum Obstacle {
     Handover,
     /// Another node serves alone, and must become the leader.
     HeldElsewhere,
+    /// A `track-script` fails on this node, and passes on its successor.
+    FailedScript,
 }
 
 impl Obstacle {
     /// Returns whether the node leaves voluntarily, and so transfers its leadership.
     pub fn is_departure(self) -> bool {
-        matches!(self, Self::Witness | Self::Stopping | Self::Handover | Self::HeldElsewhere)
+        matches!(
+            self,
+            Self::Witness | Self::Stopping | Self::Handover | Self::HeldElsewhere | Self::FailedScript
+        )
+    }
+
+    /// Returns whether the open connections are reset instead of drained. A script may test whether this node has the
+    /// primary database, which must then receive no further writes.
+    pub fn resets_connections(self) -> bool {
+        self == Self::FailedScript
     }
 }
 
@@ -163,6 +175,11 @@ impl Right {
         matches!(self, Self::Withheld(obstacle) if obstacle.is_departure())
     }
 
+    /// See [`Obstacle::resets_connections`].
+    pub fn resets_connections(self) -> bool {
+        matches!(self, Self::Withheld(obstacle) if obstacle.resets_connections())
+    }
+
     /// Returns the right of a node that does not intend to leave.
     fn grant(grounds: &Grounds) -> Self {
         let Candidacy { leadership, exception, rival } = grounds.candidacy;
@@ -206,6 +223,12 @@ impl Right {
             _ => Self::Withheld(Obstacle::NoQuorum),
         }
     }
+}
+
+/// Returns whether `peer` could serve, and passes a script that fails on this node. A report has only the sum of all
+/// failing checks, so a script that fails on both nodes never counts.
+pub fn passes_more_scripts(peer: SelfReport, own_failing_scripts: u8) -> bool {
+    peer.rank > Rank::Unable && peer.defects.checks < own_failing_scripts
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ mod cloud;
 mod cpu_starvation;
 mod disturbances;
 mod draining;
+mod failed_scripts;
 mod fault;
 #[path = "../../campaigns/faults_by_layout/mod.rs"]
 mod faults_by_layout;

@@ -6,6 +6,7 @@
 //! 3. *Drain*: this node serves its old connections to their end. It lists them periodically, and sends the list to the
 //!    other nodes, so that any later holder can relay them too.
 
+mod script_watch;
 mod verification;
 
 use super::ranking::is_candidate;
@@ -16,8 +17,10 @@ use crate::state::NodeId;
 use lb_consensus::raft::{HandoverMessage, Line, Node, Status};
 use lb_vip::handover::{Action, Cause, Handover, Inputs, Preparation, Takeover};
 use lb_vip::kernel::{self, Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
+use lb_vip::right::passes_more_scripts;
 use lb_wire::operation;
 use lb_wire::process::Severity;
+use script_watch::ScriptWatch;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -43,6 +46,7 @@ const RELAY_REQUEST_PAUSE: Duration = Duration::from_millis(50);
 const DRAIN_EXTENSION: Duration = Duration::from_secs(1);
 /// Interval at which a former VIP holder polls whether the new holder's `notify` command has succeeded.
 const SERVING_POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const FAILED_SCRIPT: &str = "a track-script fails on this node";
 
 /// State of a planned handover of the VIPs from this node to another one.
 #[derive(Default)]
@@ -80,6 +84,7 @@ struct Drain {
     /// The connections that have moved to the new holder (`option session-failover`). They are removed from each new
     /// list, because a listing that began before the move still includes them.
     moved: HashSet<Connection>,
+    scripts: ScriptWatch,
 }
 
 impl OutgoingHandover {
@@ -143,6 +148,34 @@ impl Driver {
                 Action::EndDrain(reason) => self.end_drain(reason),
             }
         }
+        self.end_drain_after_failed_script();
+    }
+
+    /// Resets the draining connections once a script fails on this node, and passes on the holder.
+    fn end_drain_after_failed_script(&mut self) {
+        let Some(drain) = &mut self.handover.drain else { return };
+        let failing = self.config.backend.failing_scripts();
+        if !self.handover.machine.is_draining() || !drain.scripts.poll(failing, &self.node, &mut self.tasks) {
+            return;
+        }
+        // An empty list ends the holder's relay at once, so that its kernel resets the clients.
+        if let Some(list) = &drain.list {
+            list.send_replace(ConnectionList::default());
+        }
+        self.handover.machine.abort_drain();
+        self.end_drain(FAILED_SCRIPT);
+    }
+
+    /// Returns whether the prepared handover follows a failed script, and so resets the connections.
+    pub(super) fn resets_on_release(&self) -> bool {
+        let successor = self.handover.machine.ready().and_then(|ready| ready.request.successor);
+        successor.is_some_and(|successor| self.has_failed_script(successor))
+    }
+
+    /// Returns whether a script fails on this node, and passes on `successor`.
+    fn has_failed_script(&self, successor: NodeId) -> bool {
+        let failing = self.config.backend.failing_scripts();
+        self.node.eligibility().peer(successor).is_some_and(|peer| passes_more_scripts(peer.report, failing))
     }
 
     /// Resets the connections to `routed` VIPs. Their packets now go to the new holder, which does not relay them.
@@ -178,7 +211,8 @@ impl Driver {
 
     fn prepare(&mut self, status: &Status, successor: NodeId, is_urgent: bool) {
         let Some(seat) = status.seats.iter().find(|seat| seat.node == successor) else { return };
-        let locations = if self.holds_vips() { self.config.backend.relay_places() } else { Vec::new() };
+        let needs_relay = self.holds_vips() && !self.has_failed_script(successor);
+        let locations = if needs_relay { self.config.backend.relay_places() } else { Vec::new() };
         let node = Arc::clone(&self.node);
         let line = self.node.urgent_line(successor, seat.member.clone());
         let (result, receiver) = oneshot::channel();

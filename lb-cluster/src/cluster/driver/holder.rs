@@ -7,9 +7,10 @@
 //! - After a planned handover they *drain*: the guard stays open for them, and the successor relays their packets here.
 //! - After an expired lease they are *paused* behind the closed guard, in case this node can continue them
 //!   (`pause_recovery`).
-//! - Otherwise they are reset.
+//! - Otherwise they are reset, also in a handover after a failed `track-script`.
 
 use super::Driver;
+use super::handover::FAILED_SCRIPT;
 use super::succession::Transfer;
 use crate::replication::tables::TableReplicator;
 use crate::runtime::{since, timeout};
@@ -35,7 +36,7 @@ impl Driver {
         if let Some(begun) = self.retiring_since
             && !self.ineligible
         {
-            if !self.holds_vips() || (is_prepared && self.drains_on_release()) {
+            if !self.holds_vips() || (is_prepared && (self.drains_on_release() || self.resets_on_release())) {
                 self.ineligible = true;
             } else if is_prepared {
                 self.ineligible = self.config.backend.advance_retirement(since(begun));
@@ -85,8 +86,9 @@ impl Driver {
         let prepared_handover = self.handover.machine.ready();
         let is_planned_release =
             actions.iter().any(|action| matches!(action, Action::Released(_, Reason::Leaving)));
-        let drains = is_planned_release && self.drains_on_release();
-        let has_successor = prepared_handover.map_or(inputs.other_fit, |handover| handover.relays);
+        let resets = is_planned_release && inputs.right.resets_connections();
+        let drains = is_planned_release && !resets && self.drains_on_release();
+        let has_successor = resets || prepared_handover.map_or(inputs.other_fit, |handover| handover.relays);
         // A stopping node must reset its clients itself, before the guard closes, if no successor will. That includes
         // an expiring lease: when all nodes stop together, the quorum is gone before the holder has stopped.
         let is_expiring = self
@@ -99,7 +101,7 @@ impl Driver {
 
         // The worker decides whether the connections of a stopping node continue.
         let is_stopping = self.retiring_since.is_some() || self.stopping_since.is_some();
-        if is_planned_release && !drains && !is_stopping && self.config.is_bind_only {
+        if is_planned_release && !drains && !resets && !is_stopping && self.config.is_bind_only {
             self.config.backend.keep_connections();
         }
 
@@ -127,6 +129,7 @@ impl Driver {
                     }
                     self.config.backend.open_guard(self.origin + until);
                 }
+                Action::Close if resets => self.reset_connections(FAILED_SCRIPT),
                 Action::Close if drains => self.extend_drain(),
                 Action::Close if self.config.backend.guards_all_vips() => {
                     self.holder.pause(inputs.now);

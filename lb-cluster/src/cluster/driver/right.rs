@@ -66,9 +66,12 @@ impl Driver {
         // A retirement ends by making this node ineligible.
         let is_prepared =
             self.handover.machine.ready().is_some_and(|ready| ready.request.cause != Cause::Retirement);
-        if self.ineligible && self.config.witness {
+        let is_stopping = self.ineligible || self.stopping_since.is_some();
+        if (is_prepared || is_stopping) && self.resets_on_release() {
+            Some(Obstacle::FailedScript)
+        } else if self.ineligible && self.config.witness {
             Some(Obstacle::Witness)
-        } else if self.ineligible || self.stopping_since.is_some() {
+        } else if is_stopping {
             Some(Obstacle::Stopping)
         } else if is_prepared || self.yields_after_lapses(status) {
             Some(Obstacle::Handover)

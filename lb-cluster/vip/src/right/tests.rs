@@ -1,5 +1,8 @@
-use super::{Candidacy, Clearance, Exception, Grounds, Leadership, Obstacle, Right, Rival, Tenure};
+use super::{
+    Candidacy, Clearance, Exception, Grounds, Leadership, Obstacle, Right, Rival, Tenure, passes_more_scripts,
+};
 use crate::{Lease, Moment};
+use lb_consensus::raft::{Defects, Rank, SelfReport};
 
 const fn ms(ms: u64) -> Moment {
     Moment::from_millis(ms)
@@ -97,4 +100,25 @@ fn an_exception_has_its_own_term() {
     assert_eq!(grounds(Some(LEADER), None).candidacy.term(), Some(4));
     assert_eq!(grounds(transferring, None).candidacy.term(), None);
     assert_eq!(grounds(transferring, Some(PERMIT)).candidacy.term(), Some(5));
+}
+
+#[test]
+fn only_a_script_that_passes_elsewhere_resets_connections() {
+    let peer = |rank, checks| SelfReport {
+        rank,
+        defects: Defects { checks, ..Defects::default() },
+        ..SelfReport::default()
+    };
+    assert!(passes_more_scripts(peer(Rank::Healthy, 0), 1));
+    assert!(passes_more_scripts(peer(Rank::Degraded, 1), 2));
+    assert!(!passes_more_scripts(peer(Rank::Degraded, 1), 1));
+    assert!(!passes_more_scripts(peer(Rank::Healthy, 0), 0));
+    assert!(!passes_more_scripts(peer(Rank::Unable, 0), 1));
+
+    for (obstacle, resets) in [(Obstacle::FailedScript, true), (Obstacle::Handover, false)] {
+        let leaving = Grounds { departure: Some(obstacle), ..grounds(Some(LEADER), None) };
+        let right = Right::decide(&holding(leaving, false));
+        assert!(right.is_departure());
+        assert_eq!(right.resets_connections(), resets);
+    }
 }
