@@ -8,6 +8,7 @@ use crate::state::{Member, NodeId};
 use lb_consensus::raft::RelayInbox;
 pub use lb_consensus::raft::View;
 use lb_vip::kernel::InterfaceAddress;
+use lb_vip::right::Obstacle;
 use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -133,6 +134,8 @@ impl DriverFlags {
 /// The state of a node's right to serve one group of VIPs, as other threads read it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Standing {
+    /// The reason for which this node does not serve. `None` while it does, and until the driver has started.
+    pub(crate) obstacle: Option<Obstacle>,
     /// Whether this node holds the VIPs without a quorum.
     pub(crate) holds_alone: bool,
     /// Whether `cluster serve-alone on` is in effect.

@@ -345,6 +345,7 @@ impl Driver {
         let inputs = self.holder_inputs(status, &grounds, &backend);
         self.step_holder(status, &inputs);
         self.advance_grace();
+        self.publish_obstacle(status, inputs.right);
         self.publish(status);
     }
 

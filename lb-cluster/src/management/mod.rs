@@ -58,6 +58,8 @@ enum Message {
     TextHash,
     /// Requests a test of a port that leaves its clients unanswered on the sender.
     TestPort(PortTest),
+    /// Requests the reason for which the node does not serve.
+    Withheld,
 }
 
 pub(crate) struct Management {
@@ -184,7 +186,12 @@ impl Management {
             other_files: Vec::new(),
             has_same_text: false,
             traffic: None,
+            withheld: None,
         }
+    }
+
+    fn withheld(&self) -> Option<String> {
+        self.observer.report().main_reason().map(str::to_owned)
     }
 
     /// Returns the problems of a node's proxy, or `None` if it is starting.
@@ -218,7 +225,7 @@ impl Management {
         if name == own_name {
             let description = self.describe();
             let traffic = self.traffic_problems(name, problems_query).await;
-            return Ok((description, Findings { traffic, ..self.findings() }));
+            return Ok((description, Findings { traffic, withheld: self.withheld(), ..self.findings() }));
         }
 
         let mut link = self.link(name).map_err(|error| NoAnswer::Unreachable(error.to_string()))?;
@@ -248,6 +255,7 @@ impl Management {
             findings.has_same_text = self.observer.files.text_hash() == Some(hash);
         }
 
+        findings.withheld = call(&mut link, &Message::Withheld, ANSWER_TIMEOUT).await.unwrap_or_default();
         findings.traffic = self.traffic_problems(name, problems_query).await;
         Ok((description, findings))
     }
@@ -301,6 +309,7 @@ impl raft::Manager for Management {
                 let answer = query_description(&mut link).await;
                 encode(&!matches!(answer, Err(NoAnswer::Unreachable(_))))
             }
+            Message::Withheld => encode(&self.withheld()),
             Message::TextHash => encode(&self.observer.files.text_hash()),
             Message::TestPort(test) => encode(&self.test_port(test).await),
             Message::TlsFiles => encode(&self.observer.files.tls_files()),

@@ -222,6 +222,7 @@ fn text(report: &Report, observer: &Observer) -> String {
         let _ = writeln!(out, "pair: {mode}, tie-breaker {tie_breaker}");
     }
     out += &alone::status_lines(report, observer);
+    out += &super::withheld::status_lines(report);
     if report.removed {
         let _ = writeln!(out, "removed: {}", crate::control::HOW_TO_REJOIN);
     }

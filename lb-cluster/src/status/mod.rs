@@ -17,6 +17,7 @@ mod report;
 mod restart;
 mod role;
 mod step_down;
+mod withheld;
 
 pub use command::{OPERATOR_COMMANDS, OperatorCommand};
 pub(crate) use error::CommandError;
@@ -96,6 +97,7 @@ impl Observer {
         if report.nodes.len() <= 2 {
             report.pair = alone::pair_status(self);
         }
+        withheld::add_reasons(&mut report, self);
         reachability::add_observations(&mut report, self);
         report
     }

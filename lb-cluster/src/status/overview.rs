@@ -66,6 +66,9 @@ pub(crate) struct Findings {
     /// The problems of the proxy, if the node has reported them.
     #[serde(skip)]
     pub(crate) traffic: Option<Vec<Problem>>,
+    /// The reason for which the node does not serve, if it has reported one.
+    #[serde(skip)]
+    pub(crate) withheld: Option<String>,
 }
 
 /// The output of `lb cluster status`. The field names are its JSON keys.
@@ -282,11 +285,9 @@ impl Overview {
     fn outages(&self, report: &Report) -> Vec<Problem> {
         let mut problems = Vec::new();
         if let Some(vips) = self.held_by(None) {
-            problems.push(Problem::critical(
-                codes::VIP_UNHELD,
-                "",
-                format!("No reachable node holds {vips}."),
-            ));
+            let reasons: String = self.nodes.iter().filter_map(Node::explanation).take(MAX_NAMES).collect();
+            let text = format!("No reachable node holds {vips}.{reasons}");
+            problems.push(Problem::critical(codes::VIP_UNHELD, "", text));
         }
 
         let is_forming = self.nodes.iter().any(|node| node.findings.is_provisional);
@@ -450,6 +451,12 @@ impl Node {
         matches!(self.findings.defects, Defects { services: 0, is_outdated: true, checks: 0 })
     }
 
+    /// Returns a sentence, with a leading space, that names the reason for which the node does not serve.
+    fn explanation(&self) -> Option<String> {
+        let reason = self.findings.withheld.as_ref()?;
+        Some(format!(" {} does not serve, because {reason}.", self.name))
+    }
+
     fn version(&self) -> &str {
         self.report.as_ref().map_or("-", |description| &description.version)
     }
@@ -513,7 +520,8 @@ impl Node {
             } else {
                 "starting or stopping, or an interface, listener or script fails on it"
             };
-            warn(codes::NODE_UNHEALTHY, format!("{name} is {cause}."));
+            let explanation = self.explanation().unwrap_or_default();
+            warn(codes::NODE_UNHEALTHY, format!("{name} is {cause}.{explanation}"));
         } else if self.findings.traffic.is_none() && self.role != NodeRole::Witness {
             warn(codes::NODE_UNCHECKED, format!("{name} does not report the state of its traffic."));
         }
@@ -704,6 +712,14 @@ mod tests {
             assert_eq!(advice.contains("'lb cluster serve-alone on'"), expected, "{advice}");
             assert!(advice.contains("'lb cluster recover'"), "{advice}");
         }
+    }
+
+    #[test]
+    fn node_explains_why_it_does_not_serve() {
+        let findings = Findings { withheld: Some("it has no quorum".into()), ..Findings::default() };
+        let explanation = Node { findings, ..silent_node() }.explanation();
+        assert_eq!(explanation.as_deref(), Some(" lb2 does not serve, because it has no quorum."));
+        assert_eq!(silent_node().explanation(), None);
     }
 
     #[test]

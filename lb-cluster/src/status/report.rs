@@ -48,6 +48,9 @@ pub struct Report {
     pub(crate) holder: Option<String>,
     /// Whether this node holds the VIPs.
     pub(super) holds: bool,
+    /// The reason for which it does not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) withheld: Option<&'static str>,
     /// Whether `spread on` is in effect, so that different nodes can hold different VIPs.
     pub(super) is_spread: bool,
     /// Status of each VIP.
@@ -103,6 +106,9 @@ pub struct Address {
     pub(crate) holder: Option<String>,
     /// Whether this node holds the VIP.
     pub(crate) holds: bool,
+    /// The reason for which it does not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) withheld: Option<&'static str>,
 }
 
 /// Status of one cluster member.
@@ -174,7 +180,7 @@ impl Report {
             let view = group.map_or(view, |(_, view)| view.as_ref());
             let ip = *ip;
             let holds = view.and_then(remaining_lease).is_some();
-            Address { ip, guard: kind.name(), holder: view.and_then(holder), holds }
+            Address { ip, guard: kind.name(), holder: view.and_then(holder), holds, withheld: None }
         });
 
         Self {
@@ -186,6 +192,7 @@ impl Report {
             leader: leader.and_then(name),
             holder: view.and_then(holder),
             holds: left.is_some(),
+            withheld: None,
             is_spread: !groups.is_empty(),
             addresses: addresses.collect(),
             lease: millis(Lease::new(about.election.1).length()),

@@ -41,9 +41,37 @@ pub enum Obstacle {
     HeldElsewhere,
     /// A `track-script` fails on this node, and passes on its successor.
     FailedScript,
+    // The remaining reasons only explain to an operator why a node is not, or not yet, the holder.
+    Starting,
+    Unable,
+    Maintenance,
+    Unhealthy,
+    Acquiring,
 }
 
 impl Obstacle {
+    /// Returns the reason as a clause about the node.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::NotLeader => "another node leads",
+            Self::NoQuorum => "it has no quorum",
+            Self::ExceptionExpired => "the tie-breaker's last reply is too old",
+            Self::Uncleared => "it is checking that no other node holds the VIPs",
+            Self::Rival => "an lb outside its cluster holds the VIPs",
+            Self::CatchingUp => "it is catching up with the cluster's changes",
+            Self::Transferring | Self::Handover => "it is handing over to another node",
+            Self::Witness => "it is a witness",
+            Self::Stopping => "it is stopping",
+            Self::HeldElsewhere => "another node holds the VIPs without a quorum",
+            Self::FailedScript => "a track-script fails on it",
+            Self::Starting => "it is starting",
+            Self::Unable => "it cannot use a VIP's interface, or is a copy of another node",
+            Self::Maintenance => "it is in maintenance",
+            Self::Unhealthy => "a check of its health fails",
+            Self::Acquiring => "it has just been elected, and has yet to take over",
+        }
+    }
+
     /// Returns whether the node leaves voluntarily, and so transfers its leadership.
     pub fn is_departure(self) -> bool {
         matches!(

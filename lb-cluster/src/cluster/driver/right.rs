@@ -3,9 +3,9 @@
 use super::Driver;
 use super::clearance::OtherHolder;
 use crate::runtime::since;
-use lb_consensus::raft::{Role, Status};
+use lb_consensus::raft::{Rank, Role, Status};
 use lb_vip::handover::Cause;
-use lb_vip::right::{Candidacy, Grounds, Leadership, Obstacle, Tenure};
+use lb_vip::right::{Candidacy, Grounds, Leadership, Obstacle, Right, Tenure};
 use lb_vip::{Lease, Moment, VipStatus};
 
 impl Driver {
@@ -43,6 +43,29 @@ impl Driver {
             tenure: self.holder.held_until().map(|until| Tenure { until, is_alone: self.holds_alone() }),
             is_catching_up,
             departure: self.departure(status, other_holder),
+        }
+    }
+
+    /// Publishes the reason for which this node does not serve, for the status.
+    pub(super) fn publish_obstacle(&self, status: &Status, right: Right) {
+        let obstacle = match right {
+            _ if self.holds_vips() => None,
+            Right::Withheld(Obstacle::NotLeader) if !self.has_quorum(status) => Some(Obstacle::NoQuorum),
+            Right::Withheld(Obstacle::NotLeader) => self.handicap().or(Some(Obstacle::NotLeader)),
+            Right::Withheld(obstacle) => Some(obstacle),
+            Right::Quorum { .. } | Right::Alone { .. } => self.handicap().or(Some(Obstacle::Acquiring)),
+        };
+        self.config.flags.update_standing(|standing| standing.obstacle = obstacle);
+    }
+
+    /// Returns the reason for which a healthy node would be preferred to this one.
+    fn handicap(&self) -> Option<Obstacle> {
+        match self.ranking.rank {
+            Rank::Unable => Some(Obstacle::Unable),
+            Rank::Maintenance => Some(Obstacle::Maintenance),
+            _ if self.config.backend.failing_scripts() > 0 => Some(Obstacle::FailedScript),
+            Rank::NotifyFailing | Rank::Degraded => Some(Obstacle::Unhealthy),
+            Rank::Healthy => self.is_catching_up().then_some(Obstacle::CatchingUp),
         }
     }
 
