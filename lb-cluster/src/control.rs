@@ -5,11 +5,12 @@
 
 use crate::counts::Count;
 use crate::state::{Member, NodeId};
-use lb_consensus::raft::RelayInbox;
 pub use lb_consensus::raft::View;
+use lb_consensus::raft::{Eligibility, RelayInbox};
+use lb_vip::Preference;
 use lb_vip::kernel::InterfaceAddress;
 use lb_vip::right::Obstacle;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
@@ -20,6 +21,8 @@ use tokio::sync::{Notify, oneshot, watch};
 pub enum DriverCommand {
     /// Hands the VIPs and the Raft leadership to another node. This node may acquire them again later.
     StepDown,
+    /// Like `StepDown`, but only the named node may be the successor.
+    StepDownTo(String),
     /// Hands the VIPs over to another node and stops this node from acquiring them again. This node remains
     /// a Raft voter.
     Retire,
@@ -94,6 +97,10 @@ pub(crate) struct DriverFlags {
     pub(crate) is_restarting: parking_lot::Mutex<bool>,
     /// The VIPs since the last reload that changed them. Empty until then.
     pub(crate) reloaded_vips: watch::Sender<Vec<InterfaceAddress>>,
+    /// The state of `prefer`, which a reload changes and other nodes query.
+    pub(crate) preference: parking_lot::Mutex<Preference>,
+    /// The VIP that identifies an additional group in requests to other nodes. Unset for the first group.
+    pub(crate) group_vip: OnceLock<IpAddr>,
     /// Signal for [`DriverCommand::StepDown`], for callers that can neither wait for a full queue nor report an error.
     pub(crate) step_down: Notify,
     /// The result of the latest step-down's search for a successor.
@@ -109,6 +116,8 @@ pub(crate) struct DriverFlags {
     pub(crate) sessions: SessionCounts,
     /// The messages of the nodes that drain connections. Set once the node has started.
     pub(crate) relay_inbox: OnceLock<RelayInbox>,
+    /// This node's report on its ability to hold the VIPs. Set once the node has started.
+    pub(crate) eligibility: OnceLock<Eligibility>,
     /// The `pause-grace`. Set once the node has started.
     pub(crate) pause_grace: OnceLock<Duration>,
 }

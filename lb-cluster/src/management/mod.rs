@@ -9,6 +9,7 @@ mod pinning;
 mod port_test;
 mod queries;
 mod renewal;
+mod step_down;
 
 pub(crate) use port_test::{PortTest, request_port_test};
 
@@ -31,6 +32,7 @@ use lb_proxy::change::peers::{Peers, QueryError, Responder};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -60,6 +62,10 @@ enum Message {
     TestPort(PortTest),
     /// Requests the reason for which the node does not serve.
     Withheld,
+    /// Requests the node's `prefer` order for the group of this VIP, or for the first group.
+    Preferred(Option<IpAddr>),
+    /// One step of `cluster step-down NODE`, for the group of this VIP or for the first group.
+    StepDown(Option<IpAddr>, step_down::Step),
 }
 
 pub(crate) struct Management {
@@ -274,6 +280,16 @@ pub(crate) async fn query_defects(mut link: ManagerLink) -> Option<Defects> {
     Some(findings.defects)
 }
 
+/// Returns another node's `prefer` order for the group of `vip`, or `None` if the node is too slow. The order is empty
+/// if the node rejects the request, as lb 0.8 does.
+pub(crate) async fn query_preferred(mut link: ManagerLink, vip: Option<IpAddr>) -> Option<Vec<String>> {
+    match call::<Vec<String>>(&mut link, &Message::Preferred(vip), ANSWER_TIMEOUT).await {
+        Ok(order) => Some(order),
+        Err(_) if link.is_slow() => None,
+        Err(_) => Some(Vec::new()),
+    }
+}
+
 async fn query_description(link: &mut ManagerLink) -> Result<Description, NoAnswer> {
     let answer = call::<Description>(link, &Message::Describe, ANSWER_TIMEOUT).await;
     answer.map_err(|error| match error {
@@ -312,6 +328,8 @@ impl raft::Manager for Management {
             Message::Withheld => encode(&self.withheld()),
             Message::TextHash => encode(&self.observer.files.text_hash()),
             Message::TestPort(test) => encode(&self.test_port(test).await),
+            Message::Preferred(vip) => encode(&self.observer.group_of(vip).preferred()),
+            Message::StepDown(vip, step) => encode(&self.execute_step(vip, step)),
             Message::TlsFiles => encode(&self.observer.files.tls_files()),
             Message::Directory => encode(&self.pins()?.trust().directory),
             Message::Admit => encode(&self.admit(&peer.name).await?),

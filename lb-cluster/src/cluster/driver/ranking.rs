@@ -10,6 +10,7 @@
 mod lan;
 mod lapses;
 mod ports;
+mod preferred;
 mod scripts;
 
 use super::Driver;
@@ -19,12 +20,13 @@ use crate::state::NodeId;
 use lapses::Lapses;
 use lb_consensus::raft::{Defects, Fitness, PeerReport, Rank, Replica, Seat, SelfReport, Status};
 use lb_proxy::model::written;
+use lb_vip::VipStatus;
 use lb_vip::handover::{Cause, Request};
 use lb_vip::notify::Progress;
-use lb_vip::{Peer, VipStatus};
 use lb_wire::backoff::Backoff;
 use lb_wire::process::Severity;
 use ports::Ports;
+use preferred::OrderQuery;
 use scripts::{PeerCall, ScriptState};
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -61,6 +63,8 @@ const NOTIFY_PENALTY: Backoff = Backoff::new(Duration::from_secs(30), Duration::
 pub(super) struct Ranking {
     pub(super) rank: Rank,
     pub(super) defects: Defects,
+    /// The node that the latest step-down has named.
+    pub(super) named_successor: Option<String>,
     /// Whether this node is an outdated leader, and a better node is reachable.
     is_outdated_with_better_peer: bool,
     lag: Option<Lag>,
@@ -70,6 +74,8 @@ pub(super) struct Ranking {
     /// The recent lease renewals that arrived too late.
     lapses: Lapses,
     ports: Ports,
+    /// Set while a preferred peer is due to take over.
+    order_query: Option<OrderQuery>,
     leadership: Option<Leadership>,
     first_contact: Option<FirstContact>,
     /// Local copy of the replicated state, from which the maintenance flags are read.
@@ -115,12 +121,14 @@ impl Ranking {
         Self {
             rank: Rank::Unable,
             defects: Defects::default(),
+            named_successor: None,
             is_outdated_with_better_peer: false,
             lag: None,
             lowered_at: now(),
             is_disk_stalled: false,
             lapses: Lapses::default(),
             ports: Ports::default(),
+            order_query: None,
             leadership: None,
             first_contact: None,
             replica,
@@ -432,7 +440,7 @@ impl Driver {
     ) -> Option<NodeId> {
         let best =
             self.reachable_peers(status).filter(|(_, peer)| qualifies(peer)).max_by_key(|(seat, peer)| {
-                let preference = Reverse(self.config.preference.rank(&seat.member.name));
+                let preference = Reverse(self.config.flags.preference.lock().rank(&seat.member.name));
                 (peer.report.fitness(), preference, status.acked.get(&seat.node))
             });
         best.map(|(seat, _)| seat.node)
@@ -473,8 +481,16 @@ impl Driver {
 
         if let Some((_, requested)) = self.step_down {
             let own = self.ranking.fitness();
-            let successor = self.best_peer(status, |peer| may_step_down_to(peer.report, own));
-            if successor.is_none() && since(requested) < SUCCESSOR_TIMEOUT {
+            let successor = match &self.ranking.named_successor {
+                Some(name) => self
+                    .reachable_peers(status)
+                    .find(|(seat, peer)| seat.member.name == *name && may_step_down_to(peer.report, own))
+                    .map(|(seat, _)| seat.node),
+                None => self.best_peer(status, |peer| may_step_down_to(peer.report, own)),
+            };
+            // The wait for a named successor must not delay a move to a fitter node.
+            let may_wait = self.ranking.named_successor.is_none() || self.better_peer(status).is_none();
+            if successor.is_none() && may_wait && since(requested) < SUCCESSOR_TIMEOUT {
                 return request(Cause::Operator, None);
             }
             self.config.flags.step_down_has_successor.send_replace(successor.is_some());
@@ -482,8 +498,9 @@ impl Driver {
                 return request(Cause::Operator, successor);
             }
             self.step_down = None;
-            let text = "cannot step down: every other node is unhealthy or in maintenance.";
-            self.config.events.record(Severity::Warning, text.to_owned());
+            let nodes = self.ranking.named_successor.as_deref().unwrap_or("every other node");
+            let text = format!("cannot step down: {nodes} is unhealthy or in maintenance.");
+            self.config.events.record(Severity::Warning, text);
         }
 
         match (self.ranking.rank, self.better_peer(status)) {
@@ -495,30 +512,6 @@ impl Driver {
             (_, None) if preferred.is_some() => request(Cause::Preferred, preferred),
             (_, None) => None,
         }
-    }
-
-    /// Returns a peer that is preferred over this node as VIP holder and has been healthy for long enough
-    /// to take over.
-    fn preferred_peer(&mut self, status: &Status) -> Option<NodeId> {
-        let now = since(self.origin);
-        self.config.preference.delay = self.config.backend.policy().and_then(|policy| policy.preempt_delay);
-        self.config.preference.remember(now, self.node.preemptions());
-        if !self.holds_vips() {
-            self.config.preference.reset();
-            return None;
-        }
-
-        let healthy: Vec<NodeId> = self
-            .reachable_peers(status)
-            .filter(|(_, peer)| peer.report.rank == Rank::Healthy)
-            .map(|(seat, _)| seat.node)
-            .collect();
-        let peers = status.seats.iter().map(|seat| Peer {
-            node: seat.node,
-            name: &seat.member.name,
-            fit: healthy.contains(&seat.node),
-        });
-        self.config.preference.better(now, &self.config.name, peers)
     }
 }
 
