@@ -1,6 +1,7 @@
 //! Tests that the VIP leaves a holder whose firewall drops every client, but not one that has banned its only client.
 
 use crate::vip::fixture::{LB, Lan};
+use crate::vip::takeover::{sessions, site_with_sessions};
 
 const UNANSWERED: &str = "connections have arrived for 10.77.0.100:80 since";
 
@@ -34,4 +35,20 @@ fn holder_hands_over_only_if_its_firewall_drops_the_other_nodes_too() {
     let second = site.holder_among(|host| host != first);
     site.wait_for_output(second, "show cluster status", UNANSWERED);
     site.wait_for_output(second, "show cluster status", "cannot connect either");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn network_is_not_blamed_for_the_connections_that_the_firewall_drops() {
+    let Some(site) = site_with_sessions("ur") else { return };
+    let first = site.holder();
+    let _open = sessions(&site, 2);
+    site.world.sh(&format!(
+        "ip netns exec {} nft 'insert rule inet firewall input iifname eth0 tcp dport {{ 80, 82 }} drop'",
+        site.world.host(first)
+    ));
+    site.holder_among(|host| host != first);
+    site.wait_for_log(first, "their clients do not answer this node, which is unhealthy");
+    let status = site.command(first, "show cluster status json");
+    assert!(status.contains("port-unanswered") && !status.contains("relay-blocked"), "{status}");
 }

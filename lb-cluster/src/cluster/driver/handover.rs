@@ -230,6 +230,8 @@ impl Driver {
     /// Starts the drain after a planned release of the VIPs, which this node held in Raft term `term`.
     /// `drains` is true if established connections are allowed to finish on this node.
     pub(super) fn start_drain(&mut self, term: u64, drains: bool) {
+        self.handover.verification.follows_own_fault =
+            self.handover.machine.ready().is_some_and(|ready| ready.request.cause == Cause::Unhealthy);
         self.handover.machine.released(since(self.origin), drains);
         let mut drain = Drain { term, ..Drain::default() };
         if drains && self.config.serves_after_handover {

@@ -26,11 +26,15 @@ pub(super) struct Verification {
     verdicts: Option<mpsc::Receiver<RelayVerdict>>,
     /// Time of the last check that found the path broken, unless a later one has succeeded.
     failed: Option<Instant>,
+    /// Whether the VIPs have left because this node is unhealthy. Its own fault, such as a firewall rule or a lost
+    /// route, can then silence the clients, so their silence proves nothing about the network.
+    pub(super) follows_own_fault: bool,
 }
 
 impl Verification {
     pub(super) fn cancel(&mut self) {
         self.verdicts = None;
+        self.follows_own_fault = false;
     }
 }
 
@@ -55,7 +59,7 @@ impl Driver {
     pub(super) fn collect_verdicts(&mut self) {
         let addresses = &self.config.vip_label;
         let events = &self.config.events;
-        let Verification { verdicts, failed } = &mut self.handover.verification;
+        let Verification { verdicts, failed, follows_own_fault } = &mut self.handover.verification;
         let verdict = match verdicts {
             Some(receiver) => receiver.try_recv().ok(),
             None => None,
@@ -70,13 +74,14 @@ impl Driver {
         }
 
         let Some(verdict) = verdict.filter(|verdict| verdict.reset > 0) else { return };
-        let text = format!(
-            "reset {} draining connections to {addresses}: their clients are gone, or the network drops the packets \
-             that the new holder relays to this node.",
-            verdict.reset
-        );
+        let reason = if *follows_own_fault {
+            "their clients do not answer this node, which is unhealthy"
+        } else {
+            "their clients are gone, or the network drops the packets that the new holder relays to this node"
+        };
+        let text = format!("reset {} draining connections to {addresses}: {reason}.", verdict.reset);
         events.record(Severity::Warning, text);
-        if !verdict.suggests_network_fault() {
+        if *follows_own_fault || !verdict.suggests_network_fault() {
             return;
         }
 
