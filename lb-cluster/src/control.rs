@@ -3,6 +3,11 @@
 //! That thread runs one event loop, a *driver*, for each group of virtual IPs (VIPs). The node that serves a group's
 //! VIPs is its *holder*. Other threads send the driver a [`DriverCommand`], and read its atomic flags.
 
+mod last_move;
+
+pub(crate) use last_move::MoveRecord;
+pub use last_move::{LastMove, Loss};
+
 use crate::counts::Count;
 use crate::state::{Member, NodeId};
 use lb_consensus::raft::RelayInbox;
@@ -114,6 +119,7 @@ pub(crate) struct DriverFlags {
     /// The reply to the route announcer's latest request to catch up with the cluster.
     pub(crate) catch_up_reply: parking_lot::Mutex<Option<oneshot::Sender<()>>>,
     pub(crate) sessions: SessionCounts,
+    pub(crate) last_move: MoveRecord,
     /// The messages of the nodes that drain connections. Set once the node has started.
     pub(crate) relay_inbox: OnceLock<RelayInbox>,
     /// The `pause-grace`. Set once the node has started.

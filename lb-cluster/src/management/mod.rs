@@ -59,6 +59,8 @@ enum Message {
     TextHash,
     /// Requests a test of a port that leaves its clients unanswered on the sender.
     TestPort(PortTest),
+    /// Requests the latest planned move of each group of VIPs.
+    LastMoves,
 }
 
 pub(crate) struct Management {
@@ -185,6 +187,7 @@ impl Management {
             other_files: Vec::new(),
             has_same_text: false,
             traffic: None,
+            last_moves: Some(self.observer.last_moves()),
         }
     }
 
@@ -249,6 +252,7 @@ impl Management {
             findings.has_same_text = self.observer.files.text_hash() == Some(hash);
         }
 
+        findings.last_moves = call(&mut link, &Message::LastMoves, ANSWER_TIMEOUT).await.ok();
         findings.traffic = self.traffic_problems(name, problems_query).await;
         Ok((description, findings))
     }
@@ -304,6 +308,7 @@ impl raft::Manager for Management {
             }
             Message::TextHash => encode(&self.observer.files.text_hash()),
             Message::TestPort(test) => encode(&self.test_port(test).await),
+            Message::LastMoves => encode(&self.observer.last_moves()),
             Message::TlsFiles => encode(&self.observer.files.tls_files()),
             Message::Directory => encode(&self.pins()?.trust().directory),
             Message::Admit => encode(&self.admit(&peer.name).await?),

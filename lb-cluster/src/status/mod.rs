@@ -25,7 +25,7 @@ pub use report::Report;
 pub(crate) use restart::restart_flag_name;
 use role::NodeRole;
 
-use crate::control::{DriverCommand, DriverFlags, View};
+use crate::control::{DriverCommand, DriverFlags, LastMove, View};
 use crate::counts::Counts;
 use crate::events::{Event, Events};
 use crate::health::Health;
@@ -111,6 +111,12 @@ impl Observer {
             Arc::make_mut(&mut about).addresses = vips.iter().map(|vip| (vip.ip, guard)).collect();
         }
         about
+    }
+
+    /// Returns the latest planned move of each group of VIPs.
+    pub(crate) fn last_moves(&self) -> Vec<LastMove> {
+        let others = self.groups.iter().map(|group| &group.flags);
+        std::iter::once(&self.flags).chain(others).map(|flags| flags.last_move.read()).collect()
     }
 
     /// Returns each `routed` and `anycast` address, with the reason if this node does not announce it.

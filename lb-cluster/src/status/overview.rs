@@ -5,6 +5,7 @@
 
 use super::config::ConfigComparison;
 use super::{NodeRole, Observer, Report};
+use crate::control::LastMove;
 use crate::state::Difference;
 use lb_consensus::raft::Defects;
 use lb_consensus::runtime::wall_millis;
@@ -66,6 +67,9 @@ pub(crate) struct Findings {
     /// The problems of the proxy, if the node has reported them.
     #[serde(skip)]
     pub(crate) traffic: Option<Vec<Problem>>,
+    /// The latest planned move of each group of VIPs, if the node has reported them.
+    #[serde(skip)]
+    pub(crate) last_moves: Option<Vec<LastMove>>,
 }
 
 /// The output of `lb cluster status`. The field names are its JSON keys.
@@ -111,6 +115,8 @@ struct Node {
     differences: Vec<String>,
     /// `None` if the node has not responded.
     report: Option<Description>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_moves: Option<Vec<LastMove>>,
     #[serde(skip)]
     findings: Findings,
     /// The error of the status query, if the node is unreachable.
@@ -234,6 +240,12 @@ impl Overview {
         let is_other = |holder: &Option<String>| holder.as_deref().is_some_and(|holder| holder != name);
         self.vips.iter().all(|vip| is_other(&vip.holder))
             && self.scripted.as_ref().is_none_or(|scripted| is_other(&scripted.holder))
+    }
+
+    /// Returns the latest planned move of each group of VIPs away from the node `name`. Returns `None` if that node
+    /// has not responded, or its version does not record moves.
+    pub fn last_moves(&self, name: &str) -> Option<&[LastMove]> {
+        self.nodes.iter().find(|node| node.name == name)?.last_moves.as_deref()
     }
 
     pub(crate) fn into_problems(self) -> Vec<Problem> {
@@ -421,6 +433,7 @@ impl Node {
             maintenance: member.maintenance,
             differences: sections,
             report: description,
+            last_moves: findings.last_moves.clone(),
             findings,
             error,
         }
@@ -678,6 +691,7 @@ mod tests {
             maintenance: false,
             differences: Vec::new(),
             report: None,
+            last_moves: None,
             findings: Findings::default(),
             error: None,
         }

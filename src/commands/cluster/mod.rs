@@ -5,6 +5,7 @@ mod import;
 mod init;
 mod join;
 mod keygen;
+mod moves;
 mod orders;
 mod push;
 mod start;

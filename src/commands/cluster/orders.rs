@@ -1,5 +1,6 @@
 //! The subcommands that run the runtime command of the same name, such as `lb cluster maintenance`.
 
+use super::moves::MoveWatch;
 use crate::cli::Fallible;
 use crate::cli::message::{note, show};
 use crate::commands::client::Target;
@@ -8,7 +9,7 @@ use crate::commands::errors::wrong_usage;
 use crate::commands::path_value;
 use lb_cluster::status::OperatorCommand;
 use lexopt::prelude::*;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub(super) const MAINTENANCE_USAGE: &str = "\
 Usage: lb cluster maintenance [-f FILE] [--socket ADDRESS] on|off [NODE]
@@ -16,60 +17,64 @@ Usage: lb cluster maintenance [-f FILE] [--socket ADDRESS] on|off [NODE]
 Drains a node, by default this one, and keeps the VIPs off it; or puts it back into service.
 
 'on' waits up to 30 s until other nodes hold the VIPs. Otherwise it exits with 1, and the node stays in maintenance.
+It then waits up to 60 s for a check of the open connections, and exits with 3 if the move has broken them.
 ";
 
 pub(super) const STEP_DOWN_USAGE: &str = "\
 Usage: lb cluster step-down [-f FILE] [--socket ADDRESS] [VIP]
 
 Moves this node's VIPs to another node, or with 'spread on' the given one.
+
+Exits with 1 if they stay. Waits up to 60 s for a check of the open connections, and exits with 3 if the move has
+broken them.
 ";
 
 /// Long enough for `add-node`, which transfers the replicated state.
 const TIMEOUT: Duration = Duration::from_secs(120);
-const MOVE_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A command that the node has accepted.
-struct AcceptedCommand {
+/// A command for the node at `target`.
+struct Order {
+    name: &'static str,
     target: Target,
     operands: Vec<String>,
 }
 
-pub(super) fn maintenance(words: &[String]) -> Fallible<u8> {
-    let AcceptedCommand { target, operands } =
-        run("maintenance", words, "'on' or 'off', and at most one node", 1..=2)?;
-    let node = operands.get(1).map(String::as_str);
-    let name = node.unwrap_or("This node");
-    if operands.first().is_some_and(|mode| mode == "on") {
-        wait_for_move(&target, node)?;
-        note(&format!("{name} is in maintenance, and holds no VIP."));
-    } else {
-        note(&format!("{name} is out of maintenance."));
+impl Order {
+    /// Runs `cluster NAME`, and prints the response.
+    fn send(&self) -> Result<(), String> {
+        let command = format!("cluster {} {}", self.name, self.operands.join(" "));
+        let response = self.target.query(&command, TIMEOUT).map_err(super::status::explain)?;
+        show(&response);
+        Ok(())
     }
-    Ok(0)
 }
 
-/// Waits until the VIPs have left `node`, which defaults to the node at `target`.
-fn wait_for_move(target: &Target, node: Option<&str>) -> Result<(), String> {
-    let deadline = Instant::now() + MOVE_TIMEOUT;
-    loop {
-        let cause = match super::status::read(target) {
-            Ok(status) if status.is_served_without(node.unwrap_or(&status.node)) => return Ok(()),
-            Ok(_) => "no other node has taken over its VIPs; see 'lb cluster status'.".to_owned(),
-            Err(error) => format!("the holder of its VIPs is unknown: {error}"),
-        };
-        if Instant::now() >= deadline {
-            return Err(format!("The node is in maintenance, but {cause}"));
-        }
-        std::thread::sleep(POLL_INTERVAL);
+pub(super) fn maintenance(words: &[String]) -> Fallible<u8> {
+    let order = parse("maintenance", words, "'on' or 'off', and at most one node", 1..=2)?;
+    let node = order.operands.get(1).map(String::as_str);
+    let name = node.unwrap_or("This node");
+    let is_on = order.operands.first().is_some_and(|mode| mode == "on");
+    if !is_on {
+        order.send()?;
+        note(&format!("{name} is out of maintenance."));
+        return Ok(0);
     }
+
+    let watch = MoveWatch::of_node(&order.target, node);
+    order.send()?;
+    watch.wait_until_vacated(node).map_err(|cause| format!("The node is in maintenance, but {cause}"))?;
+    note(&format!("{name} is in maintenance, and holds no VIP."));
+    Ok(watch.report_connections())
 }
 
 pub(super) fn step_down(words: &[String]) -> Fallible<u8> {
-    let command = run("step-down", words, "at most one VIP", 0..=1)?;
-    let vips = command.operands.first().map_or("its VIPs", String::as_str);
+    let order = parse("step-down", words, "at most one VIP", 0..=1)?;
+    let watch = MoveWatch::of_holders(&order.target);
+    order.send()?;
+    let vips = order.operands.first().map_or("its VIPs", String::as_str);
     note(&format!("This node is handing over {vips}; 'lb cluster status' shows the new holder."));
-    Ok(0)
+    watch.wait_until_released().map_err(|cause| format!("The node has tried to step down, but {cause}"))?;
+    Ok(watch.report_connections())
 }
 
 /// Returns the help of a command that [`forward`] runs.
@@ -84,17 +89,17 @@ pub(super) fn usage(command: &OperatorCommand) -> String {
 
 /// Runs a command whose operands the node checks.
 pub(super) fn forward(command: &OperatorCommand, words: &[String]) -> Fallible<u8> {
-    run(command.name(), words, command.synopsis(), 0..=usize::MAX)?;
+    parse(command.name(), words, command.synopsis(), 0..=usize::MAX)?.send()?;
     Ok(0)
 }
 
-/// Runs `cluster NAME`. `expected` describes the operands, for an error message.
-fn run(
-    name: &str,
+/// Parses the arguments of `lb cluster NAME`. `expected` describes the operands, for an error message.
+fn parse(
+    name: &'static str,
     words: &[String],
     expected: &str,
     operand_count: std::ops::RangeInclusive<usize>,
-) -> Fallible<AcceptedCommand> {
+) -> Fallible<Order> {
     let mut parser = lexopt::Parser::from_args(words);
     let mut target = Target::default();
     let mut operands = Vec::new();
@@ -110,9 +115,5 @@ fn run(
     {
         return Err(wrong_usage(format!("Expected {expected}.")));
     }
-
-    let command = format!("cluster {name} {}", operands.join(" "));
-    let response = target.query(&command, TIMEOUT).map_err(super::status::explain)?;
-    show(&response);
-    Ok(AcceptedCommand { target, operands })
+    Ok(Order { name, target, operands })
 }

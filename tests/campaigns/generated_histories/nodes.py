@@ -123,7 +123,9 @@ class Nodes:
     def operate(self, node: str, subcommand: str, *arguments: str) -> None:
         """Runs `lb cluster SUBCOMMAND` as root, and repeats it if an election or a node's start is in the way."""
         def succeeds() -> bool:
-            return not self.spawn(node, str(WORK / node / "proxy"), "cluster", subcommand, "-f", "haproxy.cfg", *arguments).wait(180)
+            code = self.spawn(node, str(WORK / node / "proxy"), "cluster", subcommand, "-f", "haproxy.cfg", *arguments).wait(180)
+            # 3 is a move that has reset connections, which the clients' records judge.
+            return code in (0, 3)
 
         if self.kind is Kind.CLUSTER and not until(succeeds, 5, interval=1):
             raise PlayError(f"'lb cluster {subcommand}' fails: {self.log_tail(node)}")

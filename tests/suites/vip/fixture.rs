@@ -208,6 +208,14 @@ impl Lan {
         self.wait_until(&format!("{} follows the cluster", Self::name(index)), follows);
     }
 
+    /// Runs `lb cluster` with `words` for a host. Returns the exit code and the standard error.
+    pub(crate) fn operate(&self, index: usize, words: &str) -> (Option<i32>, String) {
+        let mut lb = std::process::Command::new(crate::lb());
+        lb.arg("cluster").args(words.split(' ')).arg("--socket").arg(self.socket(index));
+        let output = lb.output().unwrap();
+        (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
+    }
+
     /// Returns the index of the host that responds at `ip`, if any.
     pub(crate) fn responder(&self, ip: &str) -> Option<usize> {
         let ip = ip.parse().unwrap();

@@ -84,7 +84,9 @@ fn draining_node_withdraws_its_routed_vip_and_resets_only_its_clients() {
     let mut kept = sessions(&site, 2);
     let mut routed = session_on_other_vip(&site, first);
 
-    let second = site.step_down(first);
+    let (code, text) = site.operate(first, "step-down");
+    assert!(code == Some(3) && text.contains("has reset 1 connections to routed VIPs"), "{code:?}: {text}");
+    let second = site.holder_among(|host| host != first);
     site.wait_until("the move of the route", || announces(&site, second) && !announces(&site, first));
     assert_eq!(routed.read(&mut [0]).map_err(|error| error.kind()), Err(ErrorKind::ConnectionReset));
     assert_survive(&site, &mut kept);
@@ -124,4 +126,21 @@ fn each_spread_group_keeps_its_connections_in_its_own_way() {
     });
     site.wait_until("the release of the other VIP", || !listens_on_other_vip(&site, 0));
     assert_survive(&site, &mut kept);
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn move_under_the_weak_guard_reports_the_connections_that_it_closes() {
+    let Some(mut site) = start("xw", "virtual-ip 203.0.113.20 bind-only\n guard weak\n") else { return };
+    // The weak guard neither diverts nor relays the packets of programs on the nodes.
+    site.world.has_local_clients = false;
+    let first = site.holder();
+    let _open = session_on_other_vip(&site, first);
+    let (code, text) = site.operate(first, "step-down");
+    assert!(code == Some(3) && text.contains("no node relays their packets"), "{code:?}: {text}");
+
+    let second = site.holder_among(|host| host != first);
+    let _open = session_on_other_vip(&site, second);
+    site.signal(second, Signal::SIGUSR1);
+    site.wait_for_log(second, "no node relays their packets");
 }

@@ -11,6 +11,7 @@ mod verification;
 use super::ranking::is_candidate;
 use super::registration::{self, ConnectionList, Leftovers};
 use super::{Driver, is_warning_due};
+use crate::control::Loss;
 use crate::runtime::{self, now, since, sleep, timeout};
 use crate::state::NodeId;
 use lb_consensus::raft::{HandoverMessage, Line, Node, Status};
@@ -106,6 +107,8 @@ impl Driver {
         self.collect_verdicts();
         let now = since(self.origin);
         let request = self.handover_request(status, leader_term);
+        let is_step_down = request.is_some_and(|request| request.cause == Cause::Operator);
+        self.config.flags.last_move.set_requested(is_step_down);
         let _handover =
             drain_span.or_else(|| request.is_some().then(|| operation::handover(status.term).entered()));
         // Postpone the handover while the previous holder may still resume from a pause (see `grace`), because the next
@@ -148,9 +151,22 @@ impl Driver {
     /// Resets the connections to `routed` VIPs. Their packets now go to the new holder, which does not relay them.
     fn reset_routed_connections(&mut self) {
         let vips = self.config.routed_vips.clone();
-        if !vips.is_empty() {
-            self.tasks.spawn(runtime::run_blocking(move || kernel::reset_connections(&vips)));
+        if vips.is_empty() {
+            return;
         }
+        let flags = Arc::clone(&self.config.flags);
+        let events = self.config.events.clone();
+        flags.last_move.begin_reset();
+        self.tasks.spawn(async move {
+            let count = runtime::run_blocking(move || kernel::reset_connections(&vips)).await;
+            let mut loss = None;
+            if count > 0 {
+                let text = format!("reset {count} connections to routed VIPs: no node relays their packets.");
+                events.record(Severity::Warning, text.clone());
+                loss = Some(Loss { text, is_isolated: false });
+            }
+            flags.last_move.end_reset(loss);
+        });
     }
 
     /// Returns whether a retirement must wait, because connections to `routed` VIPs can finish only while this node holds
@@ -263,6 +279,7 @@ impl Driver {
         self.handover.machine.acquired(since(self.origin));
         self.handover.drain = None;
         self.handover.verification.cancel();
+        self.config.flags.last_move.conclude(|_| {});
         self.config.backend.set_refusing(false);
     }
 

@@ -11,6 +11,7 @@
 
 use super::Driver;
 use super::succession::Transfer;
+use crate::control::Loss;
 use crate::replication::tables::TableReplicator;
 use crate::runtime::{since, timeout};
 use crate::state::{Decision, LeaseTerm, NodeId};
@@ -25,6 +26,9 @@ use std::time::Duration;
 
 /// Time after a move of the VIPs in which the previous holder must respond, or its connections stop counting.
 const PREVIOUS_HOLDER_TIMEOUT: Duration = Duration::from_millis(500);
+/// The reason for which a planned move closes the connections of a group that cannot drain.
+const NO_RELAY: &str =
+    "no node relays their packets; a relay needs a VIP on an interface, and 'guard kernel'";
 
 impl Driver {
     /// Builds the inputs for one step. `leader_term` is the current term if this node is the established leader.
@@ -104,6 +108,9 @@ impl Driver {
             self.config.backend.keep_connections();
         }
 
+        if is_planned_release {
+            self.begin_move(drains);
+        }
         if actions.iter().any(|action| matches!(action, Action::Acquired(_))) {
             // This node has reacquired the VIPs. Cancel any drain first, so that it accepts connections
             // before VIP traffic arrives again: a client whose SYN is dropped retries only after a second.
@@ -132,6 +139,9 @@ impl Driver {
                 Action::Close if self.config.backend.guards_all_vips() => {
                     self.holder.pause(inputs.now);
                     self.config.backend.pause();
+                }
+                Action::Close if is_planned_release && !self.config.is_bind_only => {
+                    self.reset_connections(NO_RELAY);
                 }
                 Action::Close => self.config.backend.close_guard(),
                 Action::Address => {
@@ -240,10 +250,13 @@ impl Driver {
 
     pub(super) fn reset_connections(&mut self, reason: &str) {
         let left = self.config.backend.open_connections();
+        let mut loss = None;
         if left > 0 {
             let text = format!("closed {left} connections to {}: {reason}.", self.config.vip_label);
-            self.config.events.record(Severity::Warning, text);
+            self.config.events.record(Severity::Warning, text.clone());
+            loss = Some(Loss { text, is_isolated: false });
         }
+        self.config.flags.last_move.conclude(|last| last.losses.extend(loss));
         self.config.backend.close_guard();
         self.abandon_closed_sockets();
     }

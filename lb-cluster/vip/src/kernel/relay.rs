@@ -1,6 +1,10 @@
 //! The relay: an nftables table that keeps connections alive after a VIP handover. It forwards their packets
 //! to the previous VIP holder, which still serves them. Only the Ethernet addresses are rewritten.
 //!
+//! An anti-spoofing filter drops those packets, which [`check`] detects. A tunnel between the nodes' own addresses
+//! would pass such a filter, but would break sites that work: firewalls admit only the cluster's port, which the
+//! heartbeats occupy, and strict reverse path filtering drops clients' packets that arrive on a tunnel device.
+//!
 //! Right after the handover, the previous holder's connections are not yet known, because it still accepts
 //! new ones. All packets are therefore forwarded, except those of this node's own connections. Once the
 //! previous holder has sent its list of connections, only their packets are forwarded.

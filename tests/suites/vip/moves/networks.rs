@@ -62,3 +62,41 @@ fn only_the_connections_that_the_relay_misses_are_reset() {
     site.wait_for_log(first, "reset 1 draining connections");
     assert_eq!(kept.iter_mut().map(responds).collect::<Vec<_>>(), [true, false]);
 }
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn commands_report_a_single_connection_that_a_source_filter_breaks() {
+    let Some(site) = site_with_sessions("mr") else { return };
+    for host in 0..site.world.hosts {
+        site.wait_until_following(host);
+    }
+    filter(&site, "iifname \"p*\" ip saddr 10.77.0.99 drop");
+    let first = site.holder();
+    let _open = sessions(&site, 1);
+    let (code, text) = site.operate(first, "step-down");
+    assert!(code == Some(3) && text.contains("has reset 1 draining connections"), "{code:?}: {text}");
+
+    // The result also reaches a command on another node.
+    let second = site.holder_among(|host| host != first);
+    let _open = sessions(&site, 1);
+    let (code, text) = site.operate(first, &format!("maintenance on {}", Lan::name(second)));
+    assert!(code == Some(3) && text.contains("has reset 1 draining connections"), "{code:?}: {text}");
+
+    // An earlier move is not reported again.
+    let (code, text) = site.operate(first, "maintenance on");
+    assert!(code == Some(0) && !text.contains("connections"), "{code:?}: {text}");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn step_down_reports_the_clients_that_answer_through_the_relay() {
+    let Some(site) = site_with_sessions("ma") else { return };
+    for host in 0..site.world.hosts {
+        site.wait_until_following(host);
+    }
+    let first = site.holder();
+    let mut kept = sessions(&site, 2);
+    let (code, text) = site.operate(first, "step-down");
+    assert!(code == Some(0) && text.contains("2 clients still answer"), "{code:?}: {text}");
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+}

@@ -5,6 +5,7 @@
 //! respond, and resets the connections if they do not. This module schedules the checks and reports their results.
 
 use super::Driver;
+use crate::control::Loss;
 use crate::runtime::{now, run_blocking, since, sleep};
 use lb_vip::kernel::{RelayCheck, RelayVerdict};
 use lb_wire::process::Severity;
@@ -39,6 +40,19 @@ impl Verification {
 }
 
 impl Driver {
+    /// Starts the record of a planned move, before the VIPs are released. `drains` is true if the connections may
+    /// finish on this node.
+    pub(in crate::cluster::driver) fn begin_move(&self, drains: bool) {
+        let record = &self.config.flags.last_move;
+        record.begin();
+        let stays_open_without_relay =
+            if drains { self.config.backend.relayed_vips().is_empty() } else { self.config.is_bind_only };
+        if stays_open_without_relay {
+            let open = self.config.backend.open_connections();
+            record.conclude(|last| last.unchecked = open);
+        }
+    }
+
     /// Starts the checks after `wait`.
     pub(super) fn start_verification(&mut self, wait: Duration) {
         let vips = self.config.backend.relayed_vips();
@@ -52,6 +66,8 @@ impl Driver {
                     _ = verify(vips, wait, &sender) => {}
                 }
             });
+        } else {
+            self.config.flags.last_move.conclude(|_| {});
         }
     }
 
@@ -73,14 +89,23 @@ impl Driver {
             events.resolve(PROBLEM, addresses);
         }
 
-        let Some(verdict) = verdict.filter(|verdict| verdict.reset > 0) else { return };
+        let Some(verdict) = verdict else { return };
+        let record = &self.config.flags.last_move;
+        if verdict.reset == 0 {
+            record.conclude(|last| last.answered = verdict.answered);
+            return;
+        }
         let reason = if *follows_own_fault {
             "their clients do not answer this node, which is unhealthy"
         } else {
             "their clients are gone, or the network drops the packets that the new holder relays to this node"
         };
         let text = format!("reset {} draining connections to {addresses}: {reason}.", verdict.reset);
-        events.record(Severity::Warning, text);
+        events.record(Severity::Warning, text.clone());
+        record.conclude(|last| {
+            last.answered = verdict.answered;
+            last.losses.push(Loss { text, is_isolated: !verdict.suggests_network_fault() });
+        });
         if *follows_own_fault || !verdict.suggests_network_fault() {
             return;
         }

@@ -239,16 +239,17 @@ fn sockets() -> impl Iterator<Item = RawFd> {
     })
 }
 
-/// Resets this process's TCP connections on `vips`. The resets have been sent when this returns.
-pub fn reset_connections(vips: &BTreeSet<IpAddr>) {
+/// Resets this process's TCP connections on `vips`, and returns their number once the resets have been sent.
+pub fn reset_connections(vips: &BTreeSet<IpAddr>) -> usize {
+    let mut count = 0;
     for socket in sockets().filter_map(|fd| sys::duplicate(fd).ok().map(Socket::from)) {
         let is_on_vip = endpoints(&socket).is_some_and(|endpoints| vips.contains(&endpoints.address.ip()));
         // Only a TCP socket has this option.
-        if is_on_vip && socket.tcp_nodelay().is_ok() {
-            // The connection may have ended meanwhile.
-            let _ = sys::reset(&socket);
+        if is_on_vip && socket.tcp_nodelay().is_ok() && sys::reset(&socket).is_ok() {
+            count += 1;
         }
     }
+    count
 }
 
 fn endpoints(socket: &Socket) -> Option<Connection> {
