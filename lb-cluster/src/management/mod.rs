@@ -66,6 +66,8 @@ enum Message {
     Preferred(Option<IpAddr>),
     /// One step of `cluster step-down NODE`, for the group of this VIP or for the first group.
     StepDown(Option<IpAddr>, step_down::Step),
+    /// Requests the latest planned move of each group of VIPs.
+    LastMoves,
 }
 
 pub(crate) struct Management {
@@ -193,6 +195,7 @@ impl Management {
             has_same_text: false,
             traffic: None,
             withheld: None,
+            last_moves: Some(self.observer.last_moves()),
         }
     }
 
@@ -262,6 +265,7 @@ impl Management {
         }
 
         findings.withheld = call(&mut link, &Message::Withheld, ANSWER_TIMEOUT).await.unwrap_or_default();
+        findings.last_moves = call(&mut link, &Message::LastMoves, ANSWER_TIMEOUT).await.ok();
         findings.traffic = self.traffic_problems(name, problems_query).await;
         Ok((description, findings))
     }
@@ -330,6 +334,7 @@ impl raft::Manager for Management {
             Message::TestPort(test) => encode(&self.test_port(test).await),
             Message::Preferred(vip) => encode(&self.observer.group_of(vip).preferred()),
             Message::StepDown(vip, step) => encode(&self.execute_step(vip, step)),
+            Message::LastMoves => encode(&self.observer.last_moves()),
             Message::TlsFiles => encode(&self.observer.files.tls_files()),
             Message::Directory => encode(&self.pins()?.trust().directory),
             Message::Admit => encode(&self.admit(&peer.name).await?),
