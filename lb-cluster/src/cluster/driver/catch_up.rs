@@ -6,14 +6,15 @@
 //!   that, for a missed push that it is installing, and after an outage also for the tables of the peers that it
 //!   reaches. These waits are limited, because a poor holder is better than none.
 
-use super::Driver;
+use super::contact::Contact;
+use super::context::{Context, Local};
 use super::ranking::is_candidate;
 use crate::replication::memory::purges;
 use crate::runtime::{now, since, sleep, timeout};
 use crate::state::NodeId;
 use futures_util::future::{join, join_all};
 use lb_consensus::raft::{Node, Seat, Status};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -39,177 +40,183 @@ impl CatchUp {
 }
 
 /// The wait of a leader that has yet to acquire the VIPs.
-pub(super) struct Acquisition {
+struct Acquisition {
     term: u64,
     began: Instant,
     /// The requests for each peer's stick tables. Empty after an ordinary failover, in which no update was missed.
     tables: Vec<(NodeId, CatchUp)>,
 }
 
-impl Driver {
-    /// Starts fetching the changes that the cluster has confirmed until now. That never ends without a quorum, or
-    /// without contact with `successor`.
-    pub(super) fn start_catch_up(&mut self, status: &Status, successor: Option<NodeId>) -> CatchUp {
-        let work = self.fetch_changes(status, successor);
-        self.spawn_catch_up(work)
-    }
+/// Delays a leader's acquisition of the VIPs until it has caught up.
+#[derive(Default)]
+pub(super) struct TakeoverWait {
+    /// Set while this node leads, but has yet to acquire the VIPs.
+    acquisition: Option<Acquisition>,
+}
 
-    /// Serves the route announcer's request to catch up, until the announcer stops waiting for the reply.
-    pub(super) fn catch_up_for_anycast(&mut self, status: &Status) {
-        let Some(mut reply) = self.config.flags.catch_up_reply.lock().take() else { return };
-        let node = Arc::clone(&self.node);
-        let changes = self.fetch_changes(status, None);
-        let work = async move {
-            // The tables' timeout must not run out while this node is still cut off.
-            read_index(&node).await;
-            changes.await;
-        };
-        self.tasks.spawn(async move {
-            tokio::select! {
-                biased;
-                () = reply.closed() => return,
-                () = work => {}
-            }
-            let _ = reply.send(());
-        });
-    }
-
-    /// Returns a future that waits for the changes that the cluster has confirmed when it is first polled.
-    fn fetch_changes(
-        &self,
+impl TakeoverWait {
+    /// Returns whether a new lease in `term` must wait for this node to catch up. That wait is limited.
+    pub(super) fn awaits_catch_up(
+        &mut self,
+        cx: &mut Context,
+        local: Local,
+        contact: Contact,
         status: &Status,
-        successor: Option<NodeId>,
-    ) -> impl Future<Output = ()> + Send + use<> {
-        let mut tables = Vec::new();
-        for seat in status.seats.iter().filter(|seat| is_candidate(seat, status)) {
-            let fetch = self.fetch_tables(seat);
-            let is_required = Some(seat.node) == successor;
-            tables.push(async move {
-                if is_required {
-                    fetch.await;
-                } else {
-                    let _ = timeout(OTHER_TABLES_TIMEOUT, fetch).await;
-                }
-            });
-        }
-
-        let node = self.main_node();
-        let commands = self.commands.clone();
-        let apply_commands = async move {
-            let Some(node) = node else { return std::future::pending().await };
-            let index = read_index(&node).await;
-            let replica = node.replica();
-            while replica.look(|_, applied| applied < index)
-                || commands.as_ref().is_some_and(|commands| commands.proxy_lags_behind(index))
-            {
-                sleep(APPLY_POLL_INTERVAL).await;
-            }
-        };
-        async move {
-            join(apply_commands, join_all(tables)).await;
-        }
-    }
-
-    /// Returns whether a new lease in `term` must wait. It does until this node has caught up, or has waited for too long.
-    pub(super) fn awaits_catch_up(&mut self, status: &Status, term: Option<u64>) -> bool {
-        let may_acquire = !self.holds_vips() && (self.has_quorum(status) || self.holds_alone());
+        term: Option<u64>,
+    ) -> bool {
+        let may_acquire = !local.holds_vips() && (cx.has_quorum(status) || local.holds_alone);
         let (Some(term), true) = (term, may_acquire) else {
             self.acquisition = None;
             return false;
         };
         let acquisition = match self.acquisition.take() {
             Some(acquisition) if acquisition.term == term => acquisition,
-            _ => self.start_acquisition(status, term),
+            _ => start_acquisition(cx, local, contact, status, term),
         };
 
         let waited = since(acquisition.began);
-        let is_reachable = |peer: &NodeId| {
-            status.acked.get(peer).is_some_and(|at| since(*at) < self.config.election_timeout)
-        };
+        let is_reachable =
+            |peer: &NodeId| status.acked.get(peer).is_some_and(|at| since(*at) < cx.config.election_timeout);
         let lacks_tables =
             acquisition.tables.iter().any(|(peer, fetch)| is_reachable(peer) && !fetch.is_done());
         self.acquisition = Some(acquisition);
         (waited < TAKEOVER_TABLES_TIMEOUT && lacks_tables)
             || (waited < TAKEOVER_COMMANDS_TIMEOUT
-                && (self.lacks_commands() || self.is_installing_missed_version()))
+                && (lacks_commands(cx) || is_installing_missed_version(cx)))
     }
+}
 
-    fn start_acquisition(&mut self, status: &Status, term: u64) -> Acquisition {
-        // Without a quorum, the log may lack the record of a purge that this node has missed.
-        let replication =
-            self.config.parent.as_ref().map_or(&self.config.replication, |parent| &parent.replication);
-        if self.holds_alone()
-            && self.node.replica().look(|state, _| state.last_holder()) != Some(status.node)
-            && let Some(plan) = replication.plan()
-        {
-            purges::empty_caches(plan, &self.config.events, "it takes over without a quorum");
+/// Starts fetching the changes that the cluster has confirmed until now. That never ends without a quorum, or
+/// without contact with `successor`.
+pub(super) fn start_catch_up(cx: &mut Context, status: &Status, successor: Option<NodeId>) -> CatchUp {
+    let work = fetch_changes(cx, status, successor);
+    spawn_catch_up(cx, work)
+}
+
+/// Serves the route announcer's request to catch up, until the announcer stops waiting for the reply.
+pub(super) fn catch_up_for_anycast(cx: &mut Context, status: &Status) {
+    let Some(mut reply) = cx.config.flags.catch_up_reply.lock().take() else { return };
+    let node = Arc::clone(&cx.node);
+    let changes = fetch_changes(cx, status, None);
+    let work = async move {
+        // The tables' timeout must not run out while this node is still cut off.
+        read_index(&node).await;
+        changes.await;
+    };
+    cx.tasks.spawn(async move {
+        tokio::select! {
+            biased;
+            () = reply.closed() => return,
+            () = work => {}
         }
+        let _ = reply.send(());
+    });
+}
 
-        let mut tables = Vec::new();
-        if self.serve_alone.follows_outage {
-            for seat in status.seats.iter().filter(|seat| is_candidate(seat, status)) {
-                let fetch = self.fetch_tables(seat);
-                tables.push((seat.node, self.spawn_catch_up(fetch)));
-            }
-        }
-        Acquisition { term, began: now(), tables }
-    }
-
-    /// Returns a future that waits for the current stick tables of `peer`, however long that takes.
-    fn fetch_tables(&self, peer: &Seat) -> impl Future<Output = ()> + Send + use<> {
-        let replication = self
-            .config
-            .parent
-            .as_ref()
-            .map_or(&self.config.replication, |parent| &parent.replication)
-            .clone();
-        // The tables use the main cluster's node IDs, which differ from those of an additional VIP group.
-        let seats = self.main_node().map(|node| node.status().seats).unwrap_or_default();
-        let id = seats.iter().find(|seat| seat.member.name == peer.member.name).map(|seat| seat.node);
-        async move {
-            match id {
-                Some(id) => replication.catch_up_with(id).await,
-                None => std::future::pending().await,
-            }
-        }
-    }
-
-    /// Returns whether the proxy lacks commands that are known to be committed. Other log entries do not count, so an
-    /// ordinary failover does not wait.
-    fn lacks_commands(&self) -> bool {
-        // The election in an additional VIP group proves nothing about the main cluster's log.
-        let is_log_behind = self.config.parent.is_some()
-            && self
-                .main_node()
-                .is_some_and(|node| node.replica().look(|_, applied| applied) < node.leader_commit());
-        is_log_behind || self.commands.as_ref().is_some_and(|commands| commands.has_unapplied_changes())
-    }
-
-    fn is_installing_missed_version(&self) -> bool {
-        self.config.main_files().is_some_and(|files| files.is_installing_missed_version())
-    }
-
-    /// Returns this process's node in the main cluster, whose log has the commands, unless it is starting or stopping.
-    fn main_node(&self) -> Option<Arc<Node>> {
-        match &self.config.parent {
-            Some(parent) => parent.node.get().and_then(Weak::upgrade),
-            None => Some(Arc::clone(&self.node)),
-        }
-    }
-
-    fn spawn_catch_up(&mut self, work: impl Future<Output = ()> + Send + 'static) -> CatchUp {
-        let (sender, receiver) = watch::channel(false);
-        self.tasks.spawn(async move {
-            tokio::select! {
-                biased;
-                () = sender.closed() => {}
-                () = work => {
-                    sender.send_replace(true);
-                }
+/// Returns a future that waits for the changes that the cluster has confirmed when it is first polled.
+fn fetch_changes(
+    cx: &Context,
+    status: &Status,
+    successor: Option<NodeId>,
+) -> impl Future<Output = ()> + Send + use<> {
+    let mut tables = Vec::new();
+    for seat in status.seats.iter().filter(|seat| is_candidate(seat, status)) {
+        let fetch = fetch_tables(cx, seat);
+        let is_required = Some(seat.node) == successor;
+        tables.push(async move {
+            if is_required {
+                fetch.await;
+            } else {
+                let _ = timeout(OTHER_TABLES_TIMEOUT, fetch).await;
             }
         });
-        CatchUp(receiver)
     }
+
+    let node = cx.main_node();
+    let commands = cx.commands.clone();
+    let apply_commands = async move {
+        let Some(node) = node else { return std::future::pending().await };
+        let index = read_index(&node).await;
+        let replica = node.replica();
+        while replica.look(|_, applied| applied < index)
+            || commands.as_ref().is_some_and(|commands| commands.proxy_lags_behind(index))
+        {
+            sleep(APPLY_POLL_INTERVAL).await;
+        }
+    };
+    async move {
+        join(apply_commands, join_all(tables)).await;
+    }
+}
+
+fn start_acquisition(
+    cx: &mut Context,
+    local: Local,
+    contact: Contact,
+    status: &Status,
+    term: u64,
+) -> Acquisition {
+    // Without a quorum, the log may lack the record of a purge that this node has missed.
+    let replication = cx.config.parent.as_ref().map_or(&cx.config.replication, |parent| &parent.replication);
+    if local.holds_alone
+        && cx.node.replica().look(|state, _| state.last_holder()) != Some(status.node)
+        && let Some(plan) = replication.plan()
+    {
+        purges::empty_caches(plan, &cx.config.events, "it takes over without a quorum");
+    }
+
+    let mut tables = Vec::new();
+    if contact.follows_outage() {
+        for seat in status.seats.iter().filter(|seat| is_candidate(seat, status)) {
+            let fetch = fetch_tables(cx, seat);
+            tables.push((seat.node, spawn_catch_up(cx, fetch)));
+        }
+    }
+    Acquisition { term, began: now(), tables }
+}
+
+/// Returns a future that waits for the current stick tables of `peer`, however long that takes.
+fn fetch_tables(cx: &Context, peer: &Seat) -> impl Future<Output = ()> + Send + use<> {
+    let replication =
+        cx.config.parent.as_ref().map_or(&cx.config.replication, |parent| &parent.replication).clone();
+    // The tables use the main cluster's node IDs, which differ from those of an additional VIP group.
+    let seats = cx.main_node().map(|node| node.status().seats).unwrap_or_default();
+    let id = seats.iter().find(|seat| seat.member.name == peer.member.name).map(|seat| seat.node);
+    async move {
+        match id {
+            Some(id) => replication.catch_up_with(id).await,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// Returns whether the proxy lacks commands that are known to be committed. Other log entries do not count, so an
+/// ordinary failover does not wait.
+fn lacks_commands(cx: &Context) -> bool {
+    // The election in an additional VIP group proves nothing about the main cluster's log.
+    let is_log_behind = cx.config.parent.is_some()
+        && cx
+            .main_node()
+            .is_some_and(|node| node.replica().look(|_, applied| applied) < node.leader_commit());
+    is_log_behind || cx.commands.as_ref().is_some_and(|commands| commands.has_unapplied_changes())
+}
+
+fn is_installing_missed_version(cx: &Context) -> bool {
+    cx.config.main_files().is_some_and(|files| files.is_installing_missed_version())
+}
+
+fn spawn_catch_up(cx: &mut Context, work: impl Future<Output = ()> + Send + 'static) -> CatchUp {
+    let (sender, receiver) = watch::channel(false);
+    cx.tasks.spawn(async move {
+        tokio::select! {
+            biased;
+            () = sender.closed() => {}
+            () = work => {
+                sender.send_replace(true);
+            }
+        }
+    });
+    CatchUp(receiver)
 }
 
 /// Returns the leader's read index. The first attempts fail on a node that has yet to hear from the new leader.

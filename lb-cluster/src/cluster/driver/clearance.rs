@@ -8,11 +8,12 @@
 //!   take the VIPs alone during the lease.
 //! - If one does, the leader transfers the leadership to it. The VIPs stay there, now under a Raft lease.
 
-use super::Driver;
-use super::pair::only_peer;
+use super::contact::Contact;
+use super::context::{Context, Local};
+use super::leader_term;
 use crate::runtime::since;
 use crate::state::NodeId;
-use lb_consensus::raft::Status;
+use lb_consensus::raft::{Fitness, Status};
 use lb_vip::Moment;
 use lb_vip::right::Clearance;
 use lb_wire::backoff::Backoff;
@@ -39,7 +40,7 @@ pub(super) enum OtherHolder {
 /// Back-off for leadership transfers to a node that holds the VIPs alone. They keep failing if that node cannot connect
 /// to this one, and each attempt interrupts the cluster's commits.
 #[derive(Default)]
-pub(super) struct TransferBackoff {
+struct TransferBackoff {
     term: u64,
     count: u32,
     delay: Duration,
@@ -61,27 +62,35 @@ impl TransferBackoff {
     }
 }
 
-impl Driver {
-    /// Returns what the other nodes have reported about holding the VIPs alone.
-    pub(super) fn check_other_holders(
+#[derive(Default)]
+pub(super) struct OtherHolders {
+    transfer_backoff: TransferBackoff,
+}
+
+impl OtherHolders {
+    /// Returns what the other nodes have reported about holding the VIPs alone. `own` is this node's fitness.
+    pub(super) fn check(
         &mut self,
+        cx: &Context,
+        local: Local,
+        contact: Contact,
         status: &Status,
-        is_leader: bool,
+        own: Fitness,
         now: Moment,
     ) -> (Clearance, OtherHolder) {
+        let is_leader = leader_term(status).is_some();
         // Another node leads, so any transfer has succeeded.
-        if !is_leader && self.has_quorum(status) && status.leader.is_some_and(|leader| leader != status.node)
-        {
-            self.serve_alone.transfer_backoff = TransferBackoff::default();
+        if !is_leader && cx.has_quorum(status) && status.leader.is_some_and(|leader| leader != status.node) {
+            self.transfer_backoff = TransferBackoff::default();
         }
         // Only a leader that is about to start a Raft lease must check.
-        if !is_leader || self.holds_at(now) && !self.holds_alone() {
+        if !is_leader || local.holds_at(now) && !local.holds_alone {
             return (Clearance::Complete, OtherHolder::Absent);
         }
 
         let (clearance, must_transfer) = match only_peer(status) {
-            Some(peer) => self.clearance_by_peer(peer),
-            None if self.serve_alone.follows_outage => self.clearance_after_outage(status, now),
+            Some(peer) => clearance_by_peer(cx, peer),
+            None if contact.follows_outage() => clearance_after_outage(cx, contact, status, now),
             None => (Clearance::Complete, false),
         };
         if !must_transfer {
@@ -90,59 +99,66 @@ impl Driver {
 
         // Back off only with two nodes, and only if the holder is at least as fit as this node.
         let outranks = |peer| {
-            let latest = self.node.eligibility().peer(peer);
-            latest.is_some_and(|peer| peer.report.fitness() < self.own_report().fitness())
+            let latest = cx.node.eligibility().peer(peer);
+            latest.is_some_and(|peer| peer.report.fitness() < own)
         };
         let may_wait = only_peer(status).is_some_and(|peer| !outranks(peer));
-        if may_wait && self.serve_alone.transfer_backoff.record_and_postpone(status.term, now) {
+        if may_wait && self.transfer_backoff.record_and_postpone(status.term, now) {
             (clearance, OtherHolder::TransferPostponed)
         } else {
             (clearance, OtherHolder::TransferDue)
         }
     }
+}
 
-    /// Returns the clearance in a two-node cluster, and whether `peer` holds the VIPs.
-    ///
-    /// The clearance dates from the last query to which the peer responded that it does not hold them.
-    fn clearance_by_peer(&self, peer: NodeId) -> (Clearance, bool) {
-        let peer = self
-            .node
-            .eligibility()
-            .peer(peer)
-            .filter(|peer| since(peer.queried) < self.config.election_timeout);
-        let non_holder = peer.filter(|peer| !peer.report.holds_alone);
-        let queried = non_holder.and_then(|peer| peer.queried.checked_duration_since(self.origin));
-        let is_holder = peer.is_some_and(|peer| peer.report.holds_alone);
-        (queried.map_or(Clearance::Missing, Clearance::AsOf), is_holder)
+/// Returns the clearance in a two-node cluster, and whether `peer` holds the VIPs.
+///
+/// The clearance dates from the last query to which the peer responded that it does not hold them.
+fn clearance_by_peer(cx: &Context, peer: NodeId) -> (Clearance, bool) {
+    let peer =
+        cx.node.eligibility().peer(peer).filter(|peer| since(peer.queried) < cx.config.election_timeout);
+    let non_holder = peer.filter(|peer| !peer.report.holds_alone);
+    let queried = non_holder.and_then(|peer| peer.queried.checked_duration_since(cx.origin));
+    let is_holder = peer.is_some_and(|peer| peer.report.holds_alone);
+    (queried.map_or(Clearance::Missing, Clearance::AsOf), is_holder)
+}
+
+/// Returns the clearance after an outage, and whether a reachable member holds the VIPs. Each member must have
+/// reported that it does not, or have timed out. The timeout is short for an unreachable one, which is probably down.
+fn clearance_after_outage(cx: &Context, contact: Contact, status: &Status, now: Moment) -> (Clearance, bool) {
+    // The simulator disables safety rule 5, the wait after a restart, to prove that it detects two holders. Waiting
+    // here would prevent that overlap, so skip this wait too.
+    if crate::simulation::is_rule_disabled(5) {
+        return (Clearance::Complete, false);
     }
 
-    /// Returns the clearance after an outage, and whether a reachable member holds the VIPs. Each member must have
-    /// reported that it does not, or have timed out. The timeout is short for an unreachable one, which is probably down.
-    fn clearance_after_outage(&self, status: &Status, now: Moment) -> (Clearance, bool) {
-        // The simulator disables safety rule 5, the wait after a restart, to prove that it detects two holders. Waiting
-        // here would prevent that overlap, so skip this wait too.
-        if crate::simulation::is_rule_disabled(5) {
-            return (Clearance::Complete, false);
+    let election = cx.config.election_timeout;
+    let waited = now.saturating_sub(contact.quorum_since().unwrap_or(now));
+    let mut clearance = Clearance::Complete;
+    let mut must_transfer = false;
+    for node in status.proxy_peers().into_keys() {
+        let peer = cx.node.eligibility().peer(node).filter(|peer| since(peer.queried) < waited + election);
+        let is_reachable = status.acked.get(&node).is_some_and(|at| since(*at) < election);
+        let allows_lease = match peer {
+            Some(peer) => !peer.report.holds_alone,
+            None if is_reachable => waited >= election * REPORT_TIMEOUTS,
+            None => waited >= election / 2,
+        };
+        if !allows_lease {
+            clearance = Clearance::Missing;
         }
-
-        let election = self.config.election_timeout;
-        let waited = now.saturating_sub(self.serve_alone.quorum_since.unwrap_or(now));
-        let mut clearance = Clearance::Complete;
-        let mut must_transfer = false;
-        for node in status.proxy_peers().into_keys() {
-            let peer =
-                self.node.eligibility().peer(node).filter(|peer| since(peer.queried) < waited + election);
-            let is_reachable = status.acked.get(&node).is_some_and(|at| since(*at) < election);
-            let allows_lease = match peer {
-                Some(peer) => !peer.report.holds_alone,
-                None if is_reachable => waited >= election * REPORT_TIMEOUTS,
-                None => waited >= election / 2,
-            };
-            if !allows_lease {
-                clearance = Clearance::Missing;
-            }
-            must_transfer |= is_reachable && peer.is_some_and(|peer| peer.report.holds_alone);
-        }
-        (clearance, must_transfer)
+        must_transfer |= is_reachable && peer.is_some_and(|peer| peer.report.holds_alone);
     }
+    (clearance, must_transfer)
+}
+
+/// Returns the other voter of a cluster with two voters, unless it is a witness.
+pub(super) fn only_peer(status: &Status) -> Option<NodeId> {
+    let mut others = status.seats.iter().filter(|seat| seat.voter && seat.node != status.node);
+    let peer = others.next()?;
+    let has_more = others.next().is_some();
+    if has_more || peer.member.witness {
+        return None;
+    }
+    Some(peer.node)
 }

@@ -3,11 +3,9 @@
 use super::Driver;
 use super::outdated::require_current_successor;
 use crate::control::{CommandReply, DriverCommand, ServeAloneError};
-use crate::runtime::{now, timeout};
+use crate::runtime::timeout;
 use crate::state::{Record, State};
 use lb_consensus::raft::{Error, Node, Role};
-use lb_wire::operation;
-use lb_wire::process::Severity;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,12 +16,18 @@ const SELF_ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Driver {
     pub(super) fn execute(&mut self, command: DriverCommand) {
-        let node = Arc::clone(&self.node);
+        let node = Arc::clone(&self.cx.node);
         match command {
-            DriverCommand::StepDown => self.request_step_down(None),
-            DriverCommand::StepDownTo(name) => self.request_step_down(Some(name)),
-            DriverCommand::Retire => self.retire(),
-            DriverCommand::Stop => self.stopping_since = Some(now()),
+            DriverCommand::StepDown => self.handover.request_step_down(&self.cx, &self.ranking, None),
+            DriverCommand::StepDownTo(name) => {
+                self.handover.request_step_down(&self.cx, &self.ranking, Some(name))
+            }
+            DriverCommand::Retire => {
+                if self.lifecycle.retire() {
+                    self.cx.config.backend.disable_keep_alive();
+                }
+            }
+            DriverCommand::Stop => self.lifecycle.stop(),
             DriverCommand::Admit(member, reply) => {
                 self.reply_with(reply, async move {
                     await_own_election(&node).await;
@@ -40,37 +44,20 @@ impl Driver {
             DriverCommand::RequireEmpty(member, reply) => {
                 self.reply_with(reply, async move { node.require_empty(member).await });
             }
-            DriverCommand::ProbeOtherHolders(reply) => self.probe_other_holders(reply),
-            DriverCommand::ServeAlone { is_forced, reply } => self.request_permit(is_forced, reply),
+            DriverCommand::ProbeOtherHolders(reply) => {
+                self.serve_alone.probe_other_holders(&mut self.cx, reply)
+            }
+            DriverCommand::ServeAlone { is_forced, reply } => {
+                let local = self.local();
+                self.serve_alone.request_permit(&mut self.cx, local, is_forced, reply);
+            }
             DriverCommand::EndServeAlone(reply) => {
-                self.end_permit(ServeAloneError::Revoked);
+                self.serve_alone.end_permit(&self.cx, ServeAloneError::Revoked);
                 // The requester may have disconnected.
                 let _ = reply.send(());
             }
-            DriverCommand::SuspectPort(port) => self.config.backend.suspect_port(port),
+            DriverCommand::SuspectPort(port) => self.cx.config.backend.suspect_port(port),
             DriverCommand::Recover(reply) => self.reply_with(reply, async move { node.recover().await }),
-        }
-    }
-
-    /// Requests a step-down, unless this node is the leader and no successor is reachable.
-    fn request_step_down(&mut self, successor: Option<String>) {
-        let status = self.node.status();
-        if status.role == Role::Leader && self.reachable_peers(&status).next().is_none() {
-            let _handover = operation::handover(status.term).entered();
-            let text = "cannot step down: no other node that can hold the VIPs is reachable.";
-            self.config.events.record(Severity::Warning, text.to_owned());
-            self.config.flags.step_down_has_successor.send_replace(false);
-            return;
-        }
-        self.step_down = (status.role == Role::Leader).then(|| (status.term, now()));
-        self.ranking.named_successor = successor;
-    }
-
-    /// Starts giving up the VIPs permanently, after allowing their connections time to finish.
-    fn retire(&mut self) {
-        if self.retiring_since.is_none() {
-            self.retiring_since = Some(now());
-            self.config.backend.disable_keep_alive();
         }
     }
 
@@ -80,7 +67,7 @@ impl Driver {
         reply: CommandReply,
         work: impl Future<Output = Result<(), Error>> + Send + 'static,
     ) {
-        self.tasks.spawn(async move {
+        self.cx.tasks.spawn(async move {
             let result = work.await;
             // The requester may have disconnected.
             let _ = reply.send(result);

@@ -8,7 +8,8 @@
 //!
 //! Pauses can overlap, so holders from before the predecessor may also return during a grace. They do not extend it.
 
-use super::Driver;
+use super::context::{Context, Local};
+use super::relay::Relays;
 use crate::runtime::now;
 use crate::state::LeaseTerm;
 use lb_consensus::raft::Status;
@@ -23,11 +24,11 @@ const MIN_REMAINDER: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct Grace {
     /// The `pause-grace`.
-    pub(super) length: Duration,
+    length: Duration,
     /// Number of predecessors that have returned in time.
-    pub(super) returns: u64,
+    returns: u64,
     /// The earlier holders that have returned, apart from the direct predecessor.
-    pub(super) earlier_holders: BTreeSet<String>,
+    earlier_holders: BTreeSet<String>,
     period: Option<Period>,
     /// The last lease of another node for which a grace has started.
     spared_lease: Option<LeaseTerm>,
@@ -59,6 +60,18 @@ impl Grace {
         Self { length, ..Self::default() }
     }
 
+    pub(super) fn length(&self) -> Duration {
+        self.length
+    }
+
+    pub(super) fn returns(&self) -> u64 {
+        self.returns
+    }
+
+    pub(super) fn earlier_holders(&self) -> &BTreeSet<String> {
+        &self.earlier_holders
+    }
+
     pub(super) fn is_running(&self) -> bool {
         self.period.is_some()
     }
@@ -80,81 +93,78 @@ impl Grace {
             self.returns += 1;
         }
     }
-}
 
-impl Driver {
     /// Starts the grace if the previous holder has neither released the VIPs nor died for certain. Must precede the
     /// opening of the guard, the VIP packet filter.
-    pub(super) fn start_grace(&mut self, status: &Status) {
-        if self.grace.length.is_zero() || !self.config.backend.guards_all_vips() || self.is_handover_recent()
-        {
+    pub(super) fn start(&mut self, cx: &mut Context, relays: &mut Relays, status: &Status) {
+        if self.length.is_zero() || !cx.config.backend.guards_all_vips() || relays.is_handover_recent() {
             return;
         }
-        if let Some(period) = &mut self.grace.period {
-            period.until = period.until.max(now() + MIN_REMAINDER.min(self.grace.length));
+        if let Some(period) = &mut self.period {
+            period.until = period.until.max(now() + MIN_REMAINDER.min(self.length));
         }
 
-        let Some(previous) = self.node.holder() else { return };
-        if previous.node == status.node || self.grace.dead_holder == Some(previous) {
+        let Some(previous) = cx.node.holder() else { return };
+        if previous.node == status.node || self.dead_holder == Some(previous) {
             return;
         }
 
         let name = status.name(previous.node);
         // The same node may have held the VIPs again since the running grace began.
-        let is_new_lease = self.grace.spared_lease.replace(previous) != Some(previous);
-        if is_new_lease || self.grace.awaited_predecessor() != Some(name.as_str()) {
-            self.grace.earlier_holders.remove(&name);
-            self.invalidate_list(&name);
-            self.suspend_resets(Some(name));
+        let is_new_lease = self.spared_lease.replace(previous) != Some(previous);
+        if is_new_lease || self.awaited_predecessor() != Some(name.as_str()) {
+            self.earlier_holders.remove(&name);
+            relays.invalidate_list(cx, &name);
+            self.suspend_resets(cx, Some(name));
         }
     }
 
     /// Resets no unknown connections for the `pause-grace`, or until the `predecessor` has listed its own.
-    pub(super) fn suspend_resets(&mut self, predecessor: Option<String>) {
-        self.start_period(predecessor, Stage::Silent);
+    pub(super) fn suspend_resets(&mut self, cx: &mut Context, predecessor: Option<String>) {
+        self.start_period(cx, predecessor, Stage::Silent);
     }
 
-    fn start_period(&mut self, predecessor: Option<String>, stage: Stage) {
-        self.grace.period = Some(Period { until: now() + self.grace.length, predecessor, stage });
-        self.config.backend.set_sparing(true);
+    fn start_period(&mut self, cx: &mut Context, predecessor: Option<String>, stage: Stage) {
+        self.period = Some(Period { until: now() + self.length, predecessor, stage });
+        cx.config.backend.set_sparing(true);
     }
 
-    pub(super) fn advance_grace(&mut self) {
-        if self.node.leader_departed_at().is_some() {
-            self.grace.dead_holder = self.node.holder();
+    /// Ends the grace once it is over. `may_hold_again` is whether this node is recovering from a pause.
+    pub(super) fn advance(&mut self, cx: &mut Context, local: Local, relays: &Relays, may_hold_again: bool) {
+        if cx.node.leader_departed_at().is_some() {
+            self.dead_holder = cx.node.holder();
         }
-        let may_hold_again = self.pause_recovery.is_some();
-        if !self.holds_vips() && !may_hold_again {
-            self.grace.earlier_holders.clear();
+        if !local.holds_vips() && !may_hold_again {
+            self.earlier_holders.clear();
         }
-        let Some(period) = &self.grace.period else { return };
+        let Some(period) = &self.period else { return };
 
         // Wait for the queued relay updates too. Until they apply, the kernel would reset the returned node's
         // connections.
-        if self.is_over(period) && !may_hold_again && !self.config.backend.has_relay_backlog() {
-            self.end_period();
+        if self.is_over(relays, period) && !may_hold_again && !cx.config.backend.has_relay_backlog() {
+            self.end_period(cx);
         }
-        let has_predecessor = self.grace.period.as_ref().is_some_and(|period| period.predecessor.is_some());
-        self.node.relay_inbox().set_sparing(self.holds_vips() && has_predecessor);
+        let has_predecessor = self.period.as_ref().is_some_and(|period| period.predecessor.is_some());
+        cx.node.relay_inbox().set_sparing(local.holds_vips() && has_predecessor);
     }
 
-    fn end_period(&mut self) {
-        if let Some(Period { predecessor, stage: Stage::Returned, .. }) = self.grace.period.take() {
+    fn end_period(&mut self, cx: &mut Context) {
+        if let Some(Period { predecessor, stage: Stage::Returned, .. }) = self.period.take() {
             // Start the second grace. Sessions with `option session-failover` are not relayed, so they must not be
             // reset while the predecessor is still transferring them.
-            self.start_period(predecessor, Stage::Listed);
+            self.start_period(cx, predecessor, Stage::Listed);
         } else {
-            self.config.backend.set_sparing(false);
+            cx.config.backend.set_sparing(false);
         }
     }
 
     /// Returns whether `period` has expired, or the predecessor has listed its connections or has ended its relay.
-    fn is_over(&self, period: &Period) -> bool {
+    fn is_over(&self, relays: &Relays, period: &Period) -> bool {
         if now() >= period.until {
             return true;
         }
-        let Some(name) = self.grace.awaited_predecessor() else { return false };
-        let has_left = period.stage == Stage::Returned && !self.relays.contains_key(name);
-        has_left || self.listed_locations(name).is_some()
+        let Some(name) = self.awaited_predecessor() else { return false };
+        let has_left = period.stage == Stage::Returned && !relays.contains(name);
+        has_left || relays.listed_locations(name).is_some()
     }
 }

@@ -6,17 +6,20 @@
 //! 3. *Drain*: this node serves its old connections to their end. It lists them periodically, and sends the list to the
 //!    other nodes, so that any later holder can relay them too.
 
+mod request;
 mod script_watch;
 mod verification;
 
-use super::ranking::is_candidate;
+use super::context::{Context, Local};
+use super::is_warning_due;
+use super::ranking::{Ranking, is_candidate};
 use super::registration::{self, ConnectionList, Leftovers};
-use super::{Driver, is_warning_due};
+use super::sessions::Sessions;
 use crate::control::Loss;
 use crate::runtime::{self, now, since, sleep, timeout};
 use crate::state::NodeId;
 use lb_consensus::raft::{HandoverMessage, Line, Node, Status};
-use lb_vip::handover::{Action, Cause, Handover, Inputs, Preparation, Takeover};
+use lb_vip::handover::{Action, Cause, Handover, Inputs, Preparation, Ready, Takeover};
 use lb_vip::kernel::{self, Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
 use lb_vip::right::passes_more_scripts;
 use lb_wire::operation;
@@ -52,7 +55,7 @@ pub(super) const FAILED_SCRIPT: &str = "a track-script fails on this node";
 /// State of a planned handover of the VIPs from this node to another one.
 #[derive(Default)]
 pub(super) struct OutgoingHandover {
-    pub(super) machine: Handover,
+    machine: Handover,
     /// The chosen successor, and the channel on which the preparation task reports its result.
     preparation: Option<(NodeId, oneshot::Receiver<Preparation>)>,
     drain: Option<Drain>,
@@ -60,6 +63,23 @@ pub(super) struct OutgoingHandover {
     verification: Verification,
     /// The connections that each peer still had in its copy of the list when the previous drain ended.
     leftovers: BTreeMap<NodeId, Leftovers>,
+    /// Raft term and time at which an operator requested a step-down that is still pending.
+    step_down: Option<(u64, Instant)>,
+    /// The node that the latest step-down has named.
+    named_successor: Option<String>,
+    /// Time of the last warning about a handover that was called off.
+    last_warning: Option<Instant>,
+}
+
+/// The facts about other jobs that decide whether a handover may start.
+#[derive(Clone, Copy)]
+pub(super) struct Conditions {
+    /// Whether this node is the established leader, and has not given up the VIPs in its term.
+    pub(super) is_leading: bool,
+    /// Whether a previous holder has yet to list its connections, or to send its sessions.
+    pub(super) awaits_predecessor: bool,
+    /// Whether the previous holder may still resume from a pause (see `grace`).
+    pub(super) awaits_return: bool,
 }
 
 /// State of this node's last planned VIP handover. Kept until the connections have drained or this node
@@ -89,6 +109,35 @@ struct Drain {
 }
 
 impl OutgoingHandover {
+    /// Returns the prepared handover, if the VIPs may be released.
+    pub(super) fn ready(&self) -> Option<Ready> {
+        self.machine.ready()
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.machine.is_idle()
+    }
+
+    pub(super) fn is_draining(&self) -> bool {
+        self.machine.is_draining()
+    }
+
+    pub(super) fn is_accepting(&self) -> bool {
+        self.machine.is_accepting()
+    }
+
+    pub(super) fn reset_backoff(&mut self) {
+        self.machine.reset_backoff();
+    }
+
+    pub(super) fn is_stepping_down(&self) -> bool {
+        self.step_down.is_some()
+    }
+
+    pub(super) fn complete_step_down(&mut self) {
+        self.step_down = None;
+    }
+
     /// Removes connections that the holder has taken over from the list of draining connections.
     pub(super) fn unlist(&mut self, connections: Vec<Connection>) {
         let Some(Drain { list: Some(list), moved, .. }) = &mut self.drain else { return };
@@ -100,122 +149,96 @@ impl OutgoingHandover {
         });
         moved.extend(connections);
     }
-}
 
-impl Driver {
     /// Steps the handover state machine and executes its actions.
-    pub(super) fn advance_handover(&mut self, status: &Status, leader_term: Option<u64>) {
+    pub(super) fn advance(
+        &mut self,
+        cx: &mut Context,
+        local: Local,
+        ranking: &mut Ranking,
+        sessions: &mut Sessions,
+        status: &Status,
+        conditions: Conditions,
+    ) {
         // A drain that this worker has inherited has no term.
-        let drain_term = self.handover.drain.as_ref().map(|drain| drain.term).filter(|term| *term > 0);
+        let drain_term = self.drain.as_ref().map(|drain| drain.term).filter(|term| *term > 0);
         let drain_span = drain_term.map(|term| operation::handover(term).entered());
-        self.collect_listing(status);
-        self.collect_verdicts();
-        let now = since(self.origin);
-        let request = self.handover_request(status, leader_term);
+        self.collect_listing(cx, status);
+        self.verification.collect_verdicts(cx);
+        let now = since(cx.origin);
+        let request = self.handover_request(cx, local, ranking, status, conditions.is_leading);
         let is_step_down = request.is_some_and(|request| request.cause == Cause::Operator);
-        self.config.flags.last_move.set_requested(is_step_down);
+        cx.config.flags.last_move.set_requested(is_step_down);
         let _handover =
             drain_span.or_else(|| request.is_some().then(|| operation::handover(status.term).entered()));
         // Postpone the handover while the previous holder may still resume from a pause (see `grace`), because the next
         // holder would reset that node's connections.
-        let awaits_return = self.grace.awaited_predecessor().is_some()
-            && request.is_some_and(|request| !request.cause.is_urgent());
+        let awaits_return =
+            conditions.awaits_return && request.is_some_and(|request| !request.cause.is_urgent());
         let inputs = Inputs {
             now,
             request,
-            holds: self.holds_vips(),
-            awaits_predecessor: self.pending_predecessor().is_some()
-                || self.is_receiving_sessions()
-                || awaits_return,
-            preparation: self.collect_preparation(status, request.map(|request| request.cause)),
-            takeover: self.observe_takeover(),
-            remaining: self.remaining_connections(),
+            holds: local.holds_vips(),
+            awaits_predecessor: conditions.awaits_predecessor || awaits_return,
+            preparation: self.collect_preparation(cx, status, request.map(|request| request.cause)),
+            takeover: self.observe_takeover(cx),
+            remaining: self.remaining_connections(cx),
         };
-        for action in self.handover.machine.step(&inputs) {
+        for action in self.machine.step(&inputs) {
             match action {
                 Action::Prepare(successor) => {
                     let is_urgent = inputs.request.is_some_and(|request| request.cause.is_urgent());
-                    self.prepare(status, successor, is_urgent);
+                    self.start_preparation(cx, local, status, successor, is_urgent);
                 }
                 Action::Abandon(cause, successor) => {
-                    self.report_failed_preparation(cause, &status.name(successor), inputs.preparation)
+                    self.report_failed_preparation(cx, cause, &status.name(successor), inputs.preparation)
                 }
-                Action::ExtendDrain => self.extend_drain(),
-                Action::Divert => self.config.backend.divert(),
+                Action::ExtendDrain => extend_drain(cx),
+                Action::Divert => cx.config.backend.divert(),
                 Action::Refuse => {
-                    self.config.backend.set_refusing(true);
-                    self.reset_routed_connections();
-                    self.start_verification(Duration::ZERO);
+                    cx.config.backend.set_refusing(true);
+                    reset_routed_connections(cx);
+                    self.verification.start(cx, Duration::ZERO);
                 }
-                Action::List => self.start_listing(),
-                Action::EndDrain(reason) => self.end_drain(reason),
+                Action::List => self.start_listing(cx),
+                Action::EndDrain(reason) => self.end_drain(cx, local, sessions, reason),
             }
         }
-        self.end_drain_after_failed_script();
+        self.end_drain_after_failed_script(cx, local, sessions);
     }
 
     /// Resets the draining connections once a script fails on this node, and passes on the holder.
-    fn end_drain_after_failed_script(&mut self) {
-        let Some(drain) = &mut self.handover.drain else { return };
-        let failing = self.config.backend.failing_scripts();
-        if !self.handover.machine.is_draining() || !drain.scripts.poll(failing, &self.node, &mut self.tasks) {
+    fn end_drain_after_failed_script(&mut self, cx: &mut Context, local: Local, sessions: &mut Sessions) {
+        let Some(drain) = &mut self.drain else { return };
+        let failing = cx.config.backend.failing_scripts();
+        if !self.machine.is_draining() || !drain.scripts.poll(failing, &cx.node, &mut cx.tasks) {
             return;
         }
         // An empty list ends the holder's relay at once, so that its kernel resets the clients.
         if let Some(list) = &drain.list {
             list.send_replace(ConnectionList::default());
         }
-        self.handover.machine.abort_drain();
-        self.end_drain(FAILED_SCRIPT);
+        self.machine.abort_drain();
+        self.end_drain(cx, local, sessions, FAILED_SCRIPT);
     }
 
     /// Returns whether the prepared handover follows a failed script, and so resets the connections.
-    pub(super) fn resets_on_release(&self) -> bool {
-        let successor = self.handover.machine.ready().and_then(|ready| ready.request.successor);
-        successor.is_some_and(|successor| self.has_failed_script(successor))
-    }
-
-    /// Returns whether a script fails on this node, and passes on `successor`.
-    fn has_failed_script(&self, successor: NodeId) -> bool {
-        let failing = self.config.backend.failing_scripts();
-        self.node.eligibility().peer(successor).is_some_and(|peer| passes_more_scripts(peer.report, failing))
-    }
-
-    /// Resets the connections to `routed` VIPs. Their packets now go to the new holder, which does not relay them.
-    fn reset_routed_connections(&mut self) {
-        let vips = self.config.routed_vips.clone();
-        if vips.is_empty() {
-            return;
-        }
-        let flags = Arc::clone(&self.config.flags);
-        let events = self.config.events.clone();
-        flags.last_move.begin_reset();
-        self.tasks.spawn(async move {
-            let count = runtime::run_blocking(move || kernel::reset_connections(&vips)).await;
-            let mut loss = None;
-            if count > 0 {
-                let text = format!("reset {count} connections to routed VIPs: no node relays their packets.");
-                events.record(Severity::Warning, text.clone());
-                loss = Some(Loss { text, is_isolated: false });
-            }
-            flags.last_move.end_reset(loss);
-        });
-    }
-
-    /// Returns whether a retirement must wait, because connections to `routed` VIPs can finish only while this node holds
-    /// them. That wait precedes the request to relay, which would expire meanwhile.
-    pub(super) fn awaits_routed_connections(&mut self, retiring_since: Instant) -> bool {
-        !self.config.routed_vips.is_empty()
-            && self.config.backend.can_drain()
-            && !self.config.backend.advance_retirement(since(retiring_since))
+    pub(super) fn resets_on_release(&self, cx: &Context) -> bool {
+        let successor = self.machine.ready().and_then(|ready| ready.request.successor);
+        successor.is_some_and(|successor| has_failed_script(cx, successor))
     }
 
     /// Returns the result of the preparation, once it has finished.
-    fn collect_preparation(&mut self, status: &Status, cause: Option<Cause>) -> Option<Preparation> {
-        let (successor, result) = self.handover.preparation.as_mut()?;
+    fn collect_preparation(
+        &mut self,
+        cx: &Context,
+        status: &Status,
+        cause: Option<Cause>,
+    ) -> Option<Preparation> {
+        let (successor, result) = self.preparation.as_mut()?;
         let preparation = result.try_recv().ok()?;
         let is_reachable =
-            status.acked.get(&*successor).is_some_and(|at| since(*at) < self.config.election_timeout);
+            status.acked.get(&*successor).is_some_and(|at| since(*at) < cx.config.election_timeout);
 
         // An unhealthy node normally hands over even if its relay request is unanswered. Prevent that if the successor
         // has stopped acknowledging heartbeats too, because the remaining nodes may be unable to elect a leader.
@@ -225,20 +248,33 @@ impl Driver {
         Some(preparation)
     }
 
-    fn prepare(&mut self, status: &Status, successor: NodeId, is_urgent: bool) {
+    fn start_preparation(
+        &mut self,
+        cx: &mut Context,
+        local: Local,
+        status: &Status,
+        successor: NodeId,
+        is_urgent: bool,
+    ) {
         let Some(seat) = status.seats.iter().find(|seat| seat.node == successor) else { return };
-        let needs_relay = self.holds_vips() && !self.has_failed_script(successor);
-        let locations = if needs_relay { self.config.backend.relay_places() } else { Vec::new() };
-        let node = Arc::clone(&self.node);
-        let line = self.node.urgent_line(successor, seat.member.clone());
+        let needs_relay = local.holds_vips() && !has_failed_script(cx, successor);
+        let locations = if needs_relay { cx.config.backend.relay_places() } else { Vec::new() };
+        let node = Arc::clone(&cx.node);
+        let line = cx.node.urgent_line(successor, seat.member.clone());
         let (result, receiver) = oneshot::channel();
-        self.handover.preparation = Some((successor, receiver));
+        self.preparation = Some((successor, receiver));
         let retry_time = if is_urgent { URGENT_RELAY_REQUEST_TIME } else { RELAY_REQUEST_TIME };
-        self.tasks.spawn(prepare(node, line, locations, retry_time, result));
+        cx.tasks.spawn(prepare(node, line, locations, retry_time, result));
     }
 
     /// Warns that this node keeps the VIPs, and cancels an operator's step-down once its retries are over.
-    fn report_failed_preparation(&mut self, cause: Cause, successor: &str, preparation: Option<Preparation>) {
+    fn report_failed_preparation(
+        &mut self,
+        cx: &Context,
+        cause: Cause,
+        successor: &str,
+        preparation: Option<Preparation>,
+    ) {
         // Keep retrying an operator's step-down for a while. The handover may have failed only because a
         // disk was briefly slow.
         if self.step_down.is_some_and(|(_, requested)| since(requested) < STEP_DOWN_RETRY_TIME) {
@@ -250,7 +286,7 @@ impl Driver {
             if cause == Cause::Preferred {
                 return;
             }
-            if !is_warning_due(&mut self.reported.abandoned) {
+            if !is_warning_due(&mut self.last_warning) {
                 return;
             }
         }
@@ -260,81 +296,75 @@ impl Driver {
         } else {
             "cannot be elected, because it or a quorum does not write to the log; check the disks of the data-dirs"
         };
-        let text = format!("keeping {}: {successor} {reason}.", self.config.vip_label);
-        self.config.events.record(Severity::Warning, text);
+        let text = format!("keeping {}: {successor} {reason}.", cx.config.vip_label);
+        cx.config.events.record(Severity::Warning, text);
     }
 
     /// Returns whether the pending VIP handover will let established connections finish on this node after
     /// it releases the VIPs.
-    pub(super) fn drains_on_release(&self) -> bool {
-        if self.config.flags.restarts_alone.load(Relaxed) {
-            return self.config.backend.guards_all_vips();
+    pub(super) fn drains_on_release(&self, cx: &Context, local: Local) -> bool {
+        if cx.config.flags.restarts_alone.load(Relaxed) {
+            return cx.config.backend.guards_all_vips();
         }
-        let serves_after_handover = self.config.serves_after_handover && self.stopping_since.is_none();
-        self.handover
-            .machine
+        let serves_after_handover = cx.config.serves_after_handover && !local.lifecycle.is_stopping();
+        self.machine
             .ready()
             .is_some_and(|ready| ready.relays || serves_after_handover && ready.request.successor.is_some())
     }
 
     /// Starts the drain after a planned release of the VIPs, which this node held in Raft term `term`.
     /// `drains` is true if established connections are allowed to finish on this node.
-    pub(super) fn start_drain(&mut self, term: u64, drains: bool) {
-        self.handover.verification.follows_own_fault =
-            self.handover.machine.ready().is_some_and(|ready| ready.request.cause == Cause::Unhealthy);
-        self.handover.machine.released(since(self.origin), drains);
+    pub(super) fn start_drain(&mut self, cx: &mut Context, term: u64, drains: bool) {
+        let is_unhealthy = self.machine.ready().is_some_and(|ready| ready.request.cause == Cause::Unhealthy);
+        self.verification.set_own_fault(is_unhealthy);
+        self.machine.released(since(cx.origin), drains);
         let mut drain = Drain { term, ..Drain::default() };
-        if drains && self.config.serves_after_handover {
+        if drains && cx.config.serves_after_handover {
             let (sender, receiver) = oneshot::channel();
-            self.tasks.spawn(await_serving(Arc::clone(&self.node), term, sender));
+            cx.tasks.spawn(await_serving(Arc::clone(&cx.node), term, sender));
             drain.serving = Some(receiver);
         }
-        self.handover.drain = Some(drain);
+        self.drain = Some(drain);
     }
 
     /// Starts a drain after this node has resumed from a pause. The lease of `term` has expired, but the new holder has
     /// not reset its connections.
-    pub(super) fn start_drain_after_pause(&mut self, term: u64) {
-        self.handover.machine.returned(since(self.origin));
-        self.handover.drain = Some(Drain { term, takeover: Takeover::Serving, ..Drain::default() });
-        self.config.backend.set_refusing(true);
-        self.extend_drain();
+    pub(super) fn start_drain_after_pause(&mut self, cx: &mut Context, term: u64, grace: Duration) {
+        self.machine.returned(since(cx.origin));
+        self.drain = Some(Drain { term, takeover: Takeover::Serving, ..Drain::default() });
+        cx.config.backend.set_refusing(true);
+        extend_drain(cx);
         // Delay the check of the relay. TCP's retransmission timeout has grown to about the length of the pause, so a
         // working connection may stay silent for that long again.
-        self.start_verification(self.grace.length);
-    }
-
-    pub(super) fn extend_drain(&mut self) {
-        self.config.backend.drain(now() + DRAIN_EXTENSION);
+        self.verification.start(cx, grace);
     }
 
     /// Cancels any drain because this node has reacquired the VIPs.
-    pub(super) fn cancel_drain(&mut self) {
-        self.handover.machine.acquired(since(self.origin));
-        self.handover.drain = None;
-        self.handover.verification.cancel();
-        self.config.flags.last_move.conclude(|_| {});
-        self.config.backend.set_refusing(false);
+    pub(super) fn cancel_drain(&mut self, cx: &mut Context) {
+        self.machine.acquired(since(cx.origin));
+        self.drain = None;
+        self.verification.cancel();
+        cx.config.flags.last_move.conclude(|_| {});
+        cx.config.backend.set_refusing(false);
     }
 
     /// Ends the drain and cuts off any remaining connections.
-    fn end_drain(&mut self, reason: &str) {
-        if self.config.backend.open_connections() == 0 {
-            self.sessions.record_drained(&self.config.name);
+    fn end_drain(&mut self, cx: &mut Context, local: Local, sessions: &mut Sessions, reason: &str) {
+        if cx.config.backend.open_connections() == 0 {
+            sessions.record_drained(&cx.config.name);
         }
-        self.reset_if_stopping();
-        self.handover.drain = None;
-        self.collect_verdicts();
-        self.handover.verification.cancel();
-        self.reset_connections(reason);
-        self.config.backend.remove_addresses();
-        self.config.backend.set_refusing(false);
+        sessions.reset_if_stopping(cx, local);
+        self.drain = None;
+        self.verification.collect_verdicts(cx);
+        self.verification.cancel();
+        sessions.reset_connections(cx, reason);
+        cx.config.backend.remove_addresses();
+        cx.config.backend.set_refusing(false);
     }
 
-    fn observe_takeover(&mut self) -> Takeover {
-        let Some(drain) = &mut self.handover.drain else { return Takeover::None };
-        if drain.takeover == Takeover::None
-            && self.node.holder().is_some_and(|holder| holder.term > drain.term)
+    fn observe_takeover(&mut self, cx: &Context) -> Takeover {
+        let Some(drain) = &mut self.drain else { return Takeover::None };
+        if drain.takeover == Takeover::None && cx.node.holder().is_some_and(|holder| holder.term > drain.term)
         {
             drain.takeover = Takeover::Acquired;
         }
@@ -352,18 +382,18 @@ impl Driver {
 
     /// Returns the number of connections that are still draining, if known. Counts open sockets as well as
     /// proxy sessions, because the kernel may still be sending a response after its session has ended.
-    fn remaining_connections(&self) -> Option<usize> {
-        let drain = self.handover.drain.as_ref().filter(|drain| drain.pending_listing.is_none())?;
+    fn remaining_connections(&self, cx: &Context) -> Option<usize> {
+        let drain = self.drain.as_ref().filter(|drain| drain.pending_listing.is_none())?;
         let listed = drain.list.as_ref()?.borrow().len();
-        Some(listed.max(self.config.backend.open_connections()))
+        Some(listed.max(cx.config.backend.open_connections()))
     }
 
-    fn start_listing(&mut self) {
-        let Some(drain) = &mut self.handover.drain else { return };
-        let list_connections = self.config.backend.connection_lister();
+    fn start_listing(&mut self, cx: &mut Context) {
+        let Some(drain) = &mut self.drain else { return };
+        let list_connections = cx.config.backend.connection_lister();
         let (sender, receiver) = oneshot::channel();
         drain.pending_listing = Some(receiver);
-        self.tasks.spawn(async move {
+        cx.tasks.spawn(async move {
             let connections = runtime::run_blocking(list_connections).await;
             // The drain may have ended meanwhile.
             let _ = sender.send(connections);
@@ -372,21 +402,21 @@ impl Driver {
 
     /// Collects the result of the background task that lists this node's draining connections, if it has
     /// finished, and sends the list to every node that could hold the VIPs.
-    fn collect_listing(&mut self, status: &Status) {
-        let Some(Drain { pending_listing: Some(pending_listing), .. }) = &mut self.handover.drain else {
+    fn collect_listing(&mut self, cx: &mut Context, status: &Status) {
+        let Some(Drain { pending_listing: Some(pending_listing), .. }) = &mut self.drain else {
             return;
         };
         let Ok(local) = pending_listing.try_recv() else { return };
         let mut list: HashSet<Connection> = local.into_iter().take(MAX_RELAYED_CONNECTIONS).collect();
-        let open_sessions = self.config.backend.open_connections();
-        let Some(drain) = &mut self.handover.drain else { return };
+        let open_sessions = cx.config.backend.open_connections();
+        let Some(drain) = &mut self.drain else { return };
         drain.pending_listing = None;
         list.retain(|connection| !drain.moved.contains(connection));
 
         if drain.list.is_none() && open_sessions > 0 {
             let text =
-                format!("draining {open_sessions} connections to {} on this node.", self.config.vip_label);
-            self.config.events.record(Severity::Notice, text);
+                format!("draining {open_sessions} connections to {} on this node.", cx.config.vip_label);
+            cx.config.events.record(Severity::Notice, text);
         }
         let sender = drain.list.get_or_insert_with(watch::Sender::default);
         // An empty list while proxy sessions are still running means that the kernel query failed. In that
@@ -398,7 +428,7 @@ impl Driver {
         // Keep the first successful result, because the query blocks this thread while another process holds
         // the kernel's routing lock.
         if drain.locations.is_empty() {
-            drain.locations = self.config.backend.relay_places();
+            drain.locations = cx.config.backend.relay_places();
         }
         let locations = &drain.locations;
         if locations.is_empty() {
@@ -407,15 +437,67 @@ impl Driver {
 
         for seat in status.seats.iter().filter(|seat| is_candidate(seat, status)) {
             if drain.subscribers.insert(seat.node) {
-                let line = self.node.urgent_line(seat.node, seat.member.clone());
+                let line = cx.node.urgent_line(seat.node, seat.member.clone());
                 let (leftovers, receiver) = oneshot::channel();
-                let earlier = self.handover.leftovers.insert(seat.node, receiver);
+                let earlier = self.leftovers.insert(seat.node, receiver);
                 let list = sender.subscribe();
                 let registration = registration::register(line, locations.clone(), list, earlier, leftovers);
-                self.tasks.spawn(registration.in_current_span());
+                cx.tasks.spawn(registration.in_current_span());
             }
         }
     }
+}
+
+/// Starts the record of a planned move, before the VIPs are released. `drains` is true if the connections may
+/// finish on this node, and `resets` if a failed script ends them.
+pub(super) fn begin_move(cx: &Context, drains: bool, resets: bool) {
+    let record = &cx.config.flags.last_move;
+    record.begin();
+    let stays_open_without_relay =
+        if drains { cx.config.backend.relayed_vips().is_empty() } else { cx.config.is_bind_only };
+    if stays_open_without_relay && !resets {
+        let open = cx.config.backend.open_connections();
+        record.conclude(|last| last.unchecked = open);
+    }
+}
+
+/// Returns whether a script fails on this node, and passes on `successor`.
+fn has_failed_script(cx: &Context, successor: NodeId) -> bool {
+    let failing = cx.config.backend.failing_scripts();
+    cx.node.eligibility().peer(successor).is_some_and(|peer| passes_more_scripts(peer.report, failing))
+}
+
+/// Resets the connections to `routed` VIPs. Their packets now go to the new holder, which does not relay them.
+fn reset_routed_connections(cx: &mut Context) {
+    let vips = cx.config.routed_vips.clone();
+    if vips.is_empty() {
+        return;
+    }
+    let flags = Arc::clone(&cx.config.flags);
+    let events = cx.config.events.clone();
+    flags.last_move.begin_reset();
+    cx.tasks.spawn(async move {
+        let count = runtime::run_blocking(move || kernel::reset_connections(&vips)).await;
+        let mut loss = None;
+        if count > 0 {
+            let text = format!("reset {count} connections to routed VIPs: no node relays their packets.");
+            events.record(Severity::Warning, text.clone());
+            loss = Some(Loss { text, is_isolated: false });
+        }
+        flags.last_move.end_reset(loss);
+    });
+}
+
+/// Returns whether a retirement must wait, because connections to `routed` VIPs can finish only while this node holds
+/// them. That wait precedes the request to relay, which would expire meanwhile.
+fn awaits_routed_connections(cx: &mut Context, retiring_since: Instant) -> bool {
+    !cx.config.routed_vips.is_empty()
+        && cx.config.backend.can_drain()
+        && !cx.config.backend.advance_retirement(since(retiring_since))
+}
+
+pub(super) fn extend_drain(cx: &mut Context) {
+    cx.config.backend.drain(now() + DRAIN_EXTENSION);
 }
 
 /// Prepares a VIP handover to the peer at the other end of `line`. Confirms that the peer can be elected,

@@ -1,6 +1,6 @@
 //! Decides whether this node, or the holder's successor, has older files than other nodes.
 
-use super::Driver;
+use super::context::{Context, Local};
 use crate::management::query_defects;
 use crate::runtime::{now, since, sleep};
 use futures_util::future::join_all;
@@ -11,19 +11,17 @@ use std::time::Duration;
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Driver {
-    /// Returns whether this node runs older files than the cluster. Called on every step.
-    pub(super) fn is_outdated(&self) -> bool {
-        // Lacking a very recent change counts only if the node that last held the VIPs has it. While this node holds
-        // them, ignore the Raft log, which names an earlier holder if this one has acquired them without a quorum.
-        let last_holder = || {
-            if self.holds_vips() {
-                return None;
-            }
-            self.node.replica().look(|state, _| state.last_holder())
-        };
-        self.config.main_files().is_some_and(|files| files.is_outdated(last_holder))
-    }
+/// Returns whether this node runs older files than the cluster. Called on every step.
+pub(super) fn is_outdated(cx: &Context, local: Local) -> bool {
+    // Lacking a very recent change counts only if the node that last held the VIPs has it. While this node holds
+    // them, ignore the Raft log, which names an earlier holder if this one has acquired them without a quorum.
+    let last_holder = || {
+        if local.holds_vips() {
+            return None;
+        }
+        cx.node.replica().look(|state, _| state.last_holder())
+    };
+    cx.config.main_files().is_some_and(|files| files.is_outdated(last_holder))
 }
 
 /// Fails if maintenance would move the VIPs of `holder` to a node that lacks some of its files or state. A node in

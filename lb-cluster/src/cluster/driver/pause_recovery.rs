@@ -12,9 +12,10 @@
 //! The guard also stays closed until this node has caught up, because the cluster may have banned a client meanwhile.
 //! If that takes longer than `lb_vip::MAX_PAUSE`, the connections are reset.
 
-use super::Driver;
-use super::catch_up::CatchUp;
+use super::catch_up::{CatchUp, start_catch_up};
+use super::context::{Context, Local};
 use super::ranking::is_candidate;
+use super::sessions::Sessions;
 use crate::runtime::{now, since, sleep};
 use crate::state::NodeId;
 use lb_consensus::raft::{HandoverMessage, Node, Role, Seat, Status};
@@ -29,10 +30,24 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// it has renewed its lease.
 const DECLINE_TIME: Duration = Duration::from_millis(500);
 const MAX_QUEUED_RESPONSES: usize = 8;
-const TAKEN_OVER: &str = "another node has taken over the VIPs";
+pub(super) const TAKEN_OVER: &str = "another node has taken over the VIPs";
+
+#[derive(Default)]
+pub(super) struct PauseRecovery {
+    /// Set while this node tries to keep the connections of its expired lease.
+    attempt: Option<Attempt>,
+}
+
+/// The end of a recovery.
+pub(super) enum Outcome {
+    /// The connections of the lease of this term may drain.
+    Spared(u64),
+    /// The connections must be reset.
+    Declined,
+}
 
 /// The state of a node that keeps its connections behind the closed guard.
-pub(super) struct PauseRecovery {
+struct Attempt {
     /// The term of the expired lease.
     term: u64,
     /// The holder's responses. Dropping the receiver ends the requests.
@@ -50,96 +65,92 @@ enum Response {
     Declined,
 }
 
-impl Driver {
+impl PauseRecovery {
     /// Starts searching for a successor, after the lease of `term` has expired.
-    pub(super) fn start_pause_recovery(&mut self, status: &Status, term: u64) {
-        if self.grace.length.is_zero() || !self.config.backend.guards_all_vips() {
+    pub(super) fn start(&mut self, cx: &mut Context, status: &Status, term: u64, grace: Duration) {
+        if grace.is_zero() || !cx.config.backend.guards_all_vips() {
             return;
         }
         let (sender, responses) = mpsc::channel(MAX_QUEUED_RESPONSES);
         for seat in status.seats.iter().filter(|seat| is_candidate(seat, status)) {
-            self.tasks.spawn(request_relay(Arc::clone(&self.node), seat.clone(), term, sender.clone()));
+            cx.tasks.spawn(request_relay(Arc::clone(&cx.node), seat.clone(), term, sender.clone()));
         }
-        self.pause_recovery =
-            Some(PauseRecovery { term, responses, successor: None, catch_up: None, is_superseded: false });
+        self.attempt =
+            Some(Attempt { term, responses, successor: None, catch_up: None, is_superseded: false });
     }
 
     /// Returns the holder to which this node hands its protected sessions, until the drain starts.
-    pub(super) fn recovery_successor(&self) -> Option<NodeId> {
-        self.pause_recovery.as_ref()?.successor
+    pub(super) fn successor(&self) -> Option<NodeId> {
+        self.attempt.as_ref()?.successor
     }
 
-    pub(super) fn advance_pause_recovery(&mut self, status: &Status) {
-        let Some(pause_recovery) = &mut self.pause_recovery else { return };
-        let term = pause_recovery.term;
-        let earlier_successor = pause_recovery.successor;
-        let holder = self.node.holder();
-        pause_recovery.is_superseded |=
+    pub(super) fn is_running(&self) -> bool {
+        self.attempt.is_some()
+    }
+
+    /// Forgets the recovery, because its connections have been reset.
+    pub(super) fn abandon(&mut self) {
+        self.attempt = None;
+    }
+
+    pub(super) fn advance(&mut self, cx: &mut Context, status: &Status) -> Option<Outcome> {
+        let attempt = self.attempt.as_mut()?;
+        let term = attempt.term;
+        let earlier_successor = attempt.successor;
+        let holder = cx.node.holder();
+        attempt.is_superseded |=
             holder.is_some_and(|holder| holder.node != status.node && holder.term >= term);
-        while let Ok(response) = pause_recovery.responses.try_recv() {
+        while let Ok(response) = attempt.responses.try_recv() {
             match response {
                 Response::Accepted(successor) => {
-                    pause_recovery.successor = Some(successor);
-                    pause_recovery.is_superseded = true;
+                    attempt.successor = Some(successor);
+                    attempt.is_superseded = true;
                 }
                 Response::Declined => {
-                    self.abandon_pause_recovery();
-                    return;
+                    self.attempt = None;
+                    return Some(Outcome::Declined);
                 }
             }
         }
 
-        let successor = pause_recovery.successor;
+        let successor = attempt.successor;
         if successor != earlier_successor {
-            let catch_up = self.start_catch_up(status, successor);
-            if let Some(pause_recovery) = &mut self.pause_recovery {
-                pause_recovery.catch_up = Some(catch_up);
-            }
-            return;
+            attempt.catch_up = Some(start_catch_up(cx, status, successor));
+            return None;
         }
 
         // Wait until this node has caught up, and all protected sessions have closed their sockets (are detached).
-        let has_caught_up = pause_recovery.catch_up.as_ref().is_some_and(CatchUp::is_done);
-        if !has_caught_up || self.has_attached_sessions() {
-            return;
+        let has_caught_up = attempt.catch_up.as_ref().is_some_and(CatchUp::is_done);
+        if !has_caught_up || has_attached_sessions(cx) {
+            return None;
         }
 
         // `is_degraded` is true whenever the backend can serve, even with failing checks. Without a carrier or a guard
         // it cannot, and relayed clients would wait instead of being reset.
-        if !self.config.backend.is_degraded() {
-            return;
+        if !cx.config.backend.is_degraded() {
+            return None;
         }
-        self.pause_recovery = None;
-        self.holder.cancel_pause();
-        // A router with an old ARP entry still sends the successor's packets here, so reset no unknown connections for
-        // now.
-        self.suspend_resets(None);
-        self.start_drain_after_pause(term);
+        self.attempt = None;
+        Some(Outcome::Spared(term))
     }
 
     /// Ends the recovery because this node reacquires the VIPs. Its connections continue, unless another node has held
     /// the VIPs in between and has not spared them.
-    pub(super) fn cancel_pause_recovery(&mut self) {
-        let Some(pause_recovery) = self.pause_recovery.take() else { return };
-        let were_spared = pause_recovery.successor.is_some() && !self.has_attached_sessions();
-        if pause_recovery.is_superseded && !were_spared {
-            self.reset_connections(TAKEN_OVER);
-        } else if self.holds_alone() {
-            self.sessions.reacquisitions_alone += 1;
+    pub(super) fn cancel(&mut self, cx: &mut Context, local: Local, sessions: &mut Sessions) {
+        let Some(attempt) = self.attempt.take() else { return };
+        let were_spared = attempt.successor.is_some() && !has_attached_sessions(cx);
+        if attempt.is_superseded && !were_spared {
+            sessions.reset_connections(cx, TAKEN_OVER);
+        } else if local.holds_alone {
+            sessions.record_reacquisition_alone();
         }
     }
+}
 
-    /// Returns whether a protected session still has its sockets on this node.
-    fn has_attached_sessions(&self) -> bool {
-        let sessions = &self.config.flags.sessions;
-        sessions.protected.load(Relaxed) > sessions.detached.load(Relaxed)
-    }
-
-    fn abandon_pause_recovery(&mut self) {
-        self.pause_recovery = None;
-        self.holder.cancel_pause();
-        self.reset_connections(TAKEN_OVER);
-    }
+/// Returns whether a protected session still has its sockets on this node.
+fn has_attached_sessions(cx: &Context) -> bool {
+    let sessions = &cx.config.flags.sessions;
+    sessions.protected.load(Relaxed) > sessions.detached.load(Relaxed)
 }
 
 /// Repeatedly requests that one peer relay the connections of the lease of `term`, until `responses` is closed. The

@@ -13,15 +13,15 @@ mod ports;
 mod preferred;
 mod scripts;
 
-use super::Driver;
-use crate::control::DriverFlags;
+use super::context::{Context, Local};
+use super::leader_term;
+use super::outdated::is_outdated;
 use crate::runtime::{now, since};
 use crate::state::NodeId;
 use lapses::Lapses;
 use lb_consensus::raft::{Defects, Fitness, PeerReport, Rank, Replica, Seat, SelfReport, Status};
 use lb_proxy::model::written;
 use lb_vip::VipStatus;
-use lb_vip::handover::{Cause, Request};
 use lb_vip::notify::Progress;
 use lb_wire::backoff::Backoff;
 use lb_wire::process::Severity;
@@ -54,17 +54,13 @@ const ABSENT_PEER_TIMEOUT: Duration = Duration::from_secs(3);
 const OUTDATED_SEARCH_TIME: Duration = Duration::from_secs(3);
 /// Time for which this node's log may lack committed entries before the node counts as outdated.
 const MAX_LAG: Duration = Duration::from_secs(3);
-/// Maximum time for which a step-down waits for a suitable successor.
-const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// Initial and maximum time for which a failing `notify` command lowers the node's rank.
 const NOTIFY_PENALTY: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_secs(3600));
 
 /// This node's ability to hold the VIPs.
 pub(super) struct Ranking {
-    pub(super) rank: Rank,
-    pub(super) defects: Defects,
-    /// The node that the latest step-down has named.
-    pub(super) named_successor: Option<String>,
+    rank: Rank,
+    defects: Defects,
     /// Whether this node is an outdated leader, and a better node is reachable.
     is_outdated_with_better_peer: bool,
     lag: Option<Lag>,
@@ -121,7 +117,6 @@ impl Ranking {
         Self {
             rank: Rank::Unable,
             defects: Defects::default(),
-            named_successor: None,
             is_outdated_with_better_peer: false,
             lag: None,
             lowered_at: now(),
@@ -141,7 +136,19 @@ impl Ranking {
         }
     }
 
-    fn fitness(&self) -> Fitness {
+    pub(super) fn rank(&self) -> Rank {
+        self.rank
+    }
+
+    pub(super) fn is_outdated(&self) -> bool {
+        self.defects.is_outdated
+    }
+
+    pub(super) fn is_in_maintenance(&self) -> bool {
+        self.in_maintenance
+    }
+
+    pub(super) fn fitness(&self) -> Fitness {
         Fitness::new(self.rank, self.defects)
     }
 
@@ -174,98 +181,110 @@ impl Ranking {
             Progress::Pending => {}
         }
     }
-}
 
-impl Driver {
-    pub(super) fn update_ranking(&mut self, status: &Status, leader_term: Option<u64>, backend: &VipStatus) {
-        self.check_catch_up(status);
-        if self.config.parent.is_none() {
-            written::set_leader((leader_term.is_some() || self.holds_alone()) && !self.is_catching_up());
+    /// Runs the health checks. `lacks_lan` is whether this node belongs to a pair whose nodes share no LAN.
+    pub(super) fn update(
+        &mut self,
+        cx: &mut Context,
+        local: Local,
+        status: &Status,
+        backend: &VipStatus,
+        lacks_lan: bool,
+    ) {
+        let leader_term = leader_term(status);
+        self.check_catch_up(cx, status);
+        if cx.config.parent.is_none() {
+            written::set_leader((leader_term.is_some() || local.holds_alone) && !cx.is_catching_up());
         }
-        self.poll_notify();
-        self.watch_peer_call(status);
-        let mut defects = self.find_defects(status, leader_term, backend);
-        self.update_maintenance();
-        self.ranking.is_disk_stalled = self.node.disk_stalled() > DISK_STALL_LIMIT;
-        if self.ranking.is_disk_stalled {
+        self.poll_notify(cx, local);
+        self.watch_peer_call(cx, local, status);
+        let mut defects = self.find_defects(cx, local, status, leader_term, backend);
+        self.update_maintenance(cx);
+        self.is_disk_stalled = cx.node.disk_stalled() > DISK_STALL_LIMIT;
+        if self.is_disk_stalled {
             defects.checks = defects.checks.saturating_add(1);
         }
 
-        let rank = self.current_rank(defects, backend);
-        let ranking = &mut self.ranking;
-        if Fitness::new(rank, defects) < ranking.fitness() {
-            ranking.lowered_at = now();
+        let rank = self.current_rank(cx, local, defects, backend);
+        if Fitness::new(rank, defects) < self.fitness() {
+            self.lowered_at = now();
         }
-        ranking.rank = rank;
-        ranking.defects = defects;
-        if ranking.leadership.map(|leadership| leadership.term) != leader_term {
-            ranking.leadership = leader_term.map(|term| Leadership { term, began: now() });
+        self.rank = rank;
+        self.defects = defects;
+        if self.leadership.map(|leadership| leadership.term) != leader_term {
+            self.leadership = leader_term.map(|term| Leadership { term, began: now() });
         }
 
-        let is_fitter = |peer: &PeerReport| peer.report.fitness() > self.ranking.fitness();
-        self.ranking.is_outdated_with_better_peer = (defects.is_outdated
-            && self.best_peer(status, is_fitter).is_some())
-            || (self.lacks_tables() && self.better_peer(status).is_some());
-        if self.holds_vips() {
+        let is_fitter = |peer: &PeerReport| peer.report.fitness() > self.fitness();
+        self.is_outdated_with_better_peer = (defects.is_outdated
+            && self.best_peer(cx, status, is_fitter).is_some())
+            || (lacks_tables(cx) && self.better_peer(cx, local, status).is_some());
+        if local.holds_vips() {
             let serves_as_much =
                 |(_, peer): (_, PeerReport)| peer.report.defects.services <= defects.services;
-            let peers_serve_less = !self.reachable_peers(status).any(serves_as_much);
-            self.config.flags.peers_serve_less.store(peers_serve_less, Ordering::Relaxed);
+            let peers_serve_less = !self.reachable_peers(cx, status).any(serves_as_much);
+            cx.config.flags.peers_serve_less.store(peers_serve_less, Ordering::Relaxed);
         }
-        self.update_state_scripts(status);
-        self.update_last_resort(status);
+        self.update_state_scripts(cx, local, status, lacks_lan);
+        self.update_last_resort(cx, local, status);
     }
 
     /// Adds the results of the cluster's own health checks to the defects that the VIP backend reports.
-    fn find_defects(&mut self, status: &Status, leader_term: Option<u64>, backend: &VipStatus) -> Defects {
-        let mut defects = self.config.backend.defects();
+    fn find_defects(
+        &mut self,
+        cx: &mut Context,
+        local: Local,
+        status: &Status,
+        leader_term: Option<u64>,
+        backend: &VipStatus,
+    ) -> Defects {
+        let mut defects = cx.config.backend.defects();
         // `checks` is the number of failing checks. Count one for a backend that is unfit without reporting a defect.
         if !backend.fit && defects == Defects::default() {
             defects.checks = 1;
         }
-        if self.check_ports(status) {
+        if self.ports.check(cx, local, status) {
             defects.services = defects.services.saturating_add(1);
         }
-        if self.is_cut_off(status) {
+        if self.is_cut_off(cx, local, status) {
             defects.checks = defects.checks.saturating_add(1);
         }
-        if self.check_lapses(status, leader_term) {
+        if self.lapses.check(cx, local, status, leader_term) {
             defects.checks = defects.checks.saturating_add(1);
         }
 
-        defects.is_outdated |= self.check_lag(status);
-        defects.is_outdated |= self.is_outdated();
+        defects.is_outdated |= self.check_lag(cx, status);
+        defects.is_outdated |= is_outdated(cx, local);
         defects
     }
 
     /// Reads this node's maintenance flag from the replicated state, and logs a change.
-    fn update_maintenance(&mut self) {
-        let in_maintenance = self.ranking.replica.look(|state, _| state.in_maintenance(&self.config.name));
-        if in_maintenance == self.ranking.in_maintenance {
+    fn update_maintenance(&mut self, cx: &Context) {
+        let in_maintenance = self.replica.look(|state, _| state.in_maintenance(&cx.config.name));
+        if in_maintenance == self.in_maintenance {
             return;
         }
 
-        self.ranking.in_maintenance = in_maintenance;
-        self.handover.machine.reset_backoff();
-        if self.config.parent.is_none() {
+        self.in_maintenance = in_maintenance;
+        if cx.config.parent.is_none() {
             let text =
                 if in_maintenance { "this node is in maintenance." } else { "this node is in service." };
-            self.config.events.record(Severity::Notice, text.to_owned());
+            cx.config.events.record(Severity::Notice, text.to_owned());
         }
     }
 
-    fn current_rank(&self, defects: Defects, backend: &VipStatus) -> Rank {
-        let is_duplicate = self.main_flags().is_duplicate.load(Ordering::Relaxed);
-        let is_able = !self.ineligible
+    fn current_rank(&self, cx: &Context, local: Local, defects: Defects, backend: &VipStatus) -> Rank {
+        let is_duplicate = cx.main_flags().is_duplicate.load(Ordering::Relaxed);
+        let is_able = !local.lifecycle.is_ineligible()
             && !is_duplicate
-            && self.stopping_since.is_none()
-            && (backend.fit || self.config.backend.is_degraded());
+            && !local.lifecycle.is_stopping()
+            && (backend.fit || cx.config.backend.is_degraded());
 
         if !is_able {
             Rank::Unable
-        } else if self.ranking.in_maintenance {
+        } else if self.in_maintenance {
             Rank::Maintenance
-        } else if self.ranking.notify_penalty.is_some_and(|(until, _)| now() < until) {
+        } else if self.notify_penalty.is_some_and(|(until, _)| now() < until) {
             Rank::NotifyFailing
         } else if defects != Defects::default() {
             Rank::Degraded
@@ -275,24 +294,24 @@ impl Driver {
     }
 
     /// Returns whether this node's log lacks committed entries, and has stopped growing.
-    fn check_lag(&mut self, status: &Status) -> bool {
-        let ongoing = self.ranking.lag.filter(|lag| lag.last_index == status.last);
-        if !self.node.is_behind() {
-            self.ranking.lag = None;
+    fn check_lag(&mut self, cx: &Context, status: &Status) -> bool {
+        let ongoing = self.lag.filter(|lag| lag.last_index == status.last);
+        if !cx.node.is_behind() {
+            self.lag = None;
         } else if ongoing.is_none() {
-            self.ranking.lag = Some(Lag { began: now(), last_index: status.last });
+            self.lag = Some(Lag { began: now(), last_index: status.last });
         }
-        let is_stuck = self.ranking.lag.is_some_and(|lag| since(lag.began) > MAX_LAG);
+        let is_stuck = self.lag.is_some_and(|lag| since(lag.began) > MAX_LAG);
 
-        let events = &self.config.events;
-        let addresses = &self.config.vip_label;
+        let events = &cx.config.events;
+        let addresses = &cx.config.vip_label;
         if is_stuck {
             let text = format!(
                 "the Raft log for {addresses} lacks committed changes and does not catch up, so this node \
                  cannot be elected; check its disk, and start the nodes that are down."
             );
             events.raise("log-behind", addresses, text);
-        } else if ongoing.is_none() || self.ranking.lag.is_none() {
+        } else if ongoing.is_none() || self.lag.is_none() {
             events.resolve("log-behind", addresses);
         }
         is_stuck
@@ -300,131 +319,95 @@ impl Driver {
 
     /// Makes an unhealthy holder announce the anycast addresses anyway, if no peer is fitter. Without a quorum, the
     /// peers' ranks are unknown, so an unhealthy node keeps its previous decision.
-    fn update_last_resort(&mut self, status: &Status) {
-        let Some(flag) = self.config.backend.policy().and_then(|policy| policy.last_resort.clone()) else {
+    fn update_last_resort(&mut self, cx: &mut Context, local: Local, status: &Status) {
+        let Some(flag) = cx.config.backend.policy().and_then(|policy| policy.last_resort.clone()) else {
             return;
         };
-        let rank = self.ranking.rank;
-        let own = self.ranking.fitness();
-        if rank == Rank::Healthy || self.has_quorum(status) {
-            let is_best = || self.best_peer(status, |peer| peer.report.fitness() > own).is_none();
-            flag.store(rank != Rank::Healthy && self.holds_vips() && is_best(), Ordering::Relaxed);
+        let rank = self.rank;
+        let own = self.fitness();
+        if rank == Rank::Healthy || cx.has_quorum(status) {
+            let is_best = || self.best_peer(cx, status, |peer| peer.report.fitness() > own).is_none();
+            flag.store(rank != Rank::Healthy && local.holds_vips() && is_best(), Ordering::Relaxed);
         }
     }
 
     /// Clears the `catching_up` flag once this newly started node has received the Raft log, the
     /// certificates and the stick tables from its peers, and its proxy uses them. That may take any time.
-    fn check_catch_up(&mut self, status: &Status) {
-        if self.config.parent.is_some()
-            || !self.is_catching_up()
-            || !status.settled
-            || !self.has_quorum(status)
-        {
+    fn check_catch_up(&mut self, cx: &Context, status: &Status) {
+        if cx.config.parent.is_some() || !cx.is_catching_up() || !status.settled || !cx.has_quorum(status) {
             return;
         }
 
         let peers = status.seats.iter().filter(|seat| is_candidate(seat, status)).map(|seat| seat.node);
-        let applied = self.ranking.replica.look(|_, index| index);
-        let commit_index = applied.max(self.node.leader_commit());
-        let contact =
-            *self.ranking.first_contact.get_or_insert_with(|| FirstContact { at: now(), commit_index });
+        let applied = self.replica.look(|_, index| index);
+        let commit_index = applied.max(cx.node.leader_commit());
+        let contact = *self.first_contact.get_or_insert_with(|| FirstContact { at: now(), commit_index });
         let has_commands = applied >= contact.commit_index
-            && !self
-                .commands
-                .as_ref()
-                .is_some_and(|commands| commands.proxy_lags_behind(contact.commit_index));
-        let replication = &self.config.replication;
+            && !cx.commands.as_ref().is_some_and(|commands| commands.proxy_lags_behind(contact.commit_index));
+        let replication = &cx.config.replication;
         let has_peers_state = replication.is_synced_with(peers)
             || (since(contact.at) > ABSENT_PEER_TIMEOUT && !replication.is_receiving_sync());
         if has_commands && has_peers_state {
-            self.config.flags.catching_up.store(false, Ordering::Relaxed);
+            cx.config.flags.catching_up.store(false, Ordering::Relaxed);
             written::set_caught_up();
         }
     }
 
-    pub(super) fn is_catching_up(&self) -> bool {
-        self.main_flags().catching_up.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether this newly started node is still receiving stick table entries that another node has.
-    fn lacks_tables(&self) -> bool {
-        let replication =
-            self.config.parent.as_ref().map_or(&self.config.replication, |parent| &parent.replication);
-        self.is_catching_up() && replication.lacks_data()
-    }
-
-    /// Returns whether this node would take over with a backend that its own checks have yet to reach. That lowers its
-    /// fitness like catching up: it is normal after a start or a cut, so it causes no warning and runs no script.
-    fn is_unverified(&self) -> bool {
-        !self.holds_vips() && self.config.backend.is_unverified()
-    }
-
-    /// Returns the flags of the first VIP group, which include those of the whole node.
-    fn main_flags(&self) -> &DriverFlags {
-        self.config.parent.as_ref().map_or(&self.config.flags, |parent| &parent.flags)
-    }
-
     /// Publishes this node's rank and VIP status, which the leader polls.
-    pub(super) fn publish_rank(&self) {
-        let own = self.own_report();
-        let urgent =
-            own.rank != Rank::Healthy || !self.holds_vips() || own.holds_alone || self.step_down.is_some();
-        self.node.eligibility().publish(own, urgent);
+    pub(super) fn publish(&self, cx: &Context, local: Local, is_stepping_down: bool) {
+        let own = self.own_report(cx, local);
+        let urgent = own.rank != Rank::Healthy || !local.holds_vips() || own.holds_alone || is_stepping_down;
+        cx.node.eligibility().publish(own, urgent);
     }
 
-    pub(super) fn own_report(&self) -> SelfReport {
-        let ranking = &self.ranking;
-        let is_unready = self.is_catching_up() || self.is_unverified();
-        let rank = match ranking.rank {
+    pub(super) fn own_report(&self, cx: &Context, local: Local) -> SelfReport {
+        let is_unready = cx.is_catching_up() || is_unverified(cx, local);
+        let rank = match self.rank {
             // Report this node as unable to hold the VIPs in two cases. With a stalled disk, it could not
             // be elected. While shutting down, it would have to hand the VIPs over again.
-            _ if ranking.is_disk_stalled || self.retiring_since.is_some() => Rank::Unable,
+            _ if self.is_disk_stalled || local.lifecycle.retiring_since().is_some() => Rank::Unable,
             Rank::Healthy if is_unready => Rank::Degraded,
             rank => rank,
         };
 
-        let holds_alone = self.holds_alone();
-        let serving = self.holds_vips()
-            && ranking.scripts.has_moved(self.holder.held_term())
-            && ranking.notify.is_none_or(|(_, progress)| progress == Progress::Succeeded);
-        let is_outdated = ranking.defects.is_outdated || is_unready;
-        let defects = Defects { is_outdated, ..ranking.defects };
+        let holds_alone = local.holds_alone;
+        let serving = local.holds_vips()
+            && self.scripts.has_moved(local.held_term)
+            && self.notify.is_none_or(|(_, progress)| progress == Progress::Succeeded);
+        let is_outdated = self.defects.is_outdated || is_unready;
+        let defects = Defects { is_outdated, ..self.defects };
         SelfReport { rank, holds_alone, serving, defects }
     }
 
     /// Returns whether this node, as the leader, should acquire or keep the VIPs.
-    pub(super) fn may_hold(&self) -> bool {
-        let search_time = match self.ranking.rank {
+    pub(super) fn may_hold(&self, cx: &Context, local: Local) -> bool {
+        let search_time = match self.rank {
             Rank::Unable => return false,
-            Rank::Healthy if !self.is_catching_up() && !self.is_unverified() => return true,
-            Rank::Healthy if !self.ranking.is_outdated_with_better_peer => SEARCH_TIME,
+            Rank::Healthy if !cx.is_catching_up() && !is_unverified(cx, local) => return true,
+            Rank::Healthy if !self.is_outdated_with_better_peer => SEARCH_TIME,
             Rank::Maintenance => MAINTENANCE_SEARCH_TIME,
-            _ if self.is_new_cluster() => FIRST_SEARCH_TIME,
-            _ if self.ranking.is_outdated_with_better_peer => OUTDATED_SEARCH_TIME,
+            _ if is_new_cluster(cx) => FIRST_SEARCH_TIME,
+            _ if self.is_outdated_with_better_peer => OUTDATED_SEARCH_TIME,
             _ => SEARCH_TIME,
         };
-        self.holds_vips()
-            || self.ranking.leadership.is_some_and(|leadership| since(leadership.began) >= search_time)
-    }
-
-    fn is_new_cluster(&self) -> bool {
-        !self.node.replica().look(|state, _| state.has_had_holder())
+        local.holds_vips() || self.leadership.is_some_and(|leadership| since(leadership.began) >= search_time)
     }
 
     /// Returns the non-witness voters that recently responded to this leader. Each comes with its last
     /// reported rank, which is its fitness to hold the VIPs. A peer without a report gets `Rank::Unable`.
     pub(super) fn reachable_peers<'a>(
         &'a self,
+        cx: &'a Context,
         status: &'a Status,
     ) -> impl Iterator<Item = (&'a Seat, PeerReport)> {
         status.seats.iter().filter(|seat| is_candidate(seat, status)).filter_map(|seat| {
             let acked =
-                *status.acked.get(&seat.node).filter(|at| since(**at) < self.config.election_timeout)?;
+                *status.acked.get(&seat.node).filter(|at| since(**at) < cx.config.election_timeout)?;
             let unknown = PeerReport { report: SelfReport::default(), queried: acked };
-            let mut peer = self.node.eligibility().peer(seat.node).unwrap_or(unknown);
+            let mut peer = cx.node.eligibility().peer(seat.node).unwrap_or(unknown);
             // Check the Raft state for the peer's maintenance flag, because the peer may not report it. The
             // peer may lag behind in the log, or run an lb version without maintenance mode.
-            if self.ranking.replica.look(|state, _| state.in_maintenance(&seat.member.name)) {
+            if self.replica.look(|state, _| state.in_maintenance(&seat.member.name)) {
                 peer.report.rank = peer.report.rank.min(Rank::Maintenance);
             }
             Some((seat, peer))
@@ -435,84 +418,52 @@ impl Driver {
     /// first, then the `prefer` order, then which peer responded most recently.
     pub(super) fn best_peer(
         &self,
+        cx: &Context,
         status: &Status,
         qualifies: impl Fn(&PeerReport) -> bool,
     ) -> Option<NodeId> {
-        let best =
-            self.reachable_peers(status).filter(|(_, peer)| qualifies(peer)).max_by_key(|(seat, peer)| {
-                let preference = Reverse(self.config.flags.preference.lock().rank(&seat.member.name));
+        let best = self.reachable_peers(cx, status).filter(|(_, peer)| qualifies(peer)).max_by_key(
+            |(seat, peer)| {
+                let preference = Reverse(cx.config.flags.preference.lock().rank(&seat.member.name));
                 (peer.report.fitness(), preference, status.acked.get(&seat.node))
-            });
+            },
+        );
         best.map(|(seat, _)| seat.node)
     }
 
     /// Returns the best peer that is fitter to hold the VIPs than this node. Ignores peer reports that may
     /// predate this node's latest fault, because the same fault may have hit the peer too.
-    pub(super) fn better_peer(&self, status: &Status) -> Option<NodeId> {
-        let Ranking { rank, defects, lowered_at, .. } = self.ranking;
-        if self.is_unverified() || self.lacks_tables() {
+    pub(super) fn better_peer(&self, cx: &Context, local: Local, status: &Status) -> Option<NodeId> {
+        let Ranking { rank, defects, lowered_at, .. } = *self;
+        if is_unverified(cx, local) || lacks_tables(cx) {
             // This is no fault that could have hit a peer too, and this node would serve before newer reports arrive.
             let own = Fitness::new(rank.min(Rank::Degraded), Defects { is_outdated: true, ..defects });
-            return self.best_peer(status, |peer| peer.report.fitness() > own);
+            return self.best_peer(cx, status, |peer| peer.report.fitness() > own);
         }
-        self.best_peer(status, |peer| is_better(peer, rank, defects, lowered_at))
+        self.best_peer(cx, status, |peer| is_better(peer, rank, defects, lowered_at))
     }
 
-    /// Decides whether this node should hand over the VIPs, and returns the cause and the successor.
-    /// Possible causes are a shutdown, an operator's request, maintenance, a healthier peer or a preferred
-    /// peer.
-    pub(super) fn handover_request(&mut self, status: &Status, leader_term: Option<u64>) -> Option<Request> {
-        let preferred = self.preferred_peer(status);
-        let request = |cause, successor| Some(Request { cause, successor, term: status.term });
-        if let Some(retiring_since) = self.retiring_since
-            && self.holds_vips()
-        {
-            if self.awaits_routed_connections(retiring_since) {
-                return None;
-            }
-            let successor = self.best_peer(status, |peer| peer.report.rank > Rank::Unable);
-            return request(Cause::Retirement, successor.or_else(|| self.best_peer(status, |_| true)));
-        }
-
-        self.step_down = self.step_down.filter(|(term, _)| *term == status.term);
-        if leader_term.is_none() || self.is_transferring(status) {
-            return None;
-        }
-
-        if let Some((_, requested)) = self.step_down {
-            let own = self.ranking.fitness();
-            let successor = match &self.ranking.named_successor {
-                Some(name) => self
-                    .reachable_peers(status)
-                    .find(|(seat, peer)| seat.member.name == *name && may_step_down_to(peer.report, own))
-                    .map(|(seat, _)| seat.node),
-                None => self.best_peer(status, |peer| may_step_down_to(peer.report, own)),
-            };
-            // The wait for a named successor must not delay a move to a fitter node.
-            let may_wait = self.ranking.named_successor.is_none() || self.better_peer(status).is_none();
-            if successor.is_none() && may_wait && since(requested) < SUCCESSOR_TIMEOUT {
-                return request(Cause::Operator, None);
-            }
-            self.config.flags.step_down_has_successor.send_replace(successor.is_some());
-            if successor.is_some() {
-                return request(Cause::Operator, successor);
-            }
-            self.step_down = None;
-            let nodes = self.ranking.named_successor.as_deref().unwrap_or("every other node");
-            let text = format!("cannot step down: {nodes} is unhealthy or in maintenance.");
-            self.config.events.record(Severity::Warning, text);
-        }
-
-        match (self.ranking.rank, self.better_peer(status)) {
-            // A node that cannot serve needs no planned handover, because the VIP state machine releases
-            // its VIPs immediately.
-            (Rank::Unable, _) => None,
-            (Rank::Maintenance, better @ Some(_)) => request(Cause::Maintenance, better),
-            (_, better @ Some(_)) => request(Cause::Unhealthy, better),
-            (_, None) if preferred.is_some() => request(Cause::Preferred, preferred),
-            (_, None) => None,
-        }
+    /// Returns whether this node should transfer the leadership instead of reacquiring the VIPs. A planned handover
+    /// would not finish, because each lapse restarts its preparation.
+    pub(super) fn yields_after_lapses(&self, cx: &Context, local: Local, status: &Status) -> bool {
+        self.lapses.are_frequent() && !local.holds_vips() && self.better_peer(cx, local, status).is_some()
     }
+}
+
+/// Returns whether this newly started node is still receiving stick table entries that another node has.
+fn lacks_tables(cx: &Context) -> bool {
+    let replication = cx.config.parent.as_ref().map_or(&cx.config.replication, |parent| &parent.replication);
+    cx.is_catching_up() && replication.lacks_data()
+}
+
+/// Returns whether this node would take over with a backend that its own checks have yet to reach. That lowers its
+/// fitness like catching up: it is normal after a start or a cut, so it causes no warning and runs no script.
+fn is_unverified(cx: &Context, local: Local) -> bool {
+    !local.holds_vips() && cx.config.backend.is_unverified()
+}
+
+fn is_new_cluster(cx: &Context) -> bool {
+    !cx.node.replica().look(|state, _| state.has_had_holder())
 }
 
 /// Returns whether `peer` is fitter than this node, whose fitness last decreased at `lowered_at`.
@@ -526,7 +477,7 @@ fn is_better(peer: &PeerReport, rank: Rank, defects: Defects, lowered_at: Instan
 }
 
 /// Returns whether `peer` may take over in a `step-down`. A less fit successor would hand the VIPs back at once.
-fn may_step_down_to(peer: SelfReport, own: Fitness) -> bool {
+pub(super) fn may_step_down_to(peer: SelfReport, own: Fitness) -> bool {
     peer.fitness() >= own && peer.rank > Rank::Maintenance
 }
 

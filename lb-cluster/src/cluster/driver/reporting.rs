@@ -1,10 +1,10 @@
 //! Logs leader changes, the loss of the quorum, and moves of the VIPs to this node.
 
-use super::Driver;
+use super::context::Context;
 use crate::control::HOW_TO_REJOIN;
 use crate::runtime::{now, since};
 use crate::state::NodeId;
-use lb_consensus::raft::{Role, Status};
+use lb_consensus::raft::Status;
 use lb_wire::process::Severity;
 use lb_wire::{operation, timeline};
 use std::time::{Duration, Instant};
@@ -12,10 +12,9 @@ use std::time::{Duration, Instant};
 /// Number of election timeouts without a quorum after which the loss is logged.
 const QUORUM_LOSS_TIMEOUTS: u32 = 4;
 
-/// The leader and quorum state that was last logged, and the times of recent warnings. Used to avoid
-/// repeating log messages.
+/// The leader and quorum state that was last logged, so that no message is repeated.
 #[derive(Default)]
-pub(super) struct ReportedState {
+pub(super) struct Reporter {
     /// The last other holder, and the time of its last message.
     predecessor: Option<(NodeId, Instant)>,
     takeover: Option<Takeover>,
@@ -23,10 +22,8 @@ pub(super) struct ReportedState {
     /// Explanation that was logged for the current loss of quorum, if any.
     outage: Option<&'static str>,
     quorum_lost_at: Option<Instant>,
-    /// Time of the last warning that another host is using a VIP.
-    pub(super) conflict: Option<Instant>,
-    /// Time of the last warning about a handover that was called off.
-    pub(super) abandoned: Option<Instant>,
+    /// Number of late lease renewals that the VIP backend had counted at the last poll.
+    late_renewals: u64,
 }
 
 /// A move of the VIPs to this node, whose cause is not known yet.
@@ -39,45 +36,43 @@ struct Takeover {
     was_released: bool,
 }
 
-impl Driver {
+impl Reporter {
     /// Records that this node has just acquired the VIPs, for [`Self::report_takeover`].
-    pub(super) fn record_takeover(&mut self) {
-        self.reported.takeover = self.reported.predecessor.take().map(|(from, leader_contact)| Takeover {
+    pub(super) fn record_takeover(&mut self, cx: &Context) {
+        self.takeover = self.predecessor.take().map(|(from, leader_contact)| Takeover {
             from,
             at: now(),
             gap: since(leader_contact),
-            was_released: self.node.holder().is_none(),
+            was_released: cx.node.holder().is_none(),
         });
     }
 
     /// Adds a move to the timeline, once the previous holder has had time to answer the new leader.
-    fn report_takeover(&mut self, status: &Status) {
-        let reported = &mut self.reported;
+    fn report_takeover(&mut self, cx: &Context, status: &Status) {
         // Track only a leader that has held the VIPs, because a witness or a node in maintenance can lead between two
         // holders.
-        let holders =
-            [self.node.holder().map(|lease| lease.node), reported.predecessor.map(|(node, _)| node)];
+        let holders = [cx.node.holder().map(|lease| lease.node), self.predecessor.map(|(node, _)| node)];
         if let Some(leader) = status.leader
             && leader != status.node
             && holders.contains(&Some(leader))
-            && let Some(contact) = self.node.last_leader_contact()
+            && let Some(contact) = cx.node.last_leader_contact()
         {
-            reported.predecessor = Some((leader, contact));
+            self.predecessor = Some((leader, contact));
         }
 
         let Some(Takeover { from, gap, was_released, .. }) =
-            reported.takeover.take_if(|takeover| since(takeover.at) >= self.config.election_timeout / 2)
+            self.takeover.take_if(|takeover| since(takeover.at) >= cx.config.election_timeout / 2)
         else {
             return;
         };
 
         let old = status.name(from);
         let new = status.name(status.node);
-        let addresses = &self.config.vip_label;
+        let addresses = &cx.config.vip_label;
         let millis = gap.as_millis();
         let is_answering =
-            status.acked.get(&from).is_some_and(|acked| since(*acked) < self.config.election_timeout);
-        let was_planned = gap < self.config.election_timeout && (was_released || is_answering);
+            status.acked.get(&from).is_some_and(|acked| since(*acked) < cx.config.election_timeout);
+        let was_planned = gap < cx.config.election_timeout && (was_released || is_answering);
         let (severity, title, cause) = if was_planned {
             (Severity::Notice, "Handover", "stepped down")
         } else {
@@ -90,26 +85,16 @@ impl Driver {
         timeline::record_change(&text);
     }
 
-    /// Returns whether this node is in contact with a quorum. A leader must have been acknowledged by a
-    /// quorum within the election timeout; any other node must have received a message from the leader
-    /// within that time.
-    pub(super) fn has_quorum(&self, status: &Status) -> bool {
-        let leader_contact =
-            if status.role == Role::Leader { status.quorum_acked } else { self.node.last_leader_contact() };
-        leader_contact.is_some_and(|leader_contact| since(leader_contact) < self.config.election_timeout)
-    }
-
     /// Logs a new leader, a restored quorum or a prolonged loss of quorum. Does nothing in the driver of an
     /// additional VIP group.
-    pub(super) fn report(&mut self, status: &Status, quorum: bool) {
-        self.report_takeover(status);
-        let reported = &mut self.reported;
-        let config = &self.config;
+    pub(super) fn report(&mut self, cx: &Context, status: &Status, quorum: bool, is_pair: bool) {
+        self.report_takeover(cx, status);
+        let config = &cx.config;
         if config.parent.is_some() {
             return;
         }
 
-        reported.quorum_lost_at = if quorum { None } else { reported.quorum_lost_at.or_else(|| Some(now())) };
+        self.quorum_lost_at = if quorum { None } else { self.quorum_lost_at.or_else(|| Some(now())) };
         // Only log a leader whose name is known. A newly joined node learns the names when it receives the
         // Raft membership.
         let is_named = |leader: &NodeId| status.seats.iter().any(|seat| seat.node == *leader);
@@ -117,33 +102,40 @@ impl Driver {
             && let Some(leader) = status.leader
             && is_named(&leader)
         {
-            let is_new = reported.leader != Some((leader, status.term));
-            if is_new || reported.outage.is_some() {
+            let is_new = self.leader != Some((leader, status.term));
+            if is_new || self.outage.is_some() {
                 let _election = operation::election(status.term).entered();
                 config.events.record(Severity::Notice, format!("{} is the leader.", status.name(leader)));
             }
             if is_new {
                 config.counts.leader_changes.inc();
             }
-            reported.leader = Some((leader, status.term));
-            reported.outage = None;
+            self.leader = Some((leader, status.term));
+            self.outage = None;
         }
 
         let outage = if status.removed {
             HOW_TO_REJOIN
         } else if status.seats.is_empty() {
             "no quorum: this node is waiting for the other nodes, to form or join the cluster"
-        } else if self.pair.is_some() {
+        } else if is_pair {
             "quorum lost: the tie-breaker decides whether this node holds VIPs"
         } else {
             "quorum lost: this node cannot hold VIPs, but still serves its own addresses"
         };
-        let is_lasting = reported
-            .quorum_lost_at
-            .is_some_and(|at| since(at) > config.election_timeout * QUORUM_LOSS_TIMEOUTS);
-        if is_lasting && reported.outage != Some(outage) {
-            reported.outage = Some(outage);
+        let is_lasting =
+            self.quorum_lost_at.is_some_and(|at| since(at) > config.election_timeout * QUORUM_LOSS_TIMEOUTS);
+        if is_lasting && self.outage != Some(outage) {
+            self.outage = Some(outage);
             config.events.record(Severity::Warning, format!("{outage}."));
         }
+    }
+
+    /// Updates the `fenced` metric from the backend's `total` of late lease renewals.
+    pub(super) fn count_late_renewals(&mut self, cx: &Context, total: u64) {
+        for _ in self.late_renewals..total {
+            cx.config.counts.fenced.inc();
+        }
+        self.late_renewals = total;
     }
 }

@@ -1,46 +1,72 @@
 //! Collects the grounds from which `lb_vip::right` decides whether this node may serve the VIPs.
 
-use super::Driver;
 use super::clearance::OtherHolder;
+use super::{Driver, alone, leader_term};
 use crate::runtime::since;
+use crate::state::LeaseTerm;
 use lb_consensus::raft::{Rank, Role, Status};
 use lb_vip::handover::Cause;
 use lb_vip::right::{Candidacy, Grounds, Leadership, Obstacle, Right, Tenure};
 use lb_vip::{Lease, Moment, VipStatus};
 
 impl Driver {
-    /// Steps the state machines that contribute to the right to serve, and returns their results. `leader_term` is the
-    /// current term if this node is the established leader. `is_claimed` is whether another machine has claimed a VIP.
+    /// Steps the state machines that contribute to the right to serve, and returns their results. `is_claimed` is
+    /// whether another machine has claimed a VIP.
     pub(super) fn collect_grounds(
         &mut self,
         status: &Status,
-        leader_term: Option<u64>,
         backend: &VipStatus,
         is_claimed: bool,
     ) -> Grounds {
-        let now = since(self.origin);
-        let lease = Lease::new(self.config.election_timeout);
+        let now = since(self.cx.origin);
+        let lease = Lease::new(self.cx.config.election_timeout);
+        let leader_term = leader_term(status);
+        let local = self.local();
+        let report = self.ranking.own_report(&self.cx, local);
 
-        self.track_contact(status, leader_term.is_some(), now);
-        let (clearance, other_holder) = self.check_other_holders(status, leader_term.is_some(), now);
+        self.contact.track(&self.cx, status, leader_term.is_some(), now);
+        let (clearance, other_holder) =
+            self.other_holders.check(&self.cx, local, self.contact, status, report.fitness(), now);
         let leadership = leader_term.map(|term| Leadership {
             term,
-            acked: status.quorum_acked.and_then(|acked| acked.checked_duration_since(self.origin)),
+            acked: status.quorum_acked.and_then(|acked| acked.checked_duration_since(self.cx.origin)),
             clearance,
-            is_transferring: self.is_transferring(status),
+            is_transferring: self.succession.is_transferring(status),
         });
 
+        // Determine whether any node serves under a Raft lease, which ends an outage.
         let has_lease = leadership.is_some_and(|leadership| self.has_raft_lease(leadership, now));
-        let exception = self.step_alone(status, backend, now, has_lease, other_holder != OtherHolder::Absent);
-        let rival = self.step_conflict(status, is_claimed, now);
+        let is_other = |holder: LeaseTerm| holder.node != status.node && holder.term == status.term;
+        let is_leased_elsewhere = self.cx.has_quorum(status) && self.cx.node.holder().is_some_and(is_other);
+        let is_leased_anywhere = (has_lease && local.holds_at(now)) || is_leased_elsewhere;
+        if is_leased_anywhere {
+            self.contact.end_outage();
+        }
+
+        let inputs = alone::Inputs {
+            now,
+            local,
+            contact: self.contact,
+            rank: self.ranking.rank(),
+            report,
+            has_lease,
+            is_leased_anywhere,
+            must_yield: other_holder != OtherHolder::Absent,
+            is_settled: backend.settled,
+        };
+        let exception = self.serve_alone.step(&mut self.cx, &mut self.holder, status, &inputs);
+
+        let local = self.local();
+        let rival = self.serve_alone.step_conflict(&mut self.cx, local, status, is_claimed, now);
         let candidacy = Candidacy { leadership, exception, rival };
-        let is_catching_up = self.awaits_catch_up(status, candidacy.term());
+        let is_catching_up =
+            self.takeover_wait.awaits_catch_up(&mut self.cx, local, self.contact, status, candidacy.term());
 
         Grounds {
             now,
             lease,
             candidacy,
-            tenure: self.holder.held_until().map(|until| Tenure { until, is_alone: self.holds_alone() }),
+            tenure: local.held_until.map(|until| Tenure { until, is_alone: local.holds_alone }),
             is_catching_up,
             departure: self.departure(status, other_holder),
         }
@@ -50,22 +76,22 @@ impl Driver {
     pub(super) fn publish_obstacle(&self, status: &Status, right: Right) {
         let obstacle = match right {
             _ if self.holds_vips() => None,
-            Right::Withheld(Obstacle::NotLeader) if !self.has_quorum(status) => Some(Obstacle::NoQuorum),
+            Right::Withheld(Obstacle::NotLeader) if !self.cx.has_quorum(status) => Some(Obstacle::NoQuorum),
             Right::Withheld(Obstacle::NotLeader) => self.handicap().or(Some(Obstacle::NotLeader)),
             Right::Withheld(obstacle) => Some(obstacle),
             Right::Quorum { .. } | Right::Alone { .. } => self.handicap().or(Some(Obstacle::Acquiring)),
         };
-        self.config.flags.update_standing(|standing| standing.obstacle = obstacle);
+        self.cx.config.flags.update_standing(|standing| standing.obstacle = obstacle);
     }
 
     /// Returns the reason for which a healthy node would be preferred to this one.
     fn handicap(&self) -> Option<Obstacle> {
-        match self.ranking.rank {
+        match self.ranking.rank() {
             Rank::Unable => Some(Obstacle::Unable),
             Rank::Maintenance => Some(Obstacle::Maintenance),
-            _ if self.config.backend.failing_scripts() > 0 => Some(Obstacle::FailedScript),
+            _ if self.cx.config.backend.failing_scripts() > 0 => Some(Obstacle::FailedScript),
             Rank::NotifyFailing | Rank::Degraded => Some(Obstacle::Unhealthy),
-            Rank::Healthy => self.is_catching_up().then_some(Obstacle::CatchingUp),
+            Rank::Healthy => self.cx.is_catching_up().then_some(Obstacle::CatchingUp),
         }
     }
 
@@ -74,12 +100,12 @@ impl Driver {
     /// A leader uses the shortest election timeout among the nodes, so a new follower can shorten its leases. The
     /// running lease still counts, because the quorum that granted it did not include that follower.
     fn has_raft_lease(&self, leadership: Leadership, now: Moment) -> bool {
-        let election = self.config.election_timeout;
-        let is_shortened = election < self.node.timing(Role::Follower).election_timeout;
+        let election = self.cx.config.election_timeout;
+        let is_shortened = election < self.cx.node.timing(Role::Follower).election_timeout;
         let keeps_longer_lease = is_shortened
             && self.holder.held_term() == Some(leadership.term)
-            && !self.holds_alone()
-            && self.holds_at(now);
+            && !self.serve_alone.is_active()
+            && self.local().holds_at(now);
         let is_renewed = leadership.lease_end(Lease::new(election)).is_some_and(|end| now < end);
         !leadership.is_transferring && (is_renewed || keeps_longer_lease)
     }
@@ -87,16 +113,15 @@ impl Driver {
     /// Returns the reason for which this node gives up the VIPs and the leadership now, if it does.
     fn departure(&self, status: &Status, other_holder: OtherHolder) -> Option<Obstacle> {
         // A retirement ends by making this node ineligible.
-        let is_prepared =
-            self.handover.machine.ready().is_some_and(|ready| ready.request.cause != Cause::Retirement);
-        let is_stopping = self.ineligible || self.stopping_since.is_some();
-        if (is_prepared || is_stopping) && self.resets_on_release() {
+        let is_prepared = self.handover.ready().is_some_and(|ready| ready.request.cause != Cause::Retirement);
+        let is_stopping = self.lifecycle.is_ineligible() || self.lifecycle.is_stopping();
+        if (is_prepared || is_stopping) && self.handover.resets_on_release(&self.cx) {
             Some(Obstacle::FailedScript)
-        } else if self.ineligible && self.config.witness {
+        } else if self.lifecycle.is_ineligible() && self.cx.config.witness {
             Some(Obstacle::Witness)
         } else if is_stopping {
             Some(Obstacle::Stopping)
-        } else if is_prepared || self.yields_after_lapses(status) {
+        } else if is_prepared || self.ranking.yields_after_lapses(&self.cx, self.local(), status) {
             Some(Obstacle::Handover)
         } else if other_holder == OtherHolder::TransferDue {
             Some(Obstacle::HeldElsewhere)

@@ -8,12 +8,18 @@
 //!
 //! The kernel would reset a session that has no socket here yet, so resets are muted before such packets can arrive.
 
+use super::DriverConfig;
+use super::context::{Context, Local};
+use super::grace::Grace;
+use super::handover::OutgoingHandover;
 use super::ranking::is_candidate;
-use super::{Driver, DriverConfig};
+use super::relay::Relays;
+use crate::control::Loss;
 use crate::replication::sessions::{Handle, Reroute, RerouteRequest, Role, report_failure};
 use crate::runtime::{now, run_blocking, since};
+use crate::state::NodeId;
 use lb_consensus::raft::{Node, Status};
-use lb_vip::{VipStatus, kernel};
+use lb_vip::kernel;
 use lb_wire::process::Severity;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,14 +39,23 @@ pub(super) struct Sessions {
     /// Number of times that this node has acquired the VIPs, or a previous holder's relay has timed out.
     takeovers: u64,
     /// Number of times that this node has reacquired the VIPs without a quorum after a pause.
-    pub(super) reacquisitions_alone: u64,
+    reacquisitions_alone: u64,
     /// Number of drains that each node has completed, by name.
     drains: BTreeMap<String, u64>,
     /// The replies to the requests that the VIP agent has yet to execute.
     replies: Vec<oneshot::Sender<()>>,
     last_arrival: Option<Instant>,
-    /// Whether [`Driver::reset_if_stopping`] has reset the connections.
+    /// Whether [`Self::reset_if_stopping`] has reset the connections.
     has_reset: bool,
+}
+
+/// The state of the moves of the VIPs, from which the session thread's role follows.
+pub(super) struct Moves<'a> {
+    pub(super) is_draining: bool,
+    /// The holder that has spared this node's connections after a pause.
+    pub(super) recovery_successor: Option<NodeId>,
+    pub(super) relays: &'a Relays,
+    pub(super) grace: &'a Grace,
 }
 
 impl Sessions {
@@ -75,6 +90,10 @@ impl Sessions {
         self.last_arrival = Some(now());
     }
 
+    pub(super) fn record_reacquisition_alone(&mut self) {
+        self.reacquisitions_alone += 1;
+    }
+
     pub(super) fn set_holder(&self, holds: bool) {
         if let Some(handle) = &self.handle {
             handle.failover.is_holder.store(holds, Relaxed);
@@ -86,45 +105,43 @@ impl Sessions {
         !self.replies.is_empty()
             || self.handle.as_ref().is_some_and(|handle| handle.role.borrow().takeovers != self.takeovers)
     }
-}
 
-impl Driver {
     /// Prepares for *orphans*, the connections of a failed node. Call it before any command that lets their packets in.
-    pub(super) fn expect_orphans(&mut self) {
-        self.sessions.takeovers += 1;
-        if self.config.flags.sessions.has_replicated_sessions.load(Relaxed) {
-            self.mute_resets_for_arrival();
+    pub(super) fn expect_orphans(&mut self, cx: &mut Context) {
+        self.takeovers += 1;
+        if cx.config.flags.sessions.has_replicated_sessions.load(Relaxed) {
+            self.mute_resets_for_arrival(cx);
         }
     }
 
     /// Resets the connections if this node is stopping, because no successor will reset them. The VIP packet filter
     /// must still be open, so that the resets reach the clients.
-    pub(super) fn reset_if_stopping(&mut self) {
-        let is_stopping = self.retiring_since.is_some() || self.stopping_since.is_some();
-        let open = self.config.backend.open_connections();
+    pub(super) fn reset_if_stopping(&mut self, cx: &Context, local: Local) {
+        let is_stopping = local.lifecycle.is_ending();
+        let open = cx.config.backend.open_connections();
         if is_stopping
             && open > 0
-            && self.sessions.handle.is_some()
-            && self.config.backend.can_drain()
-            && !self.sessions.has_reset
+            && self.handle.is_some()
+            && cx.config.backend.can_drain()
+            && !self.has_reset
         {
-            self.sessions.has_reset = true;
-            kernel::reset_connections(&self.config.backend.relayed_vips());
+            self.has_reset = true;
+            kernel::reset_connections(&cx.config.backend.relayed_vips());
             let text = format!(
                 "reset {open} connections to {}: this node is stopping without a successor.",
-                self.config.vip_label
+                cx.config.vip_label
             );
-            self.config.events.record(Severity::Warning, text);
+            cx.config.events.record(Severity::Warning, text);
         }
     }
 
     /// Has the holder reset the connections that the proxy has closed, but whose last bytes the kernel can no longer
     /// deliver. Call it after the listen lease has ended. The proxy itself records those that it closes from then on.
-    pub(super) fn abandon_closed_sockets(&mut self) {
-        let Some(handle) = &self.sessions.handle else { return };
+    fn abandon_closed_sockets(&mut self, cx: &mut Context) {
+        let Some(handle) = &self.handle else { return };
         let failover = Arc::clone(&handle.failover);
-        let vips = Vec::from_iter(self.config.backend.relayed_vips());
-        self.tasks.spawn(run_blocking(move || {
+        let vips = Vec::from_iter(cx.config.backend.relayed_vips());
+        cx.tasks.spawn(run_blocking(move || {
             match kernel::unowned_connections(&vips, kernel::MAX_RELAYED_CONNECTIONS) {
                 Ok(connections) => {
                     for connection in connections {
@@ -136,103 +153,124 @@ impl Driver {
         }));
     }
 
-    fn mute_resets_for_arrival(&mut self) {
-        self.sessions.record_arrival();
-        self.config.backend.mute_resets();
+    pub(super) fn reset_connections(&mut self, cx: &mut Context, reason: &str) {
+        let left = cx.config.backend.open_connections();
+        let mut loss = None;
+        if left > 0 {
+            let text = format!("closed {left} connections to {}: {reason}.", cx.config.vip_label);
+            cx.config.events.record(Severity::Warning, text.clone());
+            loss = Some(Loss { text, is_isolated: false });
+        }
+        cx.config.flags.last_move.conclude(|last| last.losses.extend(loss));
+        cx.config.backend.close_guard();
+        self.abandon_closed_sockets(cx);
+    }
+
+    fn mute_resets_for_arrival(&mut self, cx: &mut Context) {
+        self.record_arrival();
+        cx.config.backend.mute_resets();
     }
 
     /// Returns whether sessions have arrived so recently that the VIPs should not move again.
-    pub(super) fn is_receiving_sessions(&self) -> bool {
-        let is_recovering = self.config.flags.sessions.recovering.load(Relaxed) > 0;
-        let limit = if is_recovering || self.has_unconfirmed_claims() {
+    pub(super) fn is_receiving(&self, cx: &Context, relays: &Relays) -> bool {
+        let is_recovering = cx.config.flags.sessions.recovering.load(Relaxed) > 0;
+        let limit = if is_recovering || relays.has_unconfirmed_claims() {
             MAX_SETTLING_TIME
         } else {
             MIN_SETTLING_TIME
         };
-        self.sessions.last_arrival.is_some_and(|at| since(at) < limit)
+        self.last_arrival.is_some_and(|at| since(at) < limit)
     }
 
     /// Executes a request of the session thread. An early return drops `reply`, which refuses the request.
-    pub(super) fn reroute(&mut self, (change, connections, reply): RerouteRequest) {
-        let keeps_vips =
-            self.holds_vips() && self.handover.machine.is_idle() && self.pending_predecessor().is_none();
+    pub(super) fn reroute(
+        &mut self,
+        cx: &mut Context,
+        local: Local,
+        handover: &mut OutgoingHandover,
+        relays: &mut Relays,
+        grace: &Grace,
+        (change, connections, reply): RerouteRequest,
+    ) {
+        let keeps_vips = local.holds_vips() && handover.is_idle() && relays.pending_predecessor().is_none();
         match change {
             // The VIPs have returned during a transfer, and must stay until this node has rebuilt its own sessions.
-            Reroute::Reclaim if keeps_vips => self.sessions.record_arrival(),
+            Reroute::Reclaim if keeps_vips => self.record_arrival(),
             Reroute::Reclaim => return,
             // This node is sending the sessions away, and stops delivering local packets to their sockets.
-            Reroute::Disown => self.config.backend.disown(&connections),
+            Reroute::Disown => cx.config.backend.disown(&connections),
             // A node that is returning from a pause has no relayed connections yet, so there are none to remove from
             // the relay.
-            Reroute::Claim(from) if keeps_vips && self.is_returning(&from) => {
+            Reroute::Claim(from) if keeps_vips && relays.is_returning(grace, &from) => {
                 if !connections.is_empty() {
-                    self.mute_resets_for_arrival();
+                    self.mute_resets_for_arrival(cx);
                 }
             }
             Reroute::Claim(_) if !keeps_vips => return,
             // This node is receiving the sessions, and stops relaying their packets to the previous holder.
             Reroute::Claim(from) => {
-                let Some(places) = self.listed_locations(&from) else { return };
+                let Some(places) = relays.listed_locations(&from) else { return };
                 if !connections.is_empty() {
-                    self.mute_resets_for_arrival();
-                    self.config.backend.update_relayed(&places, &[], &connections);
-                    self.record_claim(&from, connections);
+                    self.mute_resets_for_arrival(cx);
+                    cx.config.backend.update_relayed(&places, &[], &connections);
+                    relays.record_claim(&from, connections);
                 }
             }
             // The transfer is complete, so the other nodes must stop relaying these connections to this node.
-            Reroute::Unlist => self.handover.unlist(connections),
-            Reroute::Restarted(name) => self.record_restart(&name),
+            Reroute::Unlist => handover.unlist(connections),
+            Reroute::Restarted(name) => relays.record_restart(&name),
         }
-        self.sessions.replies.push(reply);
+        self.replies.push(reply);
     }
 
-    /// Sends the role and the replies if the VIP agent has executed all commands.
-    pub(super) fn update_sessions(&mut self, status: &Status, backend: &VipStatus) {
-        let is_settled = backend.settled && !self.config.backend.has_relay_backlog();
-        if !is_settled {
-            return;
-        }
-        let Some(handle) = &self.sessions.handle else { return };
+    /// Sends the role and the replies. Call it only once the VIP agent has executed all commands.
+    pub(super) fn update(&mut self, cx: &Context, local: Local, status: &Status, moves: Moves<'_>) {
+        let Some(handle) = &self.handle else { return };
 
         let peers = status.seats.iter().filter(|seat| is_candidate(seat, status));
-        let recovery_successor = self.recovery_successor();
+        let Moves { is_draining, recovery_successor, relays, grace } = moves;
         let role = Role {
-            holder: self.holder_name(status),
-            is_draining: self.handover.machine.is_draining() || recovery_successor.is_some(),
+            holder: holder_name(cx, local, recovery_successor, status),
+            is_draining: is_draining || recovery_successor.is_some(),
             is_returning: recovery_successor.is_some(),
-            relayed: self.relays.keys().cloned().collect(),
-            drains: self.sessions.drains.clone(),
-            takeovers: self.sessions.takeovers,
-            reacquisitions_alone: self.sessions.reacquisitions_alone,
-            pause_grace: self.grace.length,
-            is_in_grace: self.grace.is_running(),
-            returns: self.grace.returns,
-            earlier_holders: self.grace.earlier_holders.clone(),
+            relayed: relays.names().cloned().collect(),
+            drains: self.drains.clone(),
+            takeovers: self.takeovers,
+            reacquisitions_alone: self.reacquisitions_alone,
+            pause_grace: grace.length(),
+            is_in_grace: grace.is_running(),
+            returns: grace.returns(),
+            earlier_holders: grace.earlier_holders().clone(),
             peers: peers.map(|seat| (seat.node, seat.member.clone())).collect(),
         };
         // Taking the write lock could make this thread wait for one of lower priority.
         if *handle.role.borrow() != role {
             handle.role.send_replace(role);
         }
-        for reply in self.sessions.replies.drain(..) {
+        for reply in self.replies.drain(..) {
             // The session thread may have stopped waiting.
             let _ = reply.send(());
         }
     }
+}
 
-    /// Returns the name of the node that holds the VIPs, if that is known.
-    fn holder_name(&self, status: &Status) -> Option<String> {
-        if self.holds_vips() {
-            return Some(self.config.name.clone());
-        }
-        if let Some(successor) = self.recovery_successor() {
-            return Some(status.name(successor));
-        }
-
-        let holder = self.node.holder()?;
-        if holder.node == status.node || !self.has_quorum(status) {
-            return None;
-        }
-        Some(status.name(holder.node))
+/// Returns the name of the node that holds the VIPs, if that is known.
+fn holder_name(
+    cx: &Context,
+    local: Local,
+    recovery_successor: Option<NodeId>,
+    status: &Status,
+) -> Option<String> {
+    if local.holds_vips() {
+        return Some(cx.config.name.clone());
     }
+    if let Some(successor) = recovery_successor {
+        return Some(status.name(successor));
+    }
+
+    let holder = cx.node.holder()?;
+    if holder.node == status.node || !cx.has_quorum(status) {
+        return None;
+    }
+    Some(status.name(holder.node))
 }

@@ -10,7 +10,7 @@
 //! | Stable holder | Serves the VIPs, and is in no handover. | When the next heartbeat is due; its response runs the step. |
 //! | Active | Anything else. | `ACTIVE_TICK` |
 
-use super::Driver;
+use super::context::Context;
 use crate::runtime::{Interval, now, since};
 use lb_consensus::raft::{DEFAULT_ELECTION_TIMEOUT, Role, Status};
 use std::time::{Duration, Instant};
@@ -35,67 +35,96 @@ const HEALTH_QUERY_WINDOW: Duration = Duration::from_millis(150);
 /// Minimum delay before an idle follower's next event loop tick.
 const MIN_TICK_DELAY: Duration = Duration::from_millis(10);
 
-impl Driver {
+/// The kinds of work that a node has.
+#[derive(Clone, Copy)]
+pub(super) struct Activity {
+    /// Whether this node has no lease to renew and no VIPs to release. Such a node can tick slowly, because any event
+    /// that gives it work also wakes the event loop.
+    pub(super) is_passive: bool,
+    /// Whether this node holds the VIPs with no handover pending.
+    pub(super) is_stable_holder: bool,
+    /// Whether this node is neither handing the VIPs over, draining connections nor taking the VIPs over.
+    pub(super) is_handover_idle: bool,
+}
+
+pub(super) struct Ticks {
+    next_heartbeat: Instant,
+    /// Time at which an idle follower next runs the VIP state machines. It skips earlier ticks to save CPU.
+    next_full_step: Instant,
+    /// Time until which no tick is skipped, so that a leader that polls this node's health gets fresh results.
+    no_skip_until: Instant,
+}
+
+impl Ticks {
+    pub(super) fn new(origin: Instant) -> Self {
+        Self { next_heartbeat: origin, next_full_step: origin, no_skip_until: origin }
+    }
+
     /// Updates the timeouts, and sends a heartbeat if this node is the leader and one is due.
     ///
     /// Returns the time of the leader's last message, if this node is a follower and that message is
     /// recent.
-    pub(super) fn drive_raft_timer(&mut self, status: &Status) -> Option<Instant> {
+    pub(super) fn drive_raft_timer(&mut self, cx: &mut Context, status: &Status) -> Option<Instant> {
         let now = now();
-        self.adopt_timing(status.role);
-        let follows_leader = status.role == Role::Follower && self.node.leader_departed_at().is_none();
-        let leader_contact = match self.node.last_leader_contact() {
-            Some(at) if follows_leader && now < at + self.config.election_timeout / 2 => Some(at),
+        self.adopt_timing(cx, status.role);
+        let follows_leader = status.role == Role::Follower && cx.node.leader_departed_at().is_none();
+        let leader_contact = match cx.node.last_leader_contact() {
+            Some(at) if follows_leader && now < at + cx.config.election_timeout / 2 => Some(at),
             _ => None,
         };
 
         // Raft's own timer stays off, because it would wake the thread between the ticks. Repeating the call has no
         // effect.
-        self.node.pause_heartbeats(true);
+        cx.node.pause_heartbeats(true);
         let is_leader = status.role == Role::Leader;
         if is_leader {
             // Clear the time of the previous leader's last message. Otherwise, when this node steps down,
             // its election timeout would appear to have expired, and it would campaign against its
             // successor.
-            self.node.forget_leader_contact();
+            cx.node.forget_leader_contact();
         }
         if is_leader && now >= self.next_heartbeat {
-            self.next_heartbeat = now + self.config.heartbeat;
-            self.node.send_heartbeat();
+            self.next_heartbeat = now + cx.config.heartbeat;
+            cx.node.send_heartbeat();
         }
         leader_contact
     }
 
     /// Switches to the timeouts for `role`, which on a leader depend on those of its followers.
-    fn adopt_timing(&mut self, role: Role) {
-        let timing = self.node.timing(role);
-        if timing.election_timeout != self.config.election_timeout {
-            self.config.election_timeout = timing.election_timeout;
-            self.config.heartbeat = timing.heartbeat;
+    fn adopt_timing(&mut self, cx: &mut Context, role: Role) {
+        let timing = cx.node.timing(role);
+        if timing.election_timeout != cx.config.election_timeout {
+            cx.config.election_timeout = timing.election_timeout;
+            cx.config.heartbeat = timing.heartbeat;
             self.next_heartbeat = now();
         }
     }
 
     /// Handles a health query from the leader by starting a check of whether this node can hold the VIPs.
     /// To pick up the result promptly, the event loop skips no ticks for `HEALTH_QUERY_WINDOW`.
-    pub(super) fn on_health_query(&mut self) {
-        self.config.backend.check_health();
+    pub(super) fn on_health_query(&mut self, cx: &mut Context) {
+        cx.config.backend.check_health();
         self.no_skip_until = now() + HEALTH_QUERY_WINDOW;
     }
 
     /// On an idle follower, publishes `leader_contact` in place of a full step, and returns true. Otherwise returns
     /// false, and restarts the `FULL_STEP_INTERVAL` for the step that the caller must run.
-    pub(super) fn try_skip_step(&mut self, status: &Status, leader_contact: Option<Instant>) -> bool {
+    pub(super) fn try_skip_step(
+        &mut self,
+        cx: &Context,
+        activity: Activity,
+        leader_contact: Option<Instant>,
+    ) -> bool {
         let now = now();
         let is_idle_follower = leader_contact.is_some()
-            && !self.is_catching_up()
-            && self.is_passive(status)
-            && self.is_handover_idle();
+            && !cx.is_catching_up()
+            && activity.is_passive
+            && activity.is_handover_idle;
         if !is_idle_follower || now >= self.next_full_step || now < self.no_skip_until {
             self.next_full_step = now + FULL_STEP_INTERVAL;
             return false;
         }
-        self.config.view_tx.send_modify(|view| {
+        cx.config.view_tx.send_modify(|view| {
             if let Some(view) = view {
                 view.leader_heard = leader_contact;
             }
@@ -105,83 +134,43 @@ impl Driver {
 
     /// Returns whether a stable holder has just sent a heartbeat, and a quorum has acknowledged the previous one. The
     /// response then runs the next step, or the next tick does if there is no response.
-    pub(super) fn expects_renewal(&self, status: &Status) -> bool {
-        let heartbeat = self.config.heartbeat;
+    pub(super) fn expects_renewal(&self, cx: &Context, activity: Activity, status: &Status) -> bool {
+        let heartbeat = cx.config.heartbeat;
         let has_just_sent = now() + heartbeat < self.next_heartbeat + ACTIVE_TICK;
         // The second bound keeps a long heartbeat interval from delaying the reaction to a lost quorum.
-        let max_age = (heartbeat * 3 / 2).min(self.config.election_timeout / 2);
+        let max_age = (heartbeat * 3 / 2).min(cx.config.election_timeout / 2);
         has_just_sent
             && status.quorum_acked.is_some_and(|acked| since(acked) < max_age)
-            && self.is_stable_holder(status)
+            && activity.is_stable_holder
     }
 
     /// Schedules the next tick according to the node's role and activity.
     pub(super) fn schedule_tick(
         &self,
+        cx: &Context,
+        activity: Activity,
         tick: &mut Interval,
-        status: &Status,
         leader_contact: Option<Instant>,
         is_election_near: bool,
     ) {
         let now = now();
         if let Some(contact) = leader_contact
-            && self.is_passive(status)
-            && self.is_handover_idle()
+            && activity.is_passive
+            && activity.is_handover_idle
         {
-            if self.config.election_timeout < DEFAULT_ELECTION_TIMEOUT {
-                tick.reset_exact(contact + self.config.election_timeout / 2);
+            if cx.config.election_timeout < DEFAULT_ELECTION_TIMEOUT {
+                tick.reset_exact(contact + cx.config.election_timeout / 2);
             } else if now + MIN_TICK_DELAY < contact + IDLE_TICK_DELAY {
                 tick.reset_coarse(contact + IDLE_TICK_DELAY);
             } else {
                 tick.reset_coarse(now + IDLE_TICK_DELAY);
             }
-        } else if self.is_stable_holder(status) {
+        } else if activity.is_stable_holder {
             tick.reset_exact(self.next_heartbeat.min(now + HOLDER_TICK));
-        } else if is_election_near || !self.is_passive(status) {
+        } else if is_election_near || !activity.is_passive {
             tick.set_period(ACTIVE_TICK);
         } else {
             tick.set_period(PASSIVE_TICK);
         }
-    }
-
-    /// Returns whether this node has no lease to renew and no VIPs to release. Such a node can tick slowly,
-    /// because any event that gives it work also wakes the event loop.
-    fn is_passive(&self, status: &Status) -> bool {
-        // A retiring node has finished releasing the VIPs once it is ineligible.
-        let is_releasing =
-            self.stopping_since.is_some() || (self.retiring_since.is_some() && !self.ineligible);
-        !is_releasing
-            && !self.config.backend.has_relay_backlog()
-            && !self.config.backend.is_starting_relay()
-            && status.role != Role::Leader
-            && !self.holds_vips()
-            && !self.is_probing()
-    }
-
-    /// Returns whether this node holds the VIPs with no handover pending.
-    fn is_stable_holder(&self, status: &Status) -> bool {
-        let is_handover_requested =
-            self.stopping_since.is_some() || self.retiring_since.is_some() || self.step_down.is_some();
-        status.role == Role::Leader
-            && self.holder.held_until().is_some()
-            && !is_handover_requested
-            && !self.is_probing()
-            && self.is_handover_idle()
-    }
-
-    /// Returns whether this node is sending probes to find out if it may serve without a quorum. It does so for
-    /// `cluster serve-alone`, and in a two-node cluster whose peer has stopped responding.
-    fn is_probing(&self) -> bool {
-        self.serve_alone.is_probing() || self.pair.as_ref().is_some_and(|pair| pair.is_probing())
-    }
-
-    /// Returns whether no VIP handover involves this node: it is neither handing the VIPs over, draining
-    /// connections nor taking the VIPs over.
-    fn is_handover_idle(&self) -> bool {
-        self.handover.machine.is_idle()
-            && self.pending_predecessor().is_none()
-            && self.pause_recovery.is_none()
-            && !self.sessions.is_waiting()
-            && !self.config.backend.has_relay_backlog()
     }
 }

@@ -4,7 +4,7 @@
 //! Some networks drop those packets, and the clients would then hang. A [`RelayCheck`] tests whether the clients still
 //! respond, and resets the connections if they do not. This module schedules the checks and reports their results.
 
-use super::Driver;
+use crate::cluster::driver::context::Context;
 use crate::control::Loss;
 use crate::runtime::{now, run_blocking, since, sleep};
 use lb_vip::kernel::{RelayCheck, RelayVerdict};
@@ -29,37 +29,26 @@ pub(super) struct Verification {
     failed: Option<Instant>,
     /// Whether the VIPs have left because this node is unhealthy. Its own fault, such as a firewall rule or a lost
     /// route, can then silence the clients, so their silence proves nothing about the network.
-    pub(super) follows_own_fault: bool,
+    follows_own_fault: bool,
 }
 
 impl Verification {
+    pub(super) fn set_own_fault(&mut self, follows_own_fault: bool) {
+        self.follows_own_fault = follows_own_fault;
+    }
+
     pub(super) fn cancel(&mut self) {
         self.verdicts = None;
         self.follows_own_fault = false;
     }
-}
-
-impl Driver {
-    /// Starts the record of a planned move, before the VIPs are released. `drains` is true if the connections may
-    /// finish on this node, and `resets` if a failed script ends them.
-    pub(in crate::cluster::driver) fn begin_move(&self, drains: bool, resets: bool) {
-        let record = &self.config.flags.last_move;
-        record.begin();
-        let stays_open_without_relay =
-            if drains { self.config.backend.relayed_vips().is_empty() } else { self.config.is_bind_only };
-        if stays_open_without_relay && !resets {
-            let open = self.config.backend.open_connections();
-            record.conclude(|last| last.unchecked = open);
-        }
-    }
 
     /// Starts the checks after `wait`.
-    pub(super) fn start_verification(&mut self, wait: Duration) {
-        let vips = self.config.backend.relayed_vips();
-        if !vips.is_empty() && self.config.backend.open_connections() > 0 {
+    pub(super) fn start(&mut self, cx: &mut Context, wait: Duration) {
+        let vips = cx.config.backend.relayed_vips();
+        if !vips.is_empty() && cx.config.backend.open_connections() > 0 {
             let (sender, receiver) = mpsc::channel(DELAYS.len());
-            self.handover.verification.verdicts = Some(receiver);
-            self.tasks.spawn(async move {
+            self.verdicts = Some(receiver);
+            cx.tasks.spawn(async move {
                 tokio::select! {
                     biased;
                     () = sender.closed() => {}
@@ -67,15 +56,15 @@ impl Driver {
                 }
             });
         } else {
-            self.config.flags.last_move.conclude(|_| {});
+            cx.config.flags.last_move.conclude(|_| {});
         }
     }
 
     /// Logs the result of a finished check, and raises or resolves the problem in the status.
-    pub(super) fn collect_verdicts(&mut self) {
-        let addresses = &self.config.vip_label;
-        let events = &self.config.events;
-        let Verification { verdicts, failed, follows_own_fault } = &mut self.handover.verification;
+    pub(super) fn collect_verdicts(&mut self, cx: &Context) {
+        let addresses = &cx.config.vip_label;
+        let events = &cx.config.events;
+        let Self { verdicts, failed, follows_own_fault } = self;
         let verdict = match verdicts {
             Some(receiver) => receiver.try_recv().ok(),
             None => None,
@@ -90,7 +79,7 @@ impl Driver {
         }
 
         let Some(verdict) = verdict else { return };
-        let record = &self.config.flags.last_move;
+        let record = &cx.config.flags.last_move;
         if verdict.reset == 0 {
             record.conclude(|last| last.answered = verdict.answered);
             return;

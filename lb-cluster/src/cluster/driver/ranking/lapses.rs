@@ -4,7 +4,7 @@
 //! a renewal that arrives after the lease has expired, as on an overloaded machine. Such a leader hardly serves, yet
 //! its heartbeats prevent an election. Failing this check makes it hand the VIPs over.
 
-use super::Driver;
+use crate::cluster::driver::context::{Context, Local};
 use crate::runtime::now;
 use lb_consensus::raft::{DEFAULT_ELECTION_TIMEOUT, Status};
 use lb_vip::Lease;
@@ -53,38 +53,36 @@ impl Lapses {
         }
     }
 
-    fn are_frequent(&self) -> bool {
+    pub(super) fn are_frequent(&self) -> bool {
         self.recent.len() >= MAX_LAPSES
     }
 
     fn is_failing(&self, now: Instant) -> bool {
         self.failing_until.is_some_and(|until| now < until)
     }
-}
 
-impl Driver {
     /// Returns whether the check fails, and reports that as a problem.
-    pub(super) fn check_lapses(&mut self, status: &Status, leader_term: Option<u64>) -> bool {
-        let acked = if leader_term.is_some() && !self.holds_alone() { status.quorum_acked } else { None };
-        self.ranking.lapses.observe(now(), acked, self.config.election_timeout);
+    pub(super) fn check(
+        &mut self,
+        cx: &Context,
+        local: Local,
+        status: &Status,
+        leader_term: Option<u64>,
+    ) -> bool {
+        let acked = if leader_term.is_some() && !local.holds_alone { status.quorum_acked } else { None };
+        self.observe(now(), acked, cx.config.election_timeout);
 
-        let addresses = &self.config.vip_label;
-        if !self.ranking.lapses.is_failing(now()) {
-            self.config.events.resolve(PROBLEM, addresses);
+        let addresses = &cx.config.vip_label;
+        if !self.is_failing(now()) {
+            cx.config.events.resolve(PROBLEM, addresses);
             return false;
         }
         let text = format!(
             "the lease on {addresses} has expired repeatedly, so this node counts as unhealthy for five minutes; \
              check its CPU load and its network, or raise 'election-timeout'."
         );
-        self.config.events.raise(PROBLEM, addresses, text);
+        cx.config.events.raise(PROBLEM, addresses, text);
         true
-    }
-
-    /// Returns whether this node should transfer the leadership instead of reacquiring the VIPs. A planned handover
-    /// would not finish, because each lapse restarts its preparation.
-    pub(in crate::cluster::driver) fn yields_after_lapses(&self, status: &Status) -> bool {
-        self.ranking.lapses.are_frequent() && !self.holds_vips() && self.better_peer(status).is_some()
     }
 }
 

@@ -7,7 +7,8 @@
 //! A standby receives no clients, so it cannot notice a repair. Its check passes again after a penalty, which grows
 //! with each failure. If all nodes have the same firewall, their attempts to serve thus become rare.
 
-use super::{Driver, is_candidate};
+use super::is_candidate;
+use crate::cluster::driver::context::{Context, Local};
 use crate::management::{PortTest, request_port_test};
 use crate::runtime::{now, run_blocking, since, wall_seconds};
 use futures_util::future::join_all;
@@ -59,10 +60,10 @@ pub(super) struct Ports {
     penalty: Duration,
 }
 
-impl Driver {
+impl Ports {
     /// Returns whether the check fails, and reports unanswered ports as a problem.
-    pub(super) fn check_ports(&mut self, status: &Status) -> bool {
-        let current = if self.holds_vips() { self.config.backend.unanswered() } else { None };
+    pub(super) fn check(&mut self, cx: &mut Context, local: Local, status: &Status) -> bool {
+        let current = if local.holds_vips() { cx.config.backend.unanswered() } else { None };
         if let Some((tested, cause)) = self.take_port_test() {
             // The port may have recovered during the test. Another node's connection also ends the report.
             let has_lasted = current.is_some_and(|current| current.first == tested.first);
@@ -71,35 +72,34 @@ impl Driver {
                 Cause::Unconfirmed => tested.clients >= MIN_CLIENTS,
             };
             if is_fault {
-                self.record_port_failure(&tested, &cause);
+                self.record_port_failure(cx, &tested, &cause);
             }
         }
         if let Some(unanswered) = current
-            && self.ranking.ports.last_test.is_none_or(|at| since(at) >= TEST_INTERVAL)
+            && self.last_test.is_none_or(|at| since(at) >= TEST_INTERVAL)
         {
-            self.start_port_test(status, unanswered);
+            self.start_port_test(cx, status, unanswered);
         }
 
-        let Some(Failure { at, is_confirmed }) = self.ranking.ports.failure else { return false };
-        let lifetime =
-            if is_confirmed && !self.holds_vips() { self.ranking.ports.penalty } else { RESULT_LIFETIME };
+        let Some(Failure { at, is_confirmed }) = self.failure else { return false };
+        let lifetime = if is_confirmed && !local.holds_vips() { self.penalty } else { RESULT_LIFETIME };
         if since(at) < lifetime {
             return is_confirmed;
         }
-        self.ranking.ports.failure = None;
-        let addresses = &self.config.vip_label;
-        self.config.events.resolve(codes::PORT_UNANSWERED.name, addresses);
+        self.failure = None;
+        let addresses = &cx.config.vip_label;
+        cx.config.events.resolve(codes::PORT_UNANSWERED.name, addresses);
         let text = format!("the ports of {addresses} no longer count as unanswered on this node.");
-        self.config.events.record(Severity::Notice, text);
+        cx.config.events.record(Severity::Notice, text);
         false
     }
 
-    fn start_port_test(&mut self, status: &Status, unanswered: Unanswered) {
-        let Some(lease) = self.config.backend.listen_lease() else { return };
+    fn start_port_test(&mut self, cx: &mut Context, status: &Status, unanswered: Unanswered) {
+        let Some(lease) = cx.config.backend.listen_lease() else { return };
         // Only the first VIP group's nodes handle management requests.
-        let main_node = match &self.config.parent {
+        let main_node = match &cx.config.parent {
             Some(parent) => parent.node.get().and_then(Weak::upgrade),
-            None => Some(Arc::clone(&self.node)),
+            None => Some(Arc::clone(&cx.node)),
         };
         let Some(main_node) = main_node else { return };
         let seats = status.seats.iter().filter(|seat| is_candidate(seat, status));
@@ -108,36 +108,30 @@ impl Driver {
             .collect();
 
         let (sender, receiver) = oneshot::channel();
-        let ports = &mut self.ranking.ports;
-        if ports.last_test.is_some_and(|at| since(at) > 2 * PENALTY.max) {
-            ports.penalty = Duration::ZERO;
+        if self.last_test.is_some_and(|at| since(at) > 2 * PENALTY.max) {
+            self.penalty = Duration::ZERO;
         }
-        ports.last_test = Some(now());
-        ports.test = Some((unanswered, receiver));
-        self.tasks.spawn(async move {
+        self.last_test = Some(now());
+        self.test = Some((unanswered, receiver));
+        cx.tasks.spawn(async move {
             // A later test may have replaced this one.
             let _ = sender.send(find_cause(unanswered.first, lease, peers).await);
         });
     }
 
     fn take_port_test(&mut self) -> Option<(Unanswered, Cause)> {
-        let cause = self.ranking.ports.test.as_mut()?.1.try_recv().ok()?;
-        let (tested, _) = self.ranking.ports.test.take()?;
+        let cause = self.test.as_mut()?.1.try_recv().ok()?;
+        let (tested, _) = self.test.take()?;
         Some((tested, cause?))
     }
 
-    fn record_port_failure(&mut self, tested: &Unanswered, cause: &Cause) {
-        let ports = &mut self.ranking.ports;
+    fn record_port_failure(&mut self, cx: &Context, tested: &Unanswered, cause: &Cause) {
         let is_confirmed = !matches!(cause, Cause::Unconfirmed);
-        if is_confirmed && !ports.failure.is_some_and(|failure| failure.is_confirmed) {
-            ports.penalty = PENALTY.after(ports.penalty);
+        if is_confirmed && !self.failure.is_some_and(|failure| failure.is_confirmed) {
+            self.penalty = PENALTY.after(self.penalty);
         }
-        ports.failure = Some(Failure { at: now(), is_confirmed });
-        self.config.events.raise(
-            codes::PORT_UNANSWERED.name,
-            &self.config.vip_label,
-            describe(tested, cause),
-        );
+        self.failure = Some(Failure { at: now(), is_confirmed });
+        cx.config.events.raise(codes::PORT_UNANSWERED.name, &cx.config.vip_label, describe(tested, cause));
     }
 }
 

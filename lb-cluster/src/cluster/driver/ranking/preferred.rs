@@ -1,6 +1,7 @@
 //! Finds the preferred peer that should take over, and confirms that it would keep the VIPs.
 
-use super::super::Driver;
+use super::Ranking;
+use crate::cluster::driver::context::{Context, Local};
 use crate::management::query_preferred;
 use crate::runtime::{now, since};
 use crate::state::NodeId;
@@ -19,37 +20,42 @@ pub(super) struct OrderQuery {
     order: Arc<OnceLock<Vec<String>>>,
 }
 
-impl Driver {
+impl Ranking {
     /// Returns a peer that is preferred over this node as VIP holder, has been healthy for long enough to take over,
     /// and would keep the VIPs.
-    pub(super) fn preferred_peer(&mut self, status: &Status) -> Option<NodeId> {
-        let query = self.ranking.order_query.take();
-        let peer = self.due_peer(status)?;
+    pub(in crate::cluster::driver) fn preferred_peer(
+        &mut self,
+        cx: &mut Context,
+        local: Local,
+        status: &Status,
+    ) -> Option<NodeId> {
+        let query = self.order_query.take();
+        let peer = self.due_peer(cx, local, status)?;
         let seat = status.seats.iter().find(|seat| seat.node == peer)?;
 
         let query = query.filter(|query| query.peer == peer);
         let order = query.as_ref().and_then(|query| query.order.get());
-        let is_kept = order
-            .is_some_and(|order| self.config.flags.preference.lock().is_kept_by(&seat.member.name, order));
-        self.ranking.order_query = match query {
+        let is_kept =
+            order.is_some_and(|order| cx.config.flags.preference.lock().is_kept_by(&seat.member.name, order));
+        self.order_query = match query {
             Some(query) if is_kept || since(query.sent) < QUERY_INTERVAL => Some(query),
-            _ => self.query_order(seat),
+            _ => query_order(cx, seat),
         };
         is_kept.then_some(peer)
     }
 
     /// Returns the peer that should take over according to this node's `prefer` order.
-    fn due_peer(&self, status: &Status) -> Option<NodeId> {
-        let now = since(self.origin);
-        let mut preference = self.config.flags.preference.lock();
-        preference.remember(now, self.node.preemptions());
-        if !preference.may_yield(now, self.holds_vips()) {
+    fn due_peer(&self, cx: &Context, local: Local, status: &Status) -> Option<NodeId> {
+        let now = since(cx.origin);
+        let mut preference = cx.config.flags.preference.lock();
+        preference.remember(now, cx.node.preemptions());
+        if !preference.may_yield(now, local.holds_vips()) {
             preference.reset();
             return None;
         }
 
         let healthy: Vec<NodeId> = self
-            .reachable_peers(status)
+            .reachable_peers(cx, status)
             .filter(|(_, peer)| peer.report.rank == Rank::Healthy)
             .map(|(seat, _)| seat.node)
             .collect();
@@ -58,23 +64,23 @@ impl Driver {
             name: &seat.member.name,
             fit: healthy.contains(&seat.node),
         });
-        preference.better(now, &self.config.name, peers)
+        preference.better(now, &cx.config.name, peers)
     }
+}
 
-    fn query_order(&mut self, seat: &Seat) -> Option<OrderQuery> {
-        // Only the main cluster carries management requests.
-        let link = match &self.config.parent {
-            Some(parent) => parent.node.get()?.upgrade()?.manager_link(seat.member.clone()),
-            None => self.node.manager_link(seat.member.clone()),
-        };
-        let group = self.config.flags.group_vip.get().copied();
-        let query = OrderQuery { peer: seat.node, sent: now(), order: Arc::default() };
-        let result = Arc::clone(&query.order);
-        self.tasks.spawn(async move {
-            if let Some(order) = query_preferred(link, group).await {
-                result.get_or_init(|| order);
-            }
-        });
-        Some(query)
-    }
+fn query_order(cx: &mut Context, seat: &Seat) -> Option<OrderQuery> {
+    // Only the main cluster carries management requests.
+    let link = match &cx.config.parent {
+        Some(parent) => parent.node.get()?.upgrade()?.manager_link(seat.member.clone()),
+        None => cx.node.manager_link(seat.member.clone()),
+    };
+    let group = cx.config.flags.group_vip.get().copied();
+    let query = OrderQuery { peer: seat.node, sent: now(), order: Arc::default() };
+    let result = Arc::clone(&query.order);
+    cx.tasks.spawn(async move {
+        if let Some(order) = query_preferred(link, group).await {
+            result.get_or_init(|| order);
+        }
+    });
+    Some(query)
 }

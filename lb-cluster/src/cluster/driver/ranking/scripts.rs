@@ -8,7 +8,8 @@
 //! so *displace* the address. For example, both nodes of a partitioned pair may have served *alone*, without a quorum.
 //! The holder then repeats its call.
 
-use super::Driver;
+use super::Ranking;
+use crate::cluster::driver::context::{Context, Local};
 use crate::runtime::{now, since};
 use crate::state::LeaseTerm;
 use lb_consensus::raft::{Rank, Status};
@@ -58,17 +59,17 @@ pub(super) struct PeerCall {
     next_query: Instant,
 }
 
-impl Driver {
+impl Ranking {
     /// Records the progress of this node's `notify` command, and confirms the lease before each repetition.
-    pub(super) fn poll_notify(&mut self) {
-        let Some(sender) = &self.config.notify else { return };
-        let holds = self.holder.held_until().is_some_and(|until| since(self.origin) < until);
-        let events = &self.config.events;
-        let addresses = &self.config.vip_label;
+    pub(super) fn poll_notify(&mut self, cx: &Context, local: Local) {
+        let Some(sender) = &cx.config.notify else { return };
+        let holds = local.held_until.is_some_and(|until| since(cx.origin) < until);
+        let events = &cx.config.events;
+        let addresses = &cx.config.vip_label;
         while let Some(event) = sender.event() {
             match event {
-                RunnerEvent::Progress(term, progress) => self.ranking.record_notify(term, progress),
-                RunnerEvent::Due(term) => self.ranking.notify_due = Some(term),
+                RunnerEvent::Progress(term, progress) => self.record_notify(term, progress),
+                RunnerEvent::Due(term) => self.notify_due = Some(term),
                 RunnerEvent::Displaced(true) => {
                     let text = format!(
                         "'notify-verify' fails for {addresses}, but this node leaves the address to its silent \
@@ -92,8 +93,8 @@ impl Driver {
             }
         }
 
-        let is_failing = self.ranking.notify_penalty.is_some_and(|(until, _)| now() < until);
-        let was_failing = std::mem::replace(&mut self.ranking.scripts.is_failing, is_failing);
+        let is_failing = self.notify_penalty.is_some_and(|(until, _)| now() < until);
+        let was_failing = std::mem::replace(&mut self.scripts.is_failing, is_failing);
         if is_failing && !was_failing {
             let text =
                 "'notify' or 'notify-verify' keeps failing, so this node may be unable to attract clients.";
@@ -103,9 +104,9 @@ impl Driver {
         }
 
         // A peer may serve alone at the same time, unless an operator has chosen this node with `cluster serve-alone`.
-        let is_contested = self.holds_alone() && !self.config.flags.standing().is_serve_alone_on;
-        if self.ranking.scripts.is_contested != is_contested {
-            self.ranking.scripts.is_contested = is_contested;
+        let is_contested = local.holds_alone && !cx.config.flags.standing().is_serve_alone_on;
+        if self.scripts.is_contested != is_contested {
+            self.scripts.is_contested = is_contested;
             sender.report_alone(is_contested);
         }
 
@@ -114,8 +115,8 @@ impl Driver {
         if !holds {
             return;
         }
-        if let Some(term) = self.ranking.notify_due.take()
-            && self.ranking.notify.is_some_and(|(own, _)| own == term)
+        if let Some(term) = self.notify_due.take()
+            && self.notify.is_some_and(|(own, _)| own == term)
         {
             sender.notify(Notice { acquired: true, term });
         }
@@ -123,11 +124,11 @@ impl Driver {
 
     /// Reports to the runner if another holder's lease ends before its `notify` call is known to have
     /// succeeded. That call may still take effect, after this node's own.
-    pub(super) fn watch_peer_call(&mut self, status: &Status) {
-        let Some(sender) = &self.config.notify else { return };
+    pub(super) fn watch_peer_call(&mut self, cx: &mut Context, local: Local, status: &Status) {
+        let Some(sender) = &cx.config.notify else { return };
         let is_current = |lease: &LeaseTerm| lease.node != status.node && status.leader == Some(lease.node);
-        let lease = self.node.holder().filter(|lease| is_current(lease) && !self.holds_vips());
-        let ended = self.ranking.peer_call.take_if(|call| Some(call.lease) != lease);
+        let lease = cx.node.holder().filter(|lease| is_current(lease) && !local.holds_vips());
+        let ended = self.peer_call.take_if(|call| Some(call.lease) != lease);
         if ended.is_some_and(|call| !call.has_succeeded.load(Ordering::Relaxed)) {
             sender.report_stray_call();
         }
@@ -135,19 +136,19 @@ impl Driver {
         // Poll the holder until its call has succeeded, but only while its heartbeats arrive. In a two-node cluster, a
         // query counts as contact between the nodes, and would interfere with failure detection.
         let is_responsive =
-            self.node.last_leader_contact().is_some_and(|at| since(at) < self.config.heartbeat * 2);
+            cx.node.last_leader_contact().is_some_and(|at| since(at) < cx.config.heartbeat * 2);
         let Some(lease) = lease else { return };
         let new = || PeerCall { lease, has_succeeded: Arc::default(), next_query: now() };
-        let call = self.ranking.peer_call.get_or_insert_with(new);
+        let call = self.peer_call.get_or_insert_with(new);
         if !call.has_succeeded.load(Ordering::Relaxed)
             && is_responsive
             && now() >= call.next_query
             && let Some(seat) = status.seats.iter().find(|seat| seat.node == lease.node)
         {
             call.next_query = now() + QUERY_INTERVAL;
-            let mut line = self.node.line(seat.node, seat.member.clone());
+            let mut line = cx.node.line(seat.node, seat.member.clone());
             let has_succeeded = Arc::clone(&call.has_succeeded);
-            self.tasks.spawn(async move {
+            cx.tasks.spawn(async move {
                 if line.query_eligibility(QUERY_INTERVAL).await.is_some_and(|report| report.serving) {
                     has_succeeded.store(true, Ordering::Relaxed);
                 }
@@ -157,11 +158,11 @@ impl Driver {
 
     /// Repeats the `notify` call if this node still holds the VIPs after a time in which another node may have
     /// held them too. Returns whether `notify-master` must be repeated as well.
-    fn repeat_notify_if_displaced(&mut self) -> bool {
-        let is_alone = self.holds_alone();
-        let now = since(self.origin);
-        let scripts = &mut self.ranking.scripts;
-        let Some(term) = self.holder.held_term() else {
+    fn repeat_notify_if_displaced(&mut self, cx: &mut Context, local: Local, lacks_lan: bool) -> bool {
+        let is_alone = local.holds_alone;
+        let now = since(cx.origin);
+        let scripts = &mut self.scripts;
+        let Some(term) = local.held_term else {
             scripts.alone_since = None;
             return false;
         };
@@ -180,17 +181,16 @@ impl Driver {
 
         // On a shared LAN, this node's ARP announcements recover a VIP by themselves. A script is needed only without
         // such a LAN, or for an external address, which is not on any interface.
-        let is_external = self.config.backend.policy().is_some_and(|policy| policy.is_external);
-        let lacks_lan = self.pair.as_ref().is_some_and(|pair| !pair.readiness.shares_lan());
+        let is_external = cx.config.backend.policy().is_some_and(|policy| policy.is_external);
         let may_be_displaced = is_new_term && lacks_lan || is_external && (is_new_term || has_rejoined);
 
-        if let Some(sender) = &self.config.notify {
-            let is_notified_term_stale = self.ranking.notify.is_some_and(|(notified, _)| notified != term);
+        if let Some(sender) = &cx.config.notify {
+            let is_notified_term_stale = self.notify.is_some_and(|(notified, _)| notified != term);
             if is_notified_term_stale {
                 // Notify again with the current term, because the script may reject a term below that of the other
                 // node's call.
                 sender.notify(Notice { acquired: true, term });
-                self.ranking.track_notify(Some(term));
+                self.track_notify(Some(term));
             }
             if may_be_displaced && (is_notified_term_stale || has_rejoined) {
                 sender.report_stray_call();
@@ -200,19 +200,19 @@ impl Driver {
     }
 
     /// Tracks the result of `notify-master` where no other command can move the address.
-    fn watch_master_script(&mut self) {
-        if self.config.notify.is_some() {
+    fn watch_master_script(&mut self, cx: &mut Context, local: Local) {
+        if cx.config.notify.is_some() {
             return;
         }
-        let Some(progress) = self.config.backend.policy().and_then(|policy| policy.move_progress()) else {
+        let Some(progress) = cx.config.backend.policy().and_then(|policy| policy.move_progress()) else {
             return;
         };
-        let term = self.holder.held_term();
-        self.ranking.scripts.uses_notify_master = true;
-        self.ranking.scripts.master_success_term = if progress == Progress::Succeeded { term } else { None };
+        let term = local.held_term;
+        self.scripts.uses_notify_master = true;
+        self.scripts.master_success_term = if progress == Progress::Succeeded { term } else { None };
 
-        let events = &self.config.events;
-        let addresses = &self.config.vip_label;
+        let events = &cx.config.events;
+        let addresses = &cx.config.vip_label;
         if term.is_some() && progress == Progress::Failing {
             let text = format!(
                 "'notify-master' has failed, so clients may not reach {addresses} on this node; correct it and \
@@ -225,17 +225,23 @@ impl Driver {
     }
 
     /// Passes this node's state to the runner of the state scripts, such as `notify-master`.
-    pub(super) fn update_state_scripts(&mut self, status: &Status) {
+    pub(super) fn update_state_scripts(
+        &mut self,
+        cx: &mut Context,
+        local: Local,
+        status: &Status,
+        lacks_lan: bool,
+    ) {
         let observation = Observation {
-            may_be_displaced: self.repeat_notify_if_displaced(),
-            holds: self.holds_vips() && self.stopping_since.is_none(),
-            is_faulty: !matches!(self.ranking.rank, Rank::Healthy | Rank::Maintenance),
+            may_be_displaced: self.repeat_notify_if_displaced(cx, local, lacks_lan),
+            holds: local.holds_vips() && !local.lifecycle.is_stopping(),
+            is_faulty: !matches!(self.rank, Rank::Healthy | Rank::Maintenance),
             is_replaced: status.leader.is_some_and(|leader| leader != status.node),
-            is_stopping: self.stopping_since.is_some() || self.retiring_since.is_some(),
+            is_stopping: local.lifecycle.is_ending(),
         };
-        if let Some(states) = self.config.backend.policy().and_then(|policy| policy.states.as_mut()) {
-            states.observe(observation, since(self.origin));
+        if let Some(states) = cx.config.backend.policy().and_then(|policy| policy.states.as_mut()) {
+            states.observe(observation, since(cx.origin));
         }
-        self.watch_master_script();
+        self.watch_master_script(cx, local);
     }
 }
