@@ -33,7 +33,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -61,10 +60,14 @@ enum Message {
     TextHash,
     /// Requests a test of a port that leaves its clients unanswered on the sender.
     TestPort(PortTest),
+    /// Requests the reason for which the node does not serve.
+    Withheld,
     /// Requests the node's `prefer` order for the group of this VIP, or for the first group.
     Preferred(Option<IpAddr>),
     /// One step of `cluster step-down NODE`, for the group of this VIP or for the first group.
     StepDown(Option<IpAddr>, step_down::Step),
+    /// Requests the latest planned move of each group of VIPs.
+    LastMoves,
 }
 
 pub(crate) struct Management {
@@ -197,11 +200,17 @@ impl Management {
         Findings {
             problems,
             defects: defects.unwrap_or_default(),
-            is_provisional: self.observer.flags.is_provisional.load(Ordering::Relaxed),
+            is_provisional: self.observer.flags.standing().is_provisional,
             other_files: Vec::new(),
             has_same_text: false,
             traffic: None,
+            withheld: None,
+            last_moves: Some(self.observer.last_moves()),
         }
+    }
+
+    fn withheld(&self) -> Option<String> {
+        self.observer.report().main_reason().map(str::to_owned)
     }
 
     /// Returns the problems of a node's proxy, or `None` if it is starting.
@@ -257,7 +266,7 @@ impl Management {
         if name == own_name {
             let description = self.describe();
             let traffic = self.traffic_problems(name, problems_query).await;
-            return Ok((description, Findings { traffic, ..self.findings() }));
+            return Ok((description, Findings { traffic, withheld: self.withheld(), ..self.findings() }));
         }
 
         let mut link = self.link(name).map_err(|error| NoAnswer::Unreachable(error.to_string()))?;
@@ -279,6 +288,8 @@ impl Management {
             findings.has_same_text = self.observer.files.text_hash() == Some(hash);
         }
 
+        findings.withheld = call(&mut link, &Message::Withheld, ANSWER_TIMEOUT).await.unwrap_or_default();
+        findings.last_moves = call(&mut link, &Message::LastMoves, ANSWER_TIMEOUT).await.ok();
         findings.traffic = self.traffic_problems(name, problems_query).await;
         Ok((description, findings))
     }
@@ -353,10 +364,12 @@ impl raft::Manager for Management {
                 let answer = query_description(&mut link).await;
                 encode(&!matches!(answer, Err(NoAnswer::Unreachable(_))))
             }
+            Message::Withheld => encode(&self.withheld()),
             Message::TextHash => encode(&self.observer.files.text_hash()),
             Message::TestPort(test) => encode(&self.test_port(test).await),
             Message::Preferred(vip) => encode(&self.observer.group_of(vip).preferred()),
             Message::StepDown(vip, step) => encode(&self.execute_step(vip, step)),
+            Message::LastMoves => encode(&self.observer.last_moves()),
             Message::TlsFiles => encode(&self.observer.files.tls_files()),
             Message::Directory => encode(&self.pins()?.trust().directory),
             Message::Admit => encode(&self.admit(&peer.name).await?),

@@ -19,6 +19,7 @@ mod report;
 mod restart;
 mod role;
 mod step_down;
+mod withheld;
 
 pub use command::{OPERATOR_COMMANDS, OperatorCommand};
 pub(crate) use error::CommandError;
@@ -27,7 +28,7 @@ pub use report::Report;
 pub(crate) use restart::restart_flag_name;
 use role::NodeRole;
 
-use crate::control::{DriverCommand, DriverFlags, View};
+use crate::control::{DriverCommand, DriverFlags, LastMove, View};
 use crate::counts::Counts;
 use crate::events::{Event, Events};
 use crate::health::Health;
@@ -103,21 +104,28 @@ impl Observer {
         if report.nodes.len() <= 2 {
             report.pair = alone::pair_status(self);
         }
+        withheld::add_reasons(&mut report, self);
         reachability::add_observations(&mut report, self);
         report
     }
 
     /// Returns the node's settings with the VIPs of the last reload. The reloaded VIPs are all enforced in the same
-    /// way, so they inherit the `guard` mode of the first original VIP.
+    /// way, so they inherit the kind of the first original VIP.
     pub(crate) fn current_about(&self) -> Arc<About> {
         let mut about = Arc::clone(&self.about);
         let vips = self.flags.reloaded_vips.borrow();
         if !vips.is_empty()
-            && let Some(&(_, guard)) = about.addresses.first()
+            && let Some(&(_, kind)) = about.addresses.first()
         {
-            Arc::make_mut(&mut about).addresses = vips.iter().map(|vip| (vip.ip, guard)).collect();
+            Arc::make_mut(&mut about).addresses = vips.iter().map(|vip| (vip.ip, kind)).collect();
         }
         about
+    }
+
+    /// Returns the latest planned move of each group of VIPs.
+    pub(crate) fn last_moves(&self) -> Vec<LastMove> {
+        let others = self.groups.iter().map(|group| &group.flags);
+        std::iter::once(&self.flags).chain(others).map(|flags| flags.last_move.read()).collect()
     }
 
     /// Returns each `routed` and `anycast` address, with the reason if this node does not announce it.

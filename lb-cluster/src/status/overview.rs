@@ -5,6 +5,7 @@
 
 use super::config::ConfigComparison;
 use super::{NodeRole, Observer, Report};
+use crate::control::LastMove;
 use crate::state::Difference;
 use lb_consensus::raft::Defects;
 use lb_consensus::runtime::wall_millis;
@@ -66,6 +67,12 @@ pub(crate) struct Findings {
     /// The problems of the proxy, if the node has reported them.
     #[serde(skip)]
     pub(crate) traffic: Option<Vec<Problem>>,
+    /// The reason for which the node does not serve, if it has reported one.
+    #[serde(skip)]
+    pub(crate) withheld: Option<String>,
+    /// The latest planned move of each group of VIPs, if the node has reported them.
+    #[serde(skip)]
+    pub(crate) last_moves: Option<Vec<LastMove>>,
 }
 
 /// The output of `lb cluster status`. The field names are its JSON keys.
@@ -111,6 +118,8 @@ struct Node {
     differences: Vec<String>,
     /// `None` if the node has not responded.
     report: Option<Description>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_moves: Option<Vec<LastMove>>,
     #[serde(skip)]
     findings: Findings,
     /// The error of the status query, if the node is unreachable.
@@ -236,6 +245,12 @@ impl Overview {
             && self.scripted.as_ref().is_none_or(|scripted| is_other(&scripted.holder))
     }
 
+    /// Returns the latest planned move of each group of VIPs away from the node `name`. Returns `None` if that node
+    /// has not responded, or its version does not record moves.
+    pub fn last_moves(&self, name: &str) -> Option<&[LastMove]> {
+        self.nodes.iter().find(|node| node.name == name)?.last_moves.as_deref()
+    }
+
     pub(crate) fn into_problems(self) -> Vec<Problem> {
         [self.problems, self.silenced].concat()
     }
@@ -282,11 +297,9 @@ impl Overview {
     fn outages(&self, report: &Report) -> Vec<Problem> {
         let mut problems = Vec::new();
         if let Some(vips) = self.held_by(None) {
-            problems.push(Problem::critical(
-                codes::VIP_UNHELD,
-                "",
-                format!("No reachable node holds {vips}."),
-            ));
+            let reasons: String = self.nodes.iter().filter_map(Node::explanation).take(MAX_NAMES).collect();
+            let text = format!("No reachable node holds {vips}.{reasons}");
+            problems.push(Problem::critical(codes::VIP_UNHELD, "", text));
         }
 
         let is_forming = self.nodes.iter().any(|node| node.findings.is_provisional);
@@ -421,6 +434,7 @@ impl Node {
             maintenance: member.maintenance,
             differences: sections,
             report: description,
+            last_moves: findings.last_moves.clone(),
             findings,
             error,
         }
@@ -448,6 +462,12 @@ impl Node {
     /// Returns whether the node's only defect is that its files or state are older than those of the other nodes.
     fn is_only_outdated(&self) -> bool {
         matches!(self.findings.defects, Defects { services: 0, is_outdated: true, checks: 0 })
+    }
+
+    /// Returns a sentence, with a leading space, that names the reason for which the node does not serve.
+    fn explanation(&self) -> Option<String> {
+        let reason = self.findings.withheld.as_ref()?;
+        Some(format!(" {} does not serve, because {reason}.", self.name))
     }
 
     fn version(&self) -> &str {
@@ -513,7 +533,8 @@ impl Node {
             } else {
                 "starting or stopping, or an interface, listener or script fails on it"
             };
-            warn(codes::NODE_UNHEALTHY, format!("{name} is {cause}."));
+            let explanation = self.explanation().unwrap_or_default();
+            warn(codes::NODE_UNHEALTHY, format!("{name} is {cause}.{explanation}"));
         } else if self.findings.traffic.is_none() && self.role != NodeRole::Witness {
             warn(codes::NODE_UNCHECKED, format!("{name} does not report the state of its traffic."));
         }
@@ -678,6 +699,7 @@ mod tests {
             maintenance: false,
             differences: Vec::new(),
             report: None,
+            last_moves: None,
             findings: Findings::default(),
             error: None,
         }
@@ -704,6 +726,14 @@ mod tests {
             assert_eq!(advice.contains("'lb cluster serve-alone on'"), expected, "{advice}");
             assert!(advice.contains("'lb cluster recover'"), "{advice}");
         }
+    }
+
+    #[test]
+    fn node_explains_why_it_does_not_serve() {
+        let findings = Findings { withheld: Some("it has no quorum".into()), ..Findings::default() };
+        let explanation = Node { findings, ..silent_node() }.explanation();
+        assert_eq!(explanation.as_deref(), Some(" lb2 does not serve, because it has no quorum."));
+        assert_eq!(silent_node().explanation(), None);
     }
 
     #[test]

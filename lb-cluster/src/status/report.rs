@@ -6,7 +6,7 @@ use crate::control::View;
 use crate::state::{Member, NodeId};
 use crate::transport::{Counted, Identity};
 use lb_consensus::raft::{Role, Seat};
-use lb_vip::Lease;
+use lb_vip::{Lease, VipKind};
 use serde::Serialize;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -20,9 +20,7 @@ pub(crate) struct About {
     pub(crate) me: Member,
     /// All nodes listed in the configuration.
     pub(crate) listed: Vec<Member>,
-    /// Each VIP and how an expired lease is enforced for it: `kernel` (nftables blocks its traffic) or `weak`
-    /// (the address expires from the interface).
-    pub(crate) addresses: Vec<(IpAddr, &'static str)>,
+    pub(crate) addresses: Vec<(IpAddr, VipKind)>,
     /// Minimum and maximum Raft election timeout.
     pub(crate) election: (Duration, Duration),
     /// Interval between the leader's heartbeats.
@@ -50,6 +48,9 @@ pub struct Report {
     pub(crate) holder: Option<String>,
     /// Whether this node holds the VIPs.
     pub(super) holds: bool,
+    /// The reason for which it does not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) withheld: Option<&'static str>,
     /// Whether `spread on` is in effect, so that different nodes can hold different VIPs.
     pub(super) is_spread: bool,
     /// Status of each VIP.
@@ -105,6 +106,9 @@ pub struct Address {
     pub(crate) holder: Option<String>,
     /// Whether this node holds the VIP.
     pub(crate) holds: bool,
+    /// The reason for which it does not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) withheld: Option<&'static str>,
 }
 
 /// Status of one cluster member.
@@ -171,12 +175,12 @@ impl Report {
         };
         let leader = view.filter(|view| view.quorum).and_then(|view| view.status.leader);
         let left = view.and_then(remaining_lease);
-        let addresses = about.addresses.iter().map(|(ip, guard)| {
+        let addresses = about.addresses.iter().map(|(ip, kind)| {
             let group = groups.iter().find(|(ips, _)| ips.contains(ip));
             let view = group.map_or(view, |(_, view)| view.as_ref());
             let ip = *ip;
             let holds = view.and_then(remaining_lease).is_some();
-            Address { ip, guard, holder: view.and_then(holder), holds }
+            Address { ip, guard: kind.name(), holder: view.and_then(holder), holds, withheld: None }
         });
 
         Self {
@@ -188,6 +192,7 @@ impl Report {
             leader: leader.and_then(name),
             holder: view.and_then(holder),
             holds: left.is_some(),
+            withheld: None,
             is_spread: !groups.is_empty(),
             addresses: addresses.collect(),
             lease: millis(Lease::new(about.election.1).length()),

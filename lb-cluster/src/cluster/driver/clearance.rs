@@ -1,21 +1,21 @@
 //! Keeps a leader from starting a lease while another node holds the VIPs without a quorum.
 //!
 //! The *lease* is the time for which the leader may serve the VIPs. While there was no quorum, another node may have
-//! begun to serve them *alone*, as the survivor of two nodes or by `cluster serve-alone`. The leader therefore
-//! withholds the quorum's acknowledgement (`Inputs::acked`) from the VIP state machine, and queries the other nodes
-//! first:
+//! begun to serve them *alone*, as the survivor of two nodes or by `cluster serve-alone`. The leader therefore needs a
+//! [`Clearance`] besides the quorum's acknowledgement, and queries the other nodes first:
 //!
 //! - If none holds the VIPs, the lease starts. The query counts as contact with the leader, so no node can
 //!   take the VIPs alone during the lease.
 //! - If one does, the leader transfers the leadership to it. The VIPs stay there, now under a Raft lease.
 
-use super::Driver;
-use super::pair::only_peer;
+use super::contact::Contact;
+use super::context::{Context, Local};
+use super::leader_term;
 use crate::runtime::since;
 use crate::state::NodeId;
-use lb_consensus::raft::Status;
-use lb_vip::Inputs;
+use lb_consensus::raft::{Fitness, Status};
 use lb_vip::Moment;
+use lb_vip::right::Clearance;
 use lb_wire::backoff::Backoff;
 use std::time::Duration;
 
@@ -27,10 +27,20 @@ const IMMEDIATE_TRANSFERS: u32 = 3;
 /// Delays before the later transfers.
 const TRANSFER_BACKOFF: Backoff = Backoff::new(Duration::from_secs(4), Duration::from_secs(60));
 
+/// Another node that holds the VIPs alone, as the leader knows it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OtherHolder {
+    Absent,
+    /// The leadership must go to that node now.
+    TransferDue,
+    /// Earlier transfers to that node have failed.
+    TransferPostponed,
+}
+
 /// Back-off for leadership transfers to a node that holds the VIPs alone. They keep failing if that node cannot connect
 /// to this one, and each attempt interrupts the cluster's commits.
 #[derive(Default)]
-pub(super) struct TransferBackoff {
+struct TransferBackoff {
     term: u64,
     count: u32,
     delay: Duration,
@@ -52,90 +62,103 @@ impl TransferBackoff {
     }
 }
 
-impl Driver {
-    /// Withholds the lease from `inputs` until it may start. Returns true if the leadership must go to a node that
-    /// holds the VIPs.
-    pub(super) fn check_other_holders(&mut self, status: &Status, holds: bool, inputs: &mut Inputs) -> bool {
+#[derive(Default)]
+pub(super) struct OtherHolders {
+    transfer_backoff: TransferBackoff,
+}
+
+impl OtherHolders {
+    /// Returns what the other nodes have reported about holding the VIPs alone. `own` is this node's fitness.
+    pub(super) fn check(
+        &mut self,
+        cx: &Context,
+        local: Local,
+        contact: Contact,
+        status: &Status,
+        own: Fitness,
+        now: Moment,
+    ) -> (Clearance, OtherHolder) {
+        let is_leader = leader_term(status).is_some();
         // Another node leads, so any transfer has succeeded.
-        if inputs.leads.is_none()
-            && self.has_quorum(status)
-            && status.leader.is_some_and(|leader| leader != status.node)
-        {
-            self.serve_alone.transfer_backoff = TransferBackoff::default();
+        if !is_leader && cx.has_quorum(status) && status.leader.is_some_and(|leader| leader != status.node) {
+            self.transfer_backoff = TransferBackoff::default();
         }
         // Only a leader that is about to start a Raft lease must check.
-        if inputs.leads.is_none() || holds && !self.holds_alone() {
-            return false;
+        if !is_leader || local.holds_at(now) && !local.holds_alone {
+            return (Clearance::Complete, OtherHolder::Absent);
         }
 
-        let must_transfer = match only_peer(status) {
-            Some(peer) => self.limit_lease_by_peer(peer, inputs),
-            None => self.serve_alone.follows_outage && self.withhold_lease_after_outage(status, inputs),
+        let (clearance, must_transfer) = match only_peer(status) {
+            Some(peer) => clearance_by_peer(cx, peer),
+            None if contact.follows_outage() => clearance_after_outage(cx, contact, status, now),
+            None => (Clearance::Complete, false),
         };
-
         if !must_transfer {
-            return false;
+            return (clearance, OtherHolder::Absent);
         }
 
         // Back off only with two nodes, and only if the holder is at least as fit as this node.
         let outranks = |peer| {
-            let latest = self.node.eligibility().peer(peer);
-            latest.is_some_and(|peer| peer.report.fitness() < self.own_report().fitness())
+            let latest = cx.node.eligibility().peer(peer);
+            latest.is_some_and(|peer| peer.report.fitness() < own)
         };
         let may_wait = only_peer(status).is_some_and(|peer| !outranks(peer));
-        let is_postponed = if may_wait {
-            self.serve_alone.transfer_backoff.record_and_postpone(status.term, inputs.now)
+        if may_wait && self.transfer_backoff.record_and_postpone(status.term, now) {
+            (clearance, OtherHolder::TransferPostponed)
         } else {
-            false
+            (clearance, OtherHolder::TransferDue)
+        }
+    }
+}
+
+/// Returns the clearance in a two-node cluster, and whether `peer` holds the VIPs.
+///
+/// The clearance dates from the last query to which the peer responded that it does not hold them.
+fn clearance_by_peer(cx: &Context, peer: NodeId) -> (Clearance, bool) {
+    let peer =
+        cx.node.eligibility().peer(peer).filter(|peer| since(peer.queried) < cx.config.election_timeout);
+    let non_holder = peer.filter(|peer| !peer.report.holds_alone);
+    let queried = non_holder.and_then(|peer| peer.queried.checked_duration_since(cx.origin));
+    let is_holder = peer.is_some_and(|peer| peer.report.holds_alone);
+    (queried.map_or(Clearance::Missing, Clearance::AsOf), is_holder)
+}
+
+/// Returns the clearance after an outage, and whether a reachable member holds the VIPs. Each member must have
+/// reported that it does not, or have timed out. The timeout is short for an unreachable one, which is probably down.
+fn clearance_after_outage(cx: &Context, contact: Contact, status: &Status, now: Moment) -> (Clearance, bool) {
+    // The simulator disables safety rule 5, the wait after a restart, to prove that it detects two holders. Waiting
+    // here would prevent that overlap, so skip this wait too.
+    if crate::simulation::is_rule_disabled(5) {
+        return (Clearance::Complete, false);
+    }
+
+    let election = cx.config.election_timeout;
+    let waited = now.saturating_sub(contact.quorum_since().unwrap_or(now));
+    let mut clearance = Clearance::Complete;
+    let mut must_transfer = false;
+    for node in status.proxy_peers().into_keys() {
+        let peer = cx.node.eligibility().peer(node).filter(|peer| since(peer.queried) < waited + election);
+        let is_reachable = status.acked.get(&node).is_some_and(|at| since(*at) < election);
+        let allows_lease = match peer {
+            Some(peer) => !peer.report.holds_alone,
+            None if is_reachable => waited >= election * REPORT_TIMEOUTS,
+            None => waited >= election / 2,
         };
-        // `leaving` makes the VIP state machine transfer the leadership.
-        inputs.leaving |= !is_postponed;
-        true
-    }
-
-    /// Limits the lease in a two-node cluster, and returns whether `peer` holds the VIPs.
-    ///
-    /// The lease is measured from the last query to which the peer responded that it does not hold them, if that is
-    /// earlier than the quorum's acknowledgement.
-    fn limit_lease_by_peer(&self, peer: NodeId, inputs: &mut Inputs) -> bool {
-        let peer = self
-            .node
-            .eligibility()
-            .peer(peer)
-            .filter(|peer| since(peer.queried) < self.config.election_timeout);
-        let non_holder = peer.filter(|peer| !peer.report.holds_alone);
-        // `None` is the minimum, so there is no lease without such a query.
-        inputs.acked =
-            inputs.acked.min(non_holder.and_then(|peer| peer.queried.checked_duration_since(self.origin)));
-        peer.is_some_and(|peer| peer.report.holds_alone)
-    }
-
-    /// Withholds the lease until each member has reported that it does not hold the VIPs, or has timed out. The timeout
-    /// is short for an unreachable member, which is probably down. Returns whether a reachable member holds the VIPs.
-    fn withhold_lease_after_outage(&self, status: &Status, inputs: &mut Inputs) -> bool {
-        // The simulator disables safety rule 5, the wait after a restart, to prove that it detects two holders. Waiting
-        // here would prevent that overlap, so skip this wait too.
-        if crate::simulation::is_rule_disabled(5) {
-            return false;
+        if !allows_lease {
+            clearance = Clearance::Missing;
         }
-
-        let election = self.config.election_timeout;
-        let waited = inputs.now.saturating_sub(self.serve_alone.quorum_since.unwrap_or(inputs.now));
-        let mut must_transfer = false;
-        for node in status.proxy_peers().into_keys() {
-            let peer =
-                self.node.eligibility().peer(node).filter(|peer| since(peer.queried) < waited + election);
-            let is_reachable = status.acked.get(&node).is_some_and(|at| since(*at) < election);
-            let allows_lease = match peer {
-                Some(peer) => !peer.report.holds_alone,
-                None if is_reachable => waited >= election * REPORT_TIMEOUTS,
-                None => waited >= election / 2,
-            };
-            if !allows_lease {
-                inputs.acked = None;
-            }
-            must_transfer |= is_reachable && peer.is_some_and(|peer| peer.report.holds_alone);
-        }
-        must_transfer
+        must_transfer |= is_reachable && peer.is_some_and(|peer| peer.report.holds_alone);
     }
+    (clearance, must_transfer)
+}
+
+/// Returns the other voter of a cluster with two voters, unless it is a witness.
+pub(super) fn only_peer(status: &Status) -> Option<NodeId> {
+    let mut others = status.seats.iter().filter(|seat| seat.voter && seat.node != status.node);
+    let peer = others.next()?;
+    let has_more = others.next().is_some();
+    if has_more || peer.member.witness {
+        return None;
+    }
+    Some(peer.node)
 }

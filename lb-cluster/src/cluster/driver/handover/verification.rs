@@ -4,7 +4,8 @@
 //! Some networks drop those packets, and the clients would then hang. A [`RelayCheck`] tests whether the clients still
 //! respond, and resets the connections if they do not. This module schedules the checks and reports their results.
 
-use super::Driver;
+use crate::cluster::driver::context::Context;
+use crate::control::Loss;
 use crate::runtime::{now, run_blocking, since, sleep};
 use lb_vip::kernel::{RelayCheck, RelayVerdict};
 use lb_wire::process::Severity;
@@ -26,36 +27,44 @@ pub(super) struct Verification {
     verdicts: Option<mpsc::Receiver<RelayVerdict>>,
     /// Time of the last check that found the path broken, unless a later one has succeeded.
     failed: Option<Instant>,
+    /// Whether the VIPs have left because this node is unhealthy. Its own fault, such as a firewall rule or a lost
+    /// route, can then silence the clients, so their silence proves nothing about the network.
+    follows_own_fault: bool,
 }
 
 impl Verification {
+    pub(super) fn set_own_fault(&mut self, follows_own_fault: bool) {
+        self.follows_own_fault = follows_own_fault;
+    }
+
     pub(super) fn cancel(&mut self) {
         self.verdicts = None;
+        self.follows_own_fault = false;
     }
-}
 
-impl Driver {
     /// Starts the checks after `wait`.
-    pub(super) fn start_verification(&mut self, wait: Duration) {
-        let vips = self.config.backend.relayed_vips();
-        if !vips.is_empty() && self.config.backend.open_connections() > 0 {
+    pub(super) fn start(&mut self, cx: &mut Context, wait: Duration) {
+        let vips = cx.config.backend.relayed_vips();
+        if !vips.is_empty() && cx.config.backend.open_connections() > 0 {
             let (sender, receiver) = mpsc::channel(DELAYS.len());
-            self.handover.verification.verdicts = Some(receiver);
-            self.tasks.spawn(async move {
+            self.verdicts = Some(receiver);
+            cx.tasks.spawn(async move {
                 tokio::select! {
                     biased;
                     () = sender.closed() => {}
                     _ = verify(vips, wait, &sender) => {}
                 }
             });
+        } else {
+            cx.config.flags.last_move.conclude(|_| {});
         }
     }
 
     /// Logs the result of a finished check, and raises or resolves the problem in the status.
-    pub(super) fn collect_verdicts(&mut self) {
-        let addresses = &self.config.vip_label;
-        let events = &self.config.events;
-        let Verification { verdicts, failed } = &mut self.handover.verification;
+    pub(super) fn collect_verdicts(&mut self, cx: &Context) {
+        let addresses = &cx.config.vip_label;
+        let events = &cx.config.events;
+        let Self { verdicts, failed, follows_own_fault } = self;
         let verdict = match verdicts {
             Some(receiver) => receiver.try_recv().ok(),
             None => None,
@@ -69,14 +78,24 @@ impl Driver {
             events.resolve(PROBLEM, addresses);
         }
 
-        let Some(verdict) = verdict.filter(|verdict| verdict.reset > 0) else { return };
-        let text = format!(
-            "reset {} draining connections to {addresses}: their clients are gone, or the network drops the packets \
-             that the new holder relays to this node.",
-            verdict.reset
-        );
-        events.record(Severity::Warning, text);
-        if !verdict.suggests_network_fault() {
+        let Some(verdict) = verdict else { return };
+        let record = &cx.config.flags.last_move;
+        if verdict.reset == 0 {
+            record.conclude(|last| last.answered = verdict.answered);
+            return;
+        }
+        let reason = if *follows_own_fault {
+            "their clients do not answer this node, which is unhealthy"
+        } else {
+            "their clients are gone, or the network drops the packets that the new holder relays to this node"
+        };
+        let text = format!("reset {} draining connections to {addresses}: {reason}.", verdict.reset);
+        events.record(Severity::Warning, text.clone());
+        record.conclude(|last| {
+            last.answered = verdict.answered;
+            last.losses.push(Loss { text, is_isolated: !verdict.suggests_network_fault() });
+        });
+        if *follows_own_fault || !verdict.suggests_network_fault() {
             return;
         }
 
