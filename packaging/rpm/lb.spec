@@ -73,6 +73,8 @@ getent passwd haproxy >/dev/null || useradd -r -g haproxy -d /var/lib/haproxy -s
 # The haproxy package owns these directories if it is installed. The service is neither enabled nor restarted.
 mkdir -p /etc/haproxy /var/lib/haproxy/dev
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || :
+# Before systemd 249, nothing else starts the forwarder haproxy.service beside a running lb.
+! systemctl --quiet is-active lb.service 2>/dev/null || systemctl start lb.service || :
 echo %{name} >/run/lb.package || :
 
 %preun
@@ -92,6 +94,8 @@ fi
 # Erasing the haproxy package deletes its files, or renames the edited ones. They are put back for lb.
 %triggerun -- haproxy
 if [ "$2" -eq 0 ]; then
+    # The package also stops haproxy.service, which would stop lb.
+    [ ! -d /run/lb-forwarder ] || { touch /run/lb.keep-running && systemctl daemon-reload; } || :
     rm -rf %{saved}
     mkdir -m 700 %{saved} || exit 0
     for path in %{kept}; do
@@ -100,6 +104,7 @@ if [ "$2" -eq 0 ]; then
 fi
 
 %triggerpostun -- haproxy
+[ ! -e /run/lb.keep-running ] || { rm /run/lb.keep-running && systemctl daemon-reload; } || :
 if [ "$2" -eq 0 ] && [ -d %{saved} ]; then
     echo "lb is installed, so the configuration files of the haproxy package are kept."
     for path in %{kept}; do
@@ -113,6 +118,7 @@ fi
 %dir /etc/lb
 /usr/sbin/*
 /usr/lib/systemd/system/*
+/usr/lib/systemd/system-generators/*
 /usr/share/bash-completion
 /usr/share/fish
 /usr/share/lb

@@ -127,9 +127,10 @@ shut_down() {
 }
 reboot_guest() { shut_down reboot && power_on; }
 
-discard_container() {
+# stop_container NODE SIGNAL: sends the signal to the container's systemd, and releases everything except its disk.
+stop_container() {
     local cgroup
-    kill -KILL "$(init_of "$1")"
+    kill "-$2" "$(init_of "$1")"
     eventually fails is_on "$1"
     rm "$scratch/$1.pid"
     ip link delete "$1"
@@ -140,11 +141,14 @@ discard_container() {
     done
 }
 
+# SIGRTMIN+4 makes systemd power off.
+reboot_container() { stop_container "$1" RTMIN+4 && start_container "$1" && has_booted "$1"; }
+
 discard_machines() {
     local node
     for node in "${nodes[@]}"; do
         [ -e "$scratch/$node.pid" ] || continue
-        if is_guest "$node"; then power_cut; else discard_container "$node"; fi
+        if is_guest "$node"; then power_cut; else stop_container "$node" KILL; fi
     done
     rm -rf "$disks"
     ip neighbour flush dev lan

@@ -53,11 +53,10 @@ fn package_assets_exist() {
 
 /// Text replacements that turn the systemd unit `lb.service` into `haproxy.service`, which runs lb under
 /// HAProxy's name.
-const UNIT_SUBSTITUTIONS: [(&str, &str); 4] = [
+const UNIT_SUBSTITUTIONS: [(&str, &str); 3] = [
     ("/usr/sbin/lb", "/usr/sbin/haproxy"),
     ("/run/lb", "/run/haproxy"),
     ("EnvironmentFile=-/etc/default/lb\n", ""),
-    ("Conflicts=haproxy.service", "Conflicts=lb.service"),
 ];
 
 #[test]

@@ -1,5 +1,5 @@
 //! Recognises commands that only test or control the HAProxy process. Once lb has replaced HAProxy, such a
-//! test fails on every node, and starting HAProxy's service stops lb's.
+//! test fails on every node, and stopping HAProxy's service stops lb.
 
 /// Programs whose arguments name a process or service.
 const PROCESS_TOOLS: &[&str] =

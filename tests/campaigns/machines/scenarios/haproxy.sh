@@ -14,8 +14,8 @@ must "lb is enabled instead" shell lb1 "systemctl disable haproxy; systemctl ena
 must "the machine reboots" reboot_guest
 try "  lb serves the site" runs lb /usr/sbin/lb
 
-try "HAProxy replaces lb" no_request_fails on lb1 lb-bridge systemctl start haproxy
-must "HAProxy is enabled instead" shell lb1 "systemctl disable lb; systemctl enable haproxy"
+try "HAProxy replaces lb" no_request_fails on lb1 lb-bridge sh -c \
+    "systemctl disable --now lb && systemctl enable --now haproxy"
 try "lb-as-haproxy replaces HAProxy" no_request_fails shell lb1 "lb-bridge apt-get install -y /packages/lb-as-haproxy_*.deb"
 try "HAProxy is purged" no_request_fails on lb1 apt-get purge -y haproxy
 must "the machine reboots" reboot_guest
