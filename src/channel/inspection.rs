@@ -23,6 +23,8 @@ pub(crate) struct Findings {
     pub(crate) misplaced_vip: Option<String>,
     /// A VIP that the machine's own network configuration also has.
     pub(crate) static_vip: Option<IpAddr>,
+    /// A VIP that a running keepalived is configured with.
+    pub(crate) keepalived_vip: Option<IpAddr>,
 }
 
 impl Message for MembershipStatus {}

@@ -57,7 +57,18 @@ fn update(events: &Events, before: &Findings, now: &Findings) {
         events.raise(MISSING_SCRIPT, text, text.clone());
     }
 
-    if let Some(ip) = now.static_vip {
+    if let Some(ip) = now.keepalived_vip {
+        let text = format!(
+            "keepalived runs on this machine with VIP {ip}, and will answer for it once lb stops; run \
+             'systemctl mask --now keepalived'."
+        );
+        events.raise(ADDRESS_CONFLICT, "keepalived", text);
+    } else {
+        events.resolve(ADDRESS_CONFLICT, "keepalived");
+    }
+
+    // The address that keepalived adds is static too.
+    if let Some(ip) = now.static_vip.filter(|_| now.keepalived_vip.is_none()) {
         let text = format!(
             "VIP {ip} is also a static address of this machine, which will answer for it once lb stops; remove \
              it from the network configuration."

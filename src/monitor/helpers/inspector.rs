@@ -1,5 +1,6 @@
 //! The privileged thread that checks a node's scripts and interfaces, and records its removal from the cluster.
 
+use super::keepalived;
 use crate::channel::inspection::{Findings, Inspection, MembershipStatus};
 use crate::cli::Options;
 use crate::load::HostWorld;
@@ -43,25 +44,17 @@ impl Inspector {
         Ok(())
     }
 
-    /// Returns a VIP that the machine also has as a permanent address.
-    fn static_vip(&self) -> Option<IpAddr> {
-        let vips: Vec<IpAddr> = self.vips.lock().iter().flatten().map(|vip| vip.ip).collect();
-        if vips.is_empty() {
-            return None;
-        }
-        let configured = static_addresses().ok()?;
-        vips.into_iter().find(|vip| configured.contains(vip))
-    }
-
     fn run(&self) {
         let world = HostWorld::new(&Options::default());
         let mut reported = Findings::default();
         loop {
+            let vips: Vec<IpAddr> = self.vips.lock().iter().flatten().map(|vip| vip.ip).collect();
             let missing = self.programs.iter().filter_map(Program::problem);
             let findings = Findings {
                 missing_scripts: missing.take(MAX_REPORTED_SCRIPTS).collect(),
                 misplaced_vip: Discovered::read(&self.data_dir, &world).misplaced_vip(),
-                static_vip: self.static_vip(),
+                static_vip: static_vip(&vips),
+                keepalived_vip: keepalived::contested_vip(&vips),
             };
             if findings != reported {
                 // After a failure, the next round sends the findings again.
@@ -84,4 +77,13 @@ impl Inspector {
             }
         }
     }
+}
+
+/// Returns one of `vips` that the machine also has as a permanent address.
+fn static_vip(vips: &[IpAddr]) -> Option<IpAddr> {
+    if vips.is_empty() {
+        return None;
+    }
+    let configured = static_addresses().ok()?;
+    vips.iter().copied().find(|vip| configured.contains(vip))
 }

@@ -8,6 +8,7 @@
 //! starts the threads (`start_threads`). A single process does both (`start_in_process`).
 
 mod inspector;
+mod keepalived;
 mod vip_reload;
 
 pub(crate) use vip_reload::VipReload;

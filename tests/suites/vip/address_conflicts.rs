@@ -1,6 +1,8 @@
 //! The status names a machine that has a VIP without a lease, and a server that refuses a VIP as the source.
 
-use crate::vip::fixture::{Failover, LB, Lan};
+use crate::vip::fixture::{Failover, LB, Lan, TIMEOUT, start_keepalived};
+use lb_harness::debian;
+use nix::sys::signal::Signal;
 use std::net::TcpStream;
 use std::thread::sleep;
 use std::time::Duration;
@@ -40,6 +42,37 @@ fn a_vip_that_is_also_a_static_address_is_reported() {
 
     site.world.sh(&format!("ip -n {host} addr del 10.77.0.100/24 dev eth0"));
     site.wait_until("the end of the problem", || !site.command(0, PROBLEMS).contains(problem));
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn keepalived_beside_lb_is_reported_and_does_not_take_the_vip() {
+    let Some(_) = debian::KEEPALIVED.require() else { return };
+    let Some(site) = Lan::start("ck", LB) else { return };
+    let config = "
+        vrrp_instance site {
+            state MASTER
+            interface eth0
+            virtual_router_id 51
+            priority 255
+            virtual_ipaddress {
+                10.77.0.100
+            }
+        }\n";
+    let holder = site.holder();
+
+    for host in [(holder + 1) % site.world.hosts, holder] {
+        let problem = format!("{}: keepalived runs on this machine with VIP 10.77.0.100", Lan::name(host));
+        let mut keepalived = start_keepalived(&site, host, config);
+        site.wait_for_output(host, PROBLEMS, &problem);
+        assert!(!site.command(host, PROBLEMS).contains(&format!("{}: VIP", Lan::name(host))));
+        assert_eq!(site.holder(), holder);
+
+        keepalived.signal(Signal::SIGTERM).unwrap();
+        keepalived.wait(TIMEOUT).expect("keepalived does not exit");
+        site.wait_until("the end of the problem", || !site.command(host, PROBLEMS).contains(&problem));
+        assert_eq!(site.holder(), holder);
+    }
 }
 
 #[test]

@@ -85,7 +85,7 @@ codes! { OF_CLUSTER:
     LAN_CUT_OFF = "lan-cut-off": "Check the VIP's interface with 'ip link' and 'ip neighbour', and the VLAN of its switch port.";
     PORT_UNANSWERED = "port-unanswered": "On that node, find the rule that drops the port with 'nft list ruleset' or 'iptables-save', and check 'ip route'.";
     MISPLACED_VIP = "misplaced-vip": "Compare the 'virtual-ip' line with 'ip address', and correct its address or interface.";
-    ADDRESS_CONFLICT = "address-conflict": "On the machine that the cause names, run 'ip address del', and remove the VIP from the network settings.";
+    ADDRESS_CONFLICT = "address-conflict": "On the machine that the cause names, run 'systemctl mask --now keepalived'. If the VIP remains, run 'ip address del', and remove it from the network settings.";
     RELAY_BLOCKED = "relay-blocked": "Let the nodes send each other packets with the clients' addresses, and test that with 'lb cluster step-down'.";
     SESSIONS_UNPROTECTED = "sessions-unprotected": "If these sessions need not survive a crash, remove 'option session-failover'.";
     TIE_BREAKER = "tie-breaker": "Test the gateway with 'ping', or set a 'tie-breaker' on the LAN that answers.";
