@@ -140,8 +140,7 @@ impl Cluster {
             let (command_tx, commands_rx) = mpsc::channel(8);
             let (view_tx, view) = watch::channel(None);
             let vips = GroupVips::select(&about.addresses, |ip| extra.group.addresses.contains(ip));
-            let driver_config = DriverConfig::new(extra.settings(), vip_backend, notify, view_tx);
-            let driver_config = driver_config
+            let driver_config = DriverConfig::new(extra.settings(), vip_backend, notify, view_tx)
                 .with_group_name(extra.group.name())
                 .with_vips(&vips)
                 .with_serving_after_handover(may_serve_after_handover)
@@ -163,14 +162,13 @@ impl Cluster {
         }
 
         // Create the handles through which other threads read the status and send commands.
-        let groups = groups.into();
         parent.flags.is_duplicate.store(replica.was_duplicate, Ordering::Relaxed);
         let observer = Observer {
             about: Arc::new(about),
             contacts,
             view,
             command_tx,
-            groups,
+            groups: groups.into(),
             events,
             counts,
             replica,

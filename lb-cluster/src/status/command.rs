@@ -2,8 +2,7 @@
 //! `show cluster events` and `cluster step-down`.
 
 use super::{
-    CommandError, NodeRole, Observer, Report, alone, health, maintenance, membership, removal,
-    step_down,
+    CommandError, NodeRole, Observer, Report, alone, health, maintenance, membership, removal, step_down,
 };
 use crate::events::Event;
 use haproxy_cfg_parser::model::Level;
