@@ -68,7 +68,9 @@ fn update(events: &Events, before: &Findings, now: &Findings) {
     }
 
     // The address that keepalived adds is static too.
-    if let Some(ip) = now.static_vip.filter(|_| now.keepalived_vip.is_none()) {
+    if let Some(ip) = now.static_vip
+        && now.keepalived_vip.is_none()
+    {
         let text = format!(
             "VIP {ip} is also a static address of this machine, which will answer for it once lb stops; remove \
              it from the network configuration."

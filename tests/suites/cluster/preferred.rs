@@ -100,6 +100,7 @@ fn preferred_node_takes_over_after_a_delay_and_moves_are_notified() {
 /// Starts nodes that prefer lb1, and waits until it holds the VIP.
 fn start_preferring_lb1() -> Nodes {
     let mut site = Nodes::new();
+    site.args = vec!["-W"];
     site.append_config(" prefer lb1\n preempt-delay 100ms\n");
     site.start_all();
     site.holder_among(|index| index == 0);
