@@ -66,7 +66,8 @@ fn keepalived_beside_lb_is_reported_and_does_not_take_the_vip() {
         let mut keepalived = start_keepalived(&site, host, config);
         site.wait_for_output(host, PROBLEMS, &problem);
         assert!(!site.command(host, PROBLEMS).contains(&format!("{}: VIP", Lan::name(host))));
-        assert_eq!(site.holder(), holder);
+        // Clients on a standby itself reach keepalived's local address, which the guard blocks.
+        site.wait_until("the holder's response", || site.outside_holder(|_| true) == Some(holder));
 
         keepalived.signal(Signal::SIGTERM).unwrap();
         keepalived.wait(TIMEOUT).expect("keepalived does not exit");

@@ -224,7 +224,7 @@ impl Lan {
     }
 
     /// Returns the host that serves all VIPs to the outside client, if `which` accepts it.
-    fn outside_holder(&self, which: impl Fn(usize) -> bool) -> Option<usize> {
+    pub(crate) fn outside_holder(&self, which: impl Fn(usize) -> bool) -> Option<usize> {
         let holder = self.responder("10.77.0.100").filter(|index| which(*index))?;
         (!self.is_lb() || self.responder(VIP6) == Some(holder)).then_some(holder)
     }

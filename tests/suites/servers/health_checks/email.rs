@@ -1,5 +1,6 @@
 //! Email alerts about server state changes, sent to a mock SMTP server.
 
+use super::protocols::{FORMER_REFUSAL, REFUSAL};
 use super::{TestResult, binaries};
 use lb_harness::{Launch, eventually, loopback};
 use parking_lot::Mutex;
@@ -23,7 +24,8 @@ fn email_alerts_match_haproxy() -> TestResult {
         "{ours:#?}"
     );
     if let Some(haproxy) = haproxy {
-        assert_eq!(ours, run(&haproxy)?);
+        let in_current_words = |line: &String| line.replace(FORMER_REFUSAL, REFUSAL);
+        assert_eq!(ours, Vec::from_iter(run(&haproxy)?.iter().map(in_current_words)));
     }
     Ok(())
 }

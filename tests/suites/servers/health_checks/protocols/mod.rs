@@ -79,9 +79,9 @@ const PENDING: &str = include_str!("pending.txt");
 const STALE_ERRNO: &str = " (Message too long)";
 
 /// HAProxy 3.2's description of a refused connection.
-const FORMER_REFUSAL: &str = "info: \"Connection refused";
+pub(super) const FORMER_REFUSAL: &str = "info: \"Connection refused";
 /// HAProxy 3.5's description of a refused connection, which lb and the recordings have.
-const REFUSAL: &str = "info: \"ECONNREFUSED returned by OS (Connection refused)";
+pub(super) const REFUSAL: &str = "info: \"ECONNREFUSED returned by OS (Connection refused)";
 
 /// Maximum attempts per test case on HAProxy. On a busy machine, even HAProxy sometimes fails to reproduce
 /// its own recorded results.
