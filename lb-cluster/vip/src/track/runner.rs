@@ -12,7 +12,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Message from the script threads to the node.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
@@ -170,7 +170,26 @@ fn run(
             // Ignore send errors: a full socket means that the node has stalled and is unhealthy anyway.
             let _ = channel.send(&Report::Failing(*failing));
         }
-        channel.wait(Some(script.interval.saturating_sub(begun.elapsed())));
+        let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        channel.wait(Some(time_to_next_run(script.interval, begun.elapsed(), clock)));
+    }
+}
+
+/// Returns the wait after a run that has taken `elapsed`. `clock` is the time since the Unix epoch.
+///
+/// The next run moves to the nearest multiple of `interval` on the clock, so that all nodes run a script together. A
+/// fault that they share would otherwise look like one node's own for up to an interval, and reset its connections.
+fn time_to_next_run(interval: Duration, elapsed: Duration, clock: Duration) -> Duration {
+    let remaining = interval.saturating_sub(elapsed);
+    if remaining.is_zero() {
+        return remaining;
+    }
+    let offset_nanos = (clock + remaining).as_nanos() % interval.as_nanos();
+    let offset = Duration::from_nanos(u64::try_from(offset_nanos).unwrap_or(0));
+    if offset <= interval / 2 {
+        remaining.saturating_sub(offset)
+    } else {
+        remaining + interval.saturating_sub(offset)
     }
 }
 
@@ -222,6 +241,24 @@ mod tests {
         assert!(!watch.is_passing(), "the second script still fails");
         std::fs::remove_file(&second).unwrap();
         wait::until("both scripts pass", || watch.is_passing());
+    }
+
+    #[test]
+    fn runs_begin_at_multiples_of_the_interval() {
+        let ms = Duration::from_millis;
+        for (begun, elapsed, next) in [
+            (10_000, 30, 12_000),
+            (10_700, 30, 12_000),
+            (11_300, 30, 14_000),
+            // A slightly early run is not repeated.
+            (9_999, 0, 12_000),
+            // A slow script runs again at once.
+            (10_700, 1_500, 12_200),
+            (11_300, 2_500, 13_800),
+        ] {
+            let clock = ms(begun + elapsed);
+            assert_eq!(clock + time_to_next_run(ms(2_000), ms(elapsed), clock), ms(next), "{begun}");
+        }
     }
 
     #[test]
