@@ -355,17 +355,19 @@ fn commands_keep_their_arguments() {
 #[test]
 fn weights_keep_their_direction() {
     let plain = r#"track-script "a" rise 2 fall 3"#;
-    let negated = r#"track-script "/bin/sh -c '! ( a )'" fall 2 rise 3"#;
+    let weighted = r#"track-script "a" rise 2 fall 6"#;
+    let negated = r#"track-script "/bin/sh -c '! ( a )'" rise 3 fall 2"#;
+    let negated_weighted = r#"track-script "/bin/sh -c '! ( a )'" rise 3 fall 5"#;
     let sync = "vrrp_sync_group g {\n group { a }\n}";
     for (weight, reference, more, expected) in [
-        ("20", "s", "", Some(plain)),
-        ("-20", "s", "", Some(plain)),
+        ("20", "s", "", Some(weighted)),
+        ("-20", "s", "", Some(weighted)),
         ("0 reverse", "s", "", Some(negated)),
-        ("5 reverse", "s weight -9", "", Some(negated)),
-        ("5 reverse", "s weight 9 noreverse", "", Some(plain)),
+        ("5 reverse", "s weight -9", "", Some(negated_weighted)),
+        ("5 reverse", "s weight 9 noreverse", "", Some(weighted)),
         ("0", "s", sync, Some(plain)),
         ("20", "s", sync, None),
-        ("20", "s", "vrrp_sync_group g {\n group { a }\n sync_group_tracking_weight\n}", Some(plain)),
+        ("20", "s", "vrrp_sync_group g {\n group { a }\n sync_group_tracking_weight\n}", Some(weighted)),
     ] {
         let output = import_script(&format!("script a\n rise 2\n fall 3\n weight {weight}"), reference, more);
         assert_eq!(lines(&output, &["track-script"]).pop(), expected, "{weight}, {reference}, {more}");
@@ -376,6 +378,17 @@ fn weights_keep_their_direction() {
         instance("a", "10.0.0.1", &more) + "vrrp_script s {\n script a\n weight 2\n}"
     };
     assert_contains(&import(&[&file(1), &file(2)]).unwrap(), &["the master leads by 10 and stays"]);
+}
+
+#[test]
+fn weighted_check_may_fail_for_three_advertisements() {
+    for (weight, advert_int, fall) in [(2, "1", " fall 2"), (2, "3", " fall 5"), (2, "0.5", ""), (0, "3", "")]
+    {
+        let script = format!("vrrp_script s {{\n script a\n interval 2\n weight {weight}\n}}\n");
+        let tracking = instance("a", "10.0.0.1", &format!("advert_int {advert_int}\n track_script {{ s }}"));
+        let output = import(&[&format!("{script}{tracking}")]).unwrap();
+        assert_eq!(lines(&output, &["track-script"]), [format!("track-script \"a\" interval 2s{fall}")]);
+    }
 }
 
 #[test]

@@ -13,6 +13,8 @@ const MAX_GROUPS: usize = 16;
 /// The priority of a machine that owns the VIP (RFC 5798, section 5.2.4).
 const OWNER_PRIORITY: u32 = 255;
 const DEFAULT_PRIORITY: u32 = 100;
+/// The default `advert_int`, in seconds.
+const DEFAULT_ADVERT_INTERVAL: f64 = 1.0;
 
 /// An instance's `state` line.
 #[derive(Clone, Copy, PartialEq)]
@@ -145,8 +147,13 @@ impl Group {
         let ignores_weights = sync_group.is_some_and(|sync_group| {
             !sync_group.has("sync_group_tracking_weight") && !sync_group.has("global_tracking")
         });
+        let advert_interval = first
+            .setting("advert_int")
+            .and_then(|text| text.parse::<f64>().ok())
+            .filter(|seconds| (0.01..=255.0).contains(seconds))
+            .unwrap_or(DEFAULT_ADVERT_INTERVAL);
         for block in &blocks {
-            group.add_checks(file, block, ignores_weights, notes);
+            group.add_checks(file, block, advert_interval, ignores_weights, notes);
         }
         for block in &blocks {
             group.scripts.extend(script::state_scripts(block, notes));
@@ -227,13 +234,20 @@ impl Group {
         }
     }
 
-    fn add_checks(&mut self, file: &Entry, block: &Entry, ignores_weights: bool, notes: &mut Notes) {
+    fn add_checks(
+        &mut self,
+        file: &Entry,
+        block: &Entry,
+        advert_interval: f64,
+        ignores_weights: bool,
+        notes: &mut Notes,
+    ) {
         for reference in block.items("track_script") {
-            let check = script::tracked_script(file, reference, notes);
+            let check = script::tracked_script(file, reference, advert_interval, notes);
             self.add_check(check, reference, ignores_weights, notes);
         }
         for reference in block.items("track_process") {
-            let check = script::tracked_process(file, reference, notes);
+            let check = script::tracked_process(file, reference, advert_interval, notes);
             self.add_check(check, reference, ignores_weights, notes);
         }
     }

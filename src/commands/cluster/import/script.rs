@@ -13,6 +13,12 @@ const CHECK_KEYWORD: &str = "track-script";
 const NOTIFY_PRIORITY: &str = "100";
 /// Maximum length of a process name in the kernel.
 const MAX_PROCESS_NAME: usize = 15;
+/// Number of advertisement intervals after which a VRRP backup preempts a master with a lower priority.
+const PREEMPTION_ADVERTS: f64 = 3.0;
+/// The default time between two runs of a check, in seconds.
+const DEFAULT_INTERVAL: f64 = 1.0;
+/// Maximum value of `rise` and `fall`.
+const MAX_RUNS: u32 = 1000;
 
 /// A `track-script` or `notify-STATE` line.
 #[derive(Clone, PartialEq)]
@@ -60,10 +66,25 @@ impl Weight {
         let own = definition.all("weight").fold(Self::default(), |weight, line| weight.with(&line.words));
         own.with(reference.words.get(1..).unwrap_or_default())
     }
+
+    /// Returns the `fall` option for a check that fails in keepalived after `count` runs, `interval` seconds apart.
+    ///
+    /// A weighted check only lowers the priority, and the master stays if it recovers before a backup preempts it. The
+    /// runs in that time are added, so that such a short failure resets no connections.
+    fn fall_option(self, count: Option<u32>, interval: f64, advert_interval: f64) -> String {
+        let delay = if self.size > 0 { PREEMPTION_ADVERTS * advert_interval } else { 0.0 };
+        let runs = (f64::from(count.unwrap_or(1)) + (delay / interval).floor()).min(f64::from(MAX_RUNS));
+        if count.is_some() || runs > 1.0 { format!(" fall {runs:.0}") } else { String::new() }
+    }
 }
 
-/// Converts the line `reference` of a `track_script` block.
-pub(super) fn tracked_script(file: &Entry, reference: &Entry, notes: &mut Notes) -> Option<Script> {
+/// Converts the line `reference` of a `track_script` block. `advert_interval` is in seconds.
+pub(super) fn tracked_script(
+    file: &Entry,
+    reference: &Entry,
+    advert_interval: f64,
+    notes: &mut Notes,
+) -> Option<Script> {
     let note_prefix = format!("'vrrp_script {}'", reference.name());
     if !matches!(reference.value(), "" | "weight") {
         notes.add_todo(format!(
@@ -93,36 +114,51 @@ pub(super) fn tracked_script(file: &Entry, reference: &Entry, notes: &mut Notes)
 
     let weight = Weight::resolve(definition, reference);
     let command = command(&without_haproxy(line.value()), &note_prefix, notes);
-    let options = check_options(definition, weight, &note_prefix, notes);
+    let options = check_options(definition, weight, advert_interval, &note_prefix, notes);
     Some(track_script(command, options, weight))
 }
 
 /// Converts the user and the timing of a `vrrp_script`.
-fn check_options(definition: &Entry, weight: Weight, note_prefix: &str, notes: &mut Notes) -> String {
+fn check_options(
+    definition: &Entry,
+    weight: Weight,
+    advert_interval: f64,
+    note_prefix: &str,
+    notes: &mut Notes,
+) -> String {
     // Negating the command turns its successes into failures.
-    let rise = if weight.is_reversed { "fall" } else { "rise" };
-    let fall = if weight.is_reversed { "rise" } else { "fall" };
+    let fall_keyword = if weight.is_reversed { "rise" } else { "fall" };
 
     let mut options = String::new();
+    let mut interval = DEFAULT_INTERVAL;
+    let mut fall = None;
     for entry in &definition.block {
         let seconds = entry.value().parse::<f64>().ok().filter(|seconds| (0.001..=2e6).contains(seconds));
-        let count = entry.value().parse::<u32>().ok().filter(|count| (1..=1000).contains(count));
+        let count = entry.value().parse::<u32>().ok().filter(|count| (1..=MAX_RUNS).contains(count));
         match (entry.name(), seconds, count) {
             ("script" | "weight", ..) => {}
             ("user", ..) if entry.words.len() > 1 => options += &format!(" user {}", account(entry, 1)),
-            (word @ ("interval" | "timeout"), Some(seconds), _) => {
-                options += &format!(" {word} {}", time(seconds))
+            ("interval", Some(seconds), _) => {
+                interval = seconds;
+                options += &format!(" interval {}", time(seconds));
             }
-            ("rise", _, Some(count)) => options += &format!(" {rise} {count}"),
-            ("fall", _, Some(count)) => options += &format!(" {fall} {count}"),
+            ("timeout", Some(seconds), _) => options += &format!(" timeout {}", time(seconds)),
+            (word, _, Some(count)) if word == fall_keyword => fall = Some(count),
+            ("rise" | "fall", _, Some(count)) => options += &format!(" rise {count}"),
             _ => notes.remark(format!("{note_prefix}: '{}' is not converted", entry.text())),
         }
     }
+    options += &weight.fall_option(fall, interval, advert_interval);
     options
 }
 
 /// Converts the line `reference` of a `track_process` block, if it only requires a process with some name.
-pub(super) fn tracked_process(file: &Entry, reference: &Entry, notes: &mut Notes) -> Option<Script> {
+pub(super) fn tracked_process(
+    file: &Entry,
+    reference: &Entry,
+    advert_interval: f64,
+    notes: &mut Notes,
+) -> Option<Script> {
     let note_prefix = format!("'vrrp_track_process {}'", reference.name());
     let definition = file.definition("vrrp_track_process", reference.name());
     let name = definition.and_then(|definition| definition.setting("process")).unwrap_or_default();
@@ -144,7 +180,8 @@ pub(super) fn tracked_process(file: &Entry, reference: &Entry, notes: &mut Notes
     };
 
     let command = Command::parse("pgrep -x").with_arguments(&[name]);
-    Some(track_script(command, String::new(), Weight::resolve(definition, reference)))
+    let weight = Weight::resolve(definition, reference);
+    Some(track_script(command, weight.fall_option(None, DEFAULT_INTERVAL, advert_interval), weight))
 }
 
 fn track_script(command: Command, options: String, weight: Weight) -> Script {
