@@ -18,7 +18,7 @@ Usage: lb cluster maintenance [-f FILE] [--socket ADDRESS] on|off [NODE]
 Drains a node, by default this one, and keeps the VIPs off it; or puts it back into service.
 
 'on' waits up to 30 s until other nodes hold the VIPs. Otherwise it exits with 1, and the node stays in maintenance.
-It then waits up to 60 s for a check of the open connections, and exits with 3 if the move has broken them.
+It then waits up to 60 s for a check of the open connections, and prints the result.
 ";
 
 pub(super) const STEP_DOWN_USAGE: &str = "\
@@ -66,7 +66,9 @@ pub(super) fn maintenance(words: &[String]) -> Fallible<u8> {
     order.send()?;
     watch.wait_until_vacated(node).map_err(|cause| format!("The node is in maintenance, but {cause}"))?;
     note(&format!("{name} is in maintenance, and holds no VIP."));
-    Ok(watch.report_connections())
+    // Scripts reboot the node after a success. Lost connections must not stop them: their clients may just have left.
+    watch.report_connections();
+    Ok(0)
 }
 
 pub(super) fn step_down(words: &[String]) -> Fallible<u8> {
