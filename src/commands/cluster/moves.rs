@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 /// Exit code if the VIPs have moved, but the move has broken connections.
 const EXIT_RESET: u8 = 3;
 const MOVE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longer than the 45 s for which the previous holder waits for a silent client.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
+/// The previous holder detects a blocked relay in about 6 s. A longer check only waits for clients that have left.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time after which the reason for the wait is printed.
 const NOTE_DELAY: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -92,6 +92,11 @@ impl<'a> MoveWatch<'a> {
                  holder, which lb has not checked."
             ));
         }
+        if all.iter().any(|last| last.is_pending) {
+            note(
+                "Some clients have not answered yet, and have probably left. The previous holder logs any reset.",
+            );
+        }
         if losses.iter().all(|loss| loss.is_isolated) { 0 } else { EXIT_RESET }
     }
 
@@ -110,16 +115,16 @@ impl<'a> MoveWatch<'a> {
         }
     }
 
-    /// Returns the latest moves once none is pending, or `None` if a node does not report that in time.
+    /// Returns the latest moves once none is pending, or the time is up. Returns `None` if a node does not report them.
     fn wait_for_checks(&self) -> Option<Vec<LastMove>> {
         self.earlier.as_ref()?;
         let began = Instant::now();
         let mut has_noted = false;
-        while began.elapsed() < CHECK_TIMEOUT {
+        loop {
             let moves = super::status::read(self.target).ok().and_then(|status| self.moves_in(&status));
-            let settled = moves.filter(|all| all.iter().all(|last| !last.is_pending));
-            if settled.is_some() {
-                return settled;
+            let is_settled = moves.as_ref().is_some_and(|all| all.iter().all(|last| !last.is_pending));
+            if is_settled || began.elapsed() >= CHECK_TIMEOUT {
+                return moves;
             }
             if !has_noted && began.elapsed() >= NOTE_DELAY {
                 has_noted = true;
@@ -127,7 +132,6 @@ impl<'a> MoveWatch<'a> {
             }
             std::thread::sleep(POLL_INTERVAL);
         }
-        None
     }
 
     /// Returns the latest move of each group on each watched node, or `None` if a node has not reported them.

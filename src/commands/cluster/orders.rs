@@ -18,7 +18,7 @@ Usage: lb cluster maintenance [-f FILE] [--socket ADDRESS] on|off [NODE]
 Drains a node, by default this one, and keeps the VIPs off it; or puts it back into service.
 
 'on' waits up to 30 s until other nodes hold the VIPs. Otherwise it exits with 1, and the node stays in maintenance.
-It then waits up to 60 s for a check of the open connections, and prints the result.
+It then waits up to 15 s for a check of the open connections, and prints the result.
 ";
 
 pub(super) const STEP_DOWN_USAGE: &str = "\
@@ -27,7 +27,7 @@ Usage: lb cluster step-down [-f FILE] [--socket ADDRESS] [NODE] [VIP]
 Moves the VIPs, or with 'spread on' the given one, to NODE. That works on any node, and suspends 'prefer' until it is
 changed, or NODE loses the VIPs. Without NODE, moves this node's VIPs to another node.
 
-Exits with 1 if they stay. Waits up to 60 s for a check of the open connections, and exits with 3 if the move has
+Exits with 1 if they stay. Waits up to 15 s for a check of the open connections, and exits with 3 if the move has
 broken them.
 ";
 
