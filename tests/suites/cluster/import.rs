@@ -377,7 +377,10 @@ fn weights_keep_their_direction() {
         let more = format!("{}priority 1{own}0\ntrack_script {{ s }}", unicast(own, 2));
         instance("a", "10.0.0.1", &more) + "vrrp_script s {\n script a\n weight 2\n}"
     };
-    assert_contains(&import(&[&file(1), &file(2)]).unwrap(), &["the master leads by 10 and stays"]);
+    assert_contains(
+        &import(&[&file(1), &file(2)]).unwrap(),
+        &["To do: 'weight 2'", "the master leads by 10 and stays"],
+    );
 }
 
 #[test]

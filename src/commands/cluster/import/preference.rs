@@ -65,13 +65,18 @@ pub(super) fn note_weights(groups: &[&Group], notes: &mut Notes) {
             );
         }
         for weight in weights.into_iter().filter(|weight| *weight > 0) {
-            notes.remark(if !group.role.preempts {
-                "'weight': a failing check moves the VIPs, which 'nopreempt' prevents in keepalived".to_owned()
+            let difference = if !group.role.preempts {
+                "'nopreempt' keeps the master".to_owned()
             } else if weight < lead {
-                format!("'weight {weight}': a failure moves the VIPs; in keepalived, the master leads by {lead} and stays")
+                format!("the master leads by {lead} and stays")
             } else {
-                "'weight': a failing check moves the VIPs, whatever the priorities".to_owned()
-            });
+                notes.remark("'weight': a failing check moves the VIPs, whatever the priorities");
+                continue;
+            };
+            notes.add_todo(format!(
+                "'weight {weight}': keep this check only if its failure should move the VIPs and reset the \
+                 connections; in keepalived, {difference}"
+            ));
         }
     }
 }
