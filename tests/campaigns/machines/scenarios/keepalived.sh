@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2154
-# Follows docs/from-keepalived.md, from a running pair with HAProxy and keepalived. Then runs the site's old tools, and
-# adds and renumbers a node as docs/cluster/nodes.md describes.
+# Follows docs/from-keepalived.md, from a running pair with HAProxy and keepalived. Then runs the site's old tools,
+# adds and renumbers a node as docs/cluster/nodes.md describes, and goes back.
 fresh_machines "${nodes[@]}"
 hook=/etc/letsencrypt/renewal-hooks/deploy/haproxy
 lineage=/etc/letsencrypt/live/example.com
@@ -71,6 +71,17 @@ leave_vip_to_lb3() {
         eventually served_by lb3
 }
 
+return_vip_to_lb1() {
+    eventually on lb3 lb cluster maintenance off lb1 && eventually on lb3 lb cluster maintenance off lb2 &&
+        eventually served_by lb1 && is_healthy
+}
+
+# way_back NUMBER: prints the commands of a step of the way back.
+way_back() { manual from-keepalived.md '^## Go back' '^## ' | sed "1,/^$1[.] /d" | sed '1,/```sh/d; /```/,$d'; }
+remove_lb3() { shell lb1 "$(way_back 1)" && on lb3 systemctl disable --now lb; }
+runs_old_programs() { shell "$1" "pgrep --exact haproxy && pgrep --exact keepalived && ! pgrep --exact lb"; }
+has_vip() { on "$1" ip address | grep -F "$vip/"; }
+
 must "the role runs with HAProxy" play 1
 for node in "${nodes[@]}"; do
     must "$node installs lb" install_lb "$node"
@@ -84,7 +95,7 @@ must "the standby stops" no_request_fails shell lb2 "$(step 1)"
 must "lb replaces keepalived and HAProxy on lb1" no_request_fails shell lb1 "$(step 2)"
 must "lb1 creates the cluster" no_request_fails create_cluster
 must "lb2 joins" no_request_fails add_node lb2
-try "  it does not have the VIP" shell lb2 "! ip address | grep -F $vip"
+try "  it does not have the VIP" fails has_vip lb2
 
 processes >"$scratch/processes"
 try "the role runs unchanged" no_request_fails play 2
@@ -95,3 +106,20 @@ try "lb3 is renumbered" no_request_fails renumber_lb3
 try "  lb1 and lb2 have never restarted" diff "$scratch/processes" <(processes)
 try "the VIP moves to lb3" no_request_fails leave_vip_to_lb3
 try "  which has the role's file" serves_release 2
+must "the VIP returns to lb1" no_request_fails return_vip_to_lb1
+
+must "lb3 is removed" no_request_fails remove_lb3
+must "the standby goes back" no_request_fails shell lb2 "$(way_back 2)"
+must "lb1 goes back" shell lb1 "$(way_back 2)"
+for node in lb1 lb2; do
+    must "$node starts keepalived" shell $node "$(way_back 3)"
+    try "  it runs HAProxy and keepalived, and no lb" runs_old_programs $node
+    try "  it still has the cluster section" on $node test -s /etc/haproxy/.haproxy.cfg.cluster
+done
+must "lb1 is the master again" eventually served_by lb1
+try "  lb2 does not have the VIP" eventually fails has_vip lb2
+try "the role runs with HAProxy again" play 3
+try "the certificate hook runs with HAProxy" renew_certificate
+try "lb1 stops keepalived" on lb1 systemctl stop keepalived
+try "  lb2 takes over" eventually served_by lb2
+try "  it has the role's file" serves_release 3
