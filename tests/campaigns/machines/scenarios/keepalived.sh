@@ -25,6 +25,8 @@ cat >"$project/site.yml" <<END
   tasks:
     - template: {src: haproxy.cfg.j2, dest: $config, validate: haproxy -c -f %s}
       notify: reload
+    - systemd: {name: "{{ item }}", state: started, enabled: true}
+      loop: [haproxy, keepalived]
   handlers:
     - name: reload
       command: systemctl reload haproxy
@@ -99,8 +101,14 @@ try "  it does not have the VIP" fails has_vip lb2
 
 processes >"$scratch/processes"
 try "the role runs unchanged" no_request_fails play 2
+for node in lb1 lb2; do
+    try "  it has not started keepalived on $node" fails on $node pgrep --exact keepalived
+done
 try "the certificate hook runs unchanged" no_request_fails renew_certificate
 try "  the cluster is healthy" is_healthy
+for node in lb1 lb2; do
+    must "$node masks keepalived" on $node systemctl mask keepalived
+done
 must "lb3 joins" no_request_fails add_node lb3
 try "lb3 is renumbered" no_request_fails renumber_lb3
 try "  lb1 and lb2 have never restarted" diff "$scratch/processes" <(processes)
