@@ -196,9 +196,9 @@ impl Files {
         me: &str,
         edited_tls_files: &BTreeSet<String>,
     ) -> Result<Prepared, DeployError> {
-        let order =
-            Order::Compose(change.request(&register)?, self.situation(&register, edited_tls_files).await?);
-        let composed = match self.call_with_contents(order).await.map_err(Failure::into_rejection)? {
+        let request = change.request(&register)?;
+        let situation = self.situation(&register, edited_tls_files).await?;
+        let composed = match self.request_version(request, situation).await? {
             Report::Composed(composed) => *composed,
             Report::Refused(refusal) => return Err(self.explain(refusal, change, &register)),
             _ => return Err(Failure::unexpected_response().into_unavailable()),
@@ -246,6 +246,35 @@ impl Files {
             is_unchanged: composed.is_unchanged,
             notes,
         })
+    }
+
+    /// Has the privileged process build the version. A new node fetches no earlier versions, so the one that a checkout
+    /// has recorded is lost once all nodes have been replaced. A forced push then continues without it.
+    async fn request_version(
+        &self,
+        mut request: Request,
+        situation: Situation,
+    ) -> Result<Report, DeployError> {
+        let order = Order::Compose(request.clone(), situation.clone());
+        let failure = match self.call_with_contents(order).await {
+            Ok(report) => return Ok(report),
+            Err(failure) => failure,
+        };
+        let has_record = matches!(request.action, Action::Push { record: Some(Some(_)), .. });
+        if !failure.is_missing || !has_record {
+            return Err(failure.into_rejection());
+        }
+        if !request.force {
+            return Err(failure.into_rejection().with_advice(
+                "Start any node that is down. If all nodes have joined since your last push, compare your copy with a \
+                 node's files, and use --force.",
+            ));
+        }
+
+        if let Action::Push { record, .. } = &mut request.action {
+            *record = None;
+        }
+        self.call_with_contents(Order::Compose(request, situation)).await.map_err(Failure::into_rejection)
     }
 
     async fn situation(

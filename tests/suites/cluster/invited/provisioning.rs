@@ -87,6 +87,23 @@ fn a_node_joins_again_with_another_address_but_not_another_cluster() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_forced_push_needs_no_version_that_all_nodes_have_lost() {
+    let ([node], _) = first_node(PROXY);
+    node.run("mkdir copy; sed s/127.0.0.1:1/127.0.0.1:2/ haproxy.cfg > copy/haproxy.cfg");
+    node.wait_for("lb cluster push --watch 1 copy/haproxy.cfg", 0, "");
+    let digest = node.run("grep -oE '[0-9a-f]{64}' data/config.mark | head -n 1");
+    node.wait_for("lb cluster rollback --watch 1", 0, "");
+    // A node that joins now does not fetch the pushed version.
+    node.run(&format!("rm data/config.history/contents/{}", digest.trim()));
+
+    node.run("sed -i s/127.0.0.1:2/127.0.0.1:3/ copy/haproxy.cfg");
+    node.wait_for("lb cluster push --watch 1 copy/haproxy.cfg", 1, "If all nodes have joined");
+    node.wait_for("lb cluster push --force --watch 1 copy/haproxy.cfg", 0, "");
+    node.expect("cat haproxy.cfg", 0, "127.0.0.1:3");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn a_member_survives_a_rewritten_file_until_it_is_removed() {
     let ([first, second, third], vip) = first_node(PROXY);
     // A node that an older version has set up creates its copy when it starts.
