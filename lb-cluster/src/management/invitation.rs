@@ -10,7 +10,7 @@
 //! the open invitations.
 
 use super::{Management, ManagementError};
-use crate::runtime::{now, sleep, wall_millis};
+use crate::runtime::{now, since, sleep, wall_millis};
 use crate::state::{Member, Pinned, Record};
 use crate::status::membership::{self, replaces_lost_peer};
 use crate::transport::join::{Application, Token, Welcome, is_node_name};
@@ -25,8 +25,10 @@ const DEFAULT_SECONDS: u64 = 3600;
 const MAX_SECONDS: u64 = 7 * 86_400;
 pub(super) const MAX_NODES: usize = 15;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for an election to end, or for the failure of the replaced node to be detected.
+/// Time for an election to end, or for the replaced node to send a message.
 const ADDABLE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum wait for a silent node to be reported as unreachable. On a follower, that takes several request timeouts.
+const SILENT_NODE_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The options of `cluster invite`.
@@ -134,11 +136,24 @@ impl Management {
     }
 
     async fn wait_until_addable(&self, member: &Member) -> Result<(), ManagementError> {
-        let deadline = now() + ADDABLE_TIMEOUT;
-        while self.check_addable(member).is_err() && now() < deadline {
+        let began = now();
+        loop {
+            let Err(error) = self.check_addable(member) else { return Ok(()) };
+            let may_be_down = matches!(error, ManagementError::NameInUse(_)) && self.is_silent(&member.name);
+            let limit = if may_be_down { SILENT_NODE_TIMEOUT } else { ADDABLE_TIMEOUT };
+            if since(began) >= limit {
+                return Err(error);
+            }
             sleep(POLL_INTERVAL).await;
         }
-        self.check_addable(member)
+    }
+
+    /// Returns whether the member `name` has sent no message for [`ADDABLE_TIMEOUT`].
+    fn is_silent(&self, name: &str) -> bool {
+        let report = self.observer.report();
+        let silence =
+            report.nodes.iter().find(|node| node.name == name).and_then(|node| node.last_contact_ms);
+        silence.is_some_and(|millis| Duration::from_millis(millis) >= ADDABLE_TIMEOUT)
     }
 
     /// Checks that `member` can be added, and would replace no running node.

@@ -126,7 +126,7 @@ pub struct Node {
     pub(super) votes: bool,
     /// Time since the last contact with the node.
     #[serde(rename = "heard")]
-    pub(super) last_contact_ms: Option<u64>,
+    pub(crate) last_contact_ms: Option<u64>,
     /// Whether the node has been in contact recently, or `None` if unknown. Always true for the
     /// local node.
     pub reachable: Option<bool>,

@@ -104,6 +104,18 @@ fn a_forced_push_needs_no_version_that_all_nodes_have_lost() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_follower_invites_a_node_that_has_just_fallen_silent() {
+    let ([first, second, third], _) = first_node(PROXY);
+    second.join(&first);
+    third.join(&first);
+    second.wait_for(STATUS, 0, "OK");
+    // Like a renumbered machine, a stopped process neither responds nor refuses connections.
+    third.run("kill -STOP $(cat data/lb.pid) $(lb ctl show info | sed -n 's/^Pid: //p')");
+    second.expect("lb cluster invite lb3", 0, "lbjoin1-");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn a_member_survives_a_rewritten_file_until_it_is_removed() {
     let ([first, second, third], vip) = first_node(PROXY);
     // A node that an older version has set up creates its copy when it starts.
