@@ -132,7 +132,7 @@ pub(super) fn status_lines(report: &Report, observer: &Observer) -> String {
     let mut out = String::new();
     for address in &report.addresses {
         let Some(status) = group_status(observer, address.ip) else { continue };
-        if Some(status) == report.pair {
+        if report.pair.is_none_or(|summary| summary == status) {
             continue;
         }
         let mode = if status.alone { "serving alone" } else { "not serving alone" };

@@ -69,6 +69,8 @@ fn a_pair_forms_replaces_a_node_and_grows_without_breaking_a_connection() {
     third.start();
     third.wait_for(STATUS, 0, "OK");
     assert_served(&client, "three");
+    let status = second.run("lb ctl show cluster");
+    assert!(!status.contains("\npair"), "{status}");
 
     second.crash();
     wait::until("a failover", || try_get(front(), Duration::from_secs(1)).is_some());
