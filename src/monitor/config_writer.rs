@@ -10,6 +10,7 @@
 //! but serves no traffic, and receives only part of the configuration.
 
 mod fetch;
+mod kept_section;
 mod shared_lines;
 mod startup_check;
 
@@ -68,6 +69,8 @@ pub(crate) struct ConfigWriter {
     /// be read again.
     running_sources: Vec<SavedFile>,
     running_lists: LoadedLists,
+    /// The digest of the running `cluster` section, if `sources` have none.
+    kept_section: Option<Digest>,
     rehearsal: Option<rehearsal::Running>,
     /// Caches whether lb could start with the files that are on the disk.
     startup_check: StartupCheck,
@@ -136,6 +139,7 @@ impl ConfigWriter {
             sources: options.files.clone(),
             running_sources: Vec::new(),
             running_lists: LoadedLists::default(),
+            kept_section: None,
             rehearsal: None,
             startup_check: StartupCheck::default(),
         };
@@ -195,8 +199,12 @@ impl ConfigWriter {
             Order::AdoptEdits(digest, peers) => self.file()?.adopt_edits(&digest, &peers).map(|()| done())?,
             Order::Compose(request, situation) => {
                 self.require_shareable(request.names())?;
-                match self.file()?.compose(&request, &situation)? {
-                    Ok(composed) => Report::Composed(Box::new(composed)),
+                let result = self.file()?.compose(&request, &situation)?;
+                match result {
+                    Ok(composed) => {
+                        self.check_section_move(&request, &composed.digest, host)?;
+                        Report::Composed(Box::new(composed))
+                    }
                     Err(refusal) => Report::Refused(refusal),
                 }
             }
@@ -281,6 +289,7 @@ impl ConfigWriter {
         let sources = self.sources.iter().filter_map(|path| std::path::absolute(path).ok());
         let mut inventory = self.file()?.inventory()?;
         inventory.sources = sources.filter(|path| path.to_str().is_some()).collect();
+        inventory.kept_section.clone_from(&self.kept_section);
         Ok(inventory)
     }
 
@@ -532,6 +541,7 @@ impl ConfigWriter {
             self.running_sources =
                 sources.into_iter().map(|source| (source.name.to_string(), source.bytes)).collect();
         }
+        self.kept_section = self.read_kept_section();
 
         let paths =
             self.running_sources.iter().filter_map(|(name, _)| std::path::absolute(raw::path(name)).ok());

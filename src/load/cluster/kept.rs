@@ -9,7 +9,8 @@ use super::{enrollment, host, private_socket};
 use crate::load::{ClusterChangeError, Fact, Machine};
 use crate::sys::reason;
 use haproxy_cfg_parser::model::{Config, Statement};
-use haproxy_cfg_parser::{Diagnostic, Severity, Source, World, parse, raw};
+use haproxy_cfg_parser::{Diagnostic, Severity, Source, World, parse, raw, statements};
+use lb_push::Digest;
 use lb_push::disk::tree::{hidden, write_private};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,7 +31,7 @@ pub(super) enum Restored {
 }
 
 /// Returns the path of the copy that belongs to the configuration `file`.
-pub(super) fn path(file: &Path) -> PathBuf {
+pub(crate) fn path(file: &Path) -> PathBuf {
     hidden(file, "cluster")
 }
 
@@ -44,7 +45,7 @@ fn starts_with_keyword(line: &[u8], keyword: &str) -> bool {
 }
 
 /// Returns whether one of `sources` has the header of a `cluster` section, without parsing them.
-pub(super) fn has_section(sources: &[Source]) -> bool {
+pub(crate) fn has_section(sources: &[Source]) -> bool {
     sources.iter().any(|source| lines_with(&source.bytes, "cluster").next().is_some())
 }
 
@@ -137,6 +138,11 @@ pub(crate) fn extract(statements: &[Statement]) -> Vec<u8> {
     }
     // lb 0.8 writes the empty `global` section too, and `detach` needs the same bytes on both nodes.
     raw::bytes(&format!("{HEADER}global\n\n{cluster}")).into_owned()
+}
+
+/// Returns a digest of the `cluster` section in `source`, which does not depend on comments or indentation.
+pub(crate) fn digest(source: Source, world: &dyn World) -> Digest {
+    Digest::of(&extract(&statements(&[source], world)))
 }
 
 /// Stores `text` as the copy for the configuration `file`.

@@ -70,6 +70,8 @@ pub struct Inventory {
     pub loaded: BTreeSet<String>,
     /// The files of the installed version.
     pub versioned: BTreeSet<String>,
+    /// The digest of the running `cluster` section, if that comes from the hidden file beside the configuration.
+    pub kept_section: Option<Digest>,
     pub(crate) lists: BTreeSet<String>,
     pub(crate) tls_files: TlsFiles,
 }
@@ -197,6 +199,7 @@ impl ConfigFile {
             loaded: self.loaded.tree().into_keys().collect(),
             versioned: versioned.map(|(name, _)| name.clone()).collect(),
             site: document.site,
+            kept_section: None,
             lists: self.loaded.usage.lists.names().cloned().collect(),
             tls_files: self.loaded.usage.tls_files.clone(),
         })

@@ -19,8 +19,9 @@ use crate::commands::ctl;
 use crate::commands::errors::wrong_usage;
 use crate::commands::input;
 use crate::load::HostWorld;
+use crate::load::cluster::kept;
 use haproxy_cfg_parser::file::verbatim_text;
-use haproxy_cfg_parser::raw;
+use haproxy_cfg_parser::{Source, raw};
 use lb_proxy::change::deploy::{Bundle, MAX_FILES, RollbackOn, Stored};
 use lb_push::MAX_TEXT;
 use lb_push::commands::{NodeDescription, Outcome};
@@ -201,6 +202,7 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
     let description = describe(&args.target, "")?;
     args.options += &author_option();
     let file = Tree::new(&raw::path(&args.operand));
+    require_unedited_section(&text, &file, &description)?;
     let (payload, next_record) = payload(&text, &file, &args, &description)?;
 
     let command = args.push_command();
@@ -221,6 +223,24 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
         );
     }
     finish(outcome)
+}
+
+/// Fails if the configuration `text` has no `cluster` section, and the hidden one beside `file` is not the running one.
+fn require_unedited_section(text: &str, file: &Tree, description: &NodeDescription) -> Result<(), String> {
+    let Some(running) = &description.inventory.kept_section else { return Ok(()) };
+    let Some(name) = description.node.path.file_name() else { return Ok(()) };
+    let path = kept::path(&file.directory().join(name));
+    let Ok(copy) = haproxy_cfg_parser::file::read(&path) else { return Ok(()) };
+    if kept::has_section(&[Source::new("", text.to_owned())])
+        || kept::digest(Source::new("", copy), &HostWorld::new(&Default::default())) == *running
+    {
+        return Ok(());
+    }
+    Err(format!(
+        "Nothing was changed: {} differs from the running 'cluster' section, and a push does not send that file. To \
+         apply it, install it and run 'systemctl reload lb' on each node. Otherwise replace it with a node's copy.",
+        path.display()
+    ))
 }
 
 /// Returns the option that names the user in the history.

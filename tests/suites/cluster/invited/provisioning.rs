@@ -150,6 +150,30 @@ fn a_member_survives_a_rewritten_file_until_it_is_removed() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn no_push_or_rollback_pretends_to_change_the_kept_section() {
+    let ([node], vip) = first_node(PROXY);
+    rewrite(&node, vip);
+    restart(&node);
+    let push = "lb cluster push --watch 1 copy/haproxy.cfg";
+    node.run("mkdir copy; cp .haproxy.cfg.cluster copy; sed s/127.0.0.1:1/127.0.0.1:2/ haproxy.cfg > copy/haproxy.cfg");
+    node.wait_for(push, 0, "");
+
+    node.run("echo ' prefer lb1' >> copy/.haproxy.cfg.cluster");
+    node.expect(push, 1, "a push does not send that file");
+    node.run("cat copy/.haproxy.cfg.cluster >> copy/haproxy.cfg");
+    node.wait_for(push, 1, "appended unchanged");
+
+    node.run("sed -i '$d' copy/haproxy.cfg");
+    node.wait_for(push, 0, "");
+    node.run("echo ' prefer lb1' >> copy/haproxy.cfg");
+    node.wait_for(push, 0, "");
+    node.wait_for("lb cluster rollback --watch 1 0", 1, "the running one would stay");
+    node.wait_for("lb cluster rollback --watch 1", 0, "");
+    node.expect("grep -c 'prefer lb1' .haproxy.cfg.cluster", 1, "0");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn the_last_node_leaves_without_its_data_directory() {
     let ([node], vip) = first_node(PROXY);
     rewrite(&node, vip);

@@ -56,10 +56,14 @@ pub(crate) enum Action {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Request {
     pub(crate) action: Action,
-    pub(crate) force: bool,
+    pub force: bool,
 }
 
 impl Request {
+    pub fn is_rollback(&self) -> bool {
+        matches!(self.action, Action::RollBack { .. } | Action::Repeat(_))
+    }
+
     /// Iterates over the names of the files that the request would write, besides the configuration.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         let (files, installed) = match &self.action {
@@ -121,7 +125,7 @@ pub struct TlsWrite {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Composed {
-    pub(crate) digest: Digest,
+    pub digest: Digest,
     pub(crate) length: usize,
     /// The document of version 0, if the history has no accepted version.
     pub(crate) original: Option<Digest>,
