@@ -105,8 +105,7 @@ impl Restored {
         let copy = path(file);
         let copy = copy.display();
         let (severity, text) = match self {
-            Self::NotNeeded => return None,
-            Self::Loaded => (Severity::Notice, format!("this node stays a member with the one in '{copy}'.")),
+            Self::NotNeeded | Self::Loaded => return None,
             Self::NodeRemoved => {
                 (Severity::Notice, "the cluster has removed this node, which now leaves.".to_owned())
             }

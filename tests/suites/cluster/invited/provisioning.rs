@@ -134,6 +134,7 @@ fn a_member_survives_a_rewritten_file_until_it_is_removed() {
     third.wait_for("cat haproxy.cfg", 0, "127.0.0.1:2");
     third.wait_for(STATUS, 0, "OK");
 
+    assert!(!third.try_run("lb -c -f haproxy.cfg 2>&1").1.contains("no 'cluster' section"));
     third.run("chmod o+w .haproxy.cfg.cluster");
     third.expect("lb -c -f haproxy.cfg", 0, "another user can write to it");
     reload(&third, "this node is a member");
