@@ -195,6 +195,9 @@ impl ConfigWriter {
                 done()
             }
             Order::Version(digest) => Report::Version(self.file()?.version(&digest)?),
+            Order::RequireVersion(digest) => {
+                self.file()?.archive().require_version(&digest).map(|()| done())?
+            }
             Order::Edits => Report::Edits(self.file()?.edits()?),
             Order::AdoptEdits(digest, peers) => self.file()?.adopt_edits(&digest, &peers).map(|()| done())?,
             Order::Compose(request, situation) => {

@@ -248,8 +248,8 @@ impl Files {
         })
     }
 
-    /// Has the privileged process build the version. A new node fetches no earlier versions, so the one that a checkout
-    /// has recorded is lost once all nodes have been replaced. A forced push then continues without it.
+    /// Has the privileged process build the version. If no reachable node has the one that a checkout has
+    /// recorded, a forced push continues without it.
     async fn request_version(
         &self,
         mut request: Request,
@@ -266,7 +266,7 @@ impl Files {
         }
         if !request.force {
             return Err(failure.into_rejection().with_advice(
-                "Start any node that is down. If all nodes have joined since your last push, compare your copy with a \
+                "Start any node that is down. If no node has your last push any more, compare your copy with a \
                  node's files, and use --force.",
             ));
         }

@@ -47,6 +47,7 @@ pub(crate) async fn follow(log: &Log, files: &Files, me: &str) {
         await_current_register(log, files).await;
         if matches!(log, Log::Raft { .. }) && !files.0.is_witness {
             adopt_original(files).await;
+            fetch_history(files).await;
         }
     };
     join(start, follow_register(log, files, me)).await;
@@ -60,6 +61,15 @@ async fn adopt_original(files: &Files) {
     let accepted = files.register().kept.unwrap_or_default();
     // After a failure, the next start or change tries again.
     _ = files.adopt_from_peers(&accepted).await;
+}
+
+/// Fetches the listed versions that this node has missed, so that they outlive the nodes that have run them.
+async fn fetch_history(files: &Files) {
+    let digests = files.register().history.digests();
+    for digest in digests.into_iter().rev() {
+        // After a failure, the next start tries again, as does a change that needs the version.
+        _ = files.call_with_contents(Order::RequireVersion(digest)).await;
+    }
 }
 
 /// Records when this node has the register that the cluster had at the node's start.

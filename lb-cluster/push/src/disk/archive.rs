@@ -183,6 +183,16 @@ impl Archive {
         if missing.is_empty() { Ok(()) } else { Err(ArchiveError::Missing(missing)) }
     }
 
+    /// Fails unless the archive has the document `digest`, its companions, and all their contents.
+    pub fn require_version(&self, digest: &Digest) -> Result<(), ArchiveError> {
+        let document = self.document(digest)?;
+        self.require(document.contents().into_iter().chain(document.companions()))?;
+        for companion in document.companions() {
+            self.require(self.document(companion)?.contents())?;
+        }
+        Ok(())
+    }
+
     pub(super) fn content(&self, digest: &Digest) -> Result<Blob, ArchiveError> {
         self.get(digest).ok_or_else(|| ArchiveError::Missing(vec![digest.clone()]))
     }

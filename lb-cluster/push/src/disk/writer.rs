@@ -105,6 +105,8 @@ pub enum Order {
     Edit(Request),
     /// Counts these entries as loaded, as far as the files on the disk have them. Lists are named as in the configuration.
     RecordEntries(CommandsByList),
+    /// Answered with `Done` once the archive has all contents of the version with this document.
+    RequireVersion(Digest),
 }
 
 /// Response from the config writer.

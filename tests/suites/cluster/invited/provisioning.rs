@@ -93,11 +93,10 @@ fn a_forced_push_needs_no_version_that_all_nodes_have_lost() {
     node.wait_for("lb cluster push --watch 1 copy/haproxy.cfg", 0, "");
     let digest = node.run("grep -oE '[0-9a-f]{64}' data/config.mark | head -n 1");
     node.wait_for("lb cluster rollback --watch 1", 0, "");
-    // A node that joins now does not fetch the pushed version.
     node.run(&format!("rm data/config.history/contents/{}", digest.trim()));
 
     node.run("sed -i s/127.0.0.1:2/127.0.0.1:3/ copy/haproxy.cfg");
-    node.wait_for("lb cluster push --watch 1 copy/haproxy.cfg", 1, "If all nodes have joined");
+    node.wait_for("lb cluster push --watch 1 copy/haproxy.cfg", 1, "If no node has your last push");
     node.wait_for("lb cluster push --force --watch 1 copy/haproxy.cfg", 0, "");
     node.expect("cat haproxy.cfg", 0, "127.0.0.1:3");
 }
@@ -171,6 +170,19 @@ fn no_push_or_rollback_pretends_to_change_the_kept_section() {
     node.wait_for("lb cluster rollback --watch 1 0", 1, "the running one would stay");
     node.wait_for("lb cluster rollback --watch 1", 0, "");
     node.expect("grep -c 'prefer lb1' .haproxy.cfg.cluster", 1, "0");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_joining_node_fetches_the_earlier_versions() {
+    let ([first, second], _) = first_node(PROXY);
+    first.run("mkdir copy");
+    for port in 2..=5 {
+        first.run(&format!("sed 's/127.0.0.1:[0-9]$/127.0.0.1:{port}/' haproxy.cfg > copy/haproxy.cfg"));
+        first.wait_for("lb cluster push --watch 1 copy/haproxy.cfg", 0, "");
+    }
+    second.join(&first);
+    second.wait_for("grep -r 'server a 127.0.0.1:2' data/config.history/contents", 0, "");
 }
 
 #[test]

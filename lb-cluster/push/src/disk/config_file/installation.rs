@@ -153,11 +153,8 @@ impl Plan {
 
 impl ConfigFile {
     pub fn plan(&self, digest: &Digest, participation: Participation) -> Result<Plan, ArchiveError> {
+        self.archive.require_version(digest)?;
         let document = self.archive.document(digest)?;
-        self.archive.require(document.contents().into_iter().chain(document.companions()))?;
-        for companion in document.companions() {
-            self.archive.require(self.archive.document(companion)?.contents())?;
-        }
 
         let lists = &self.loaded.usage.lists;
         let own = self.node_files(document.files.keys())?;
