@@ -215,7 +215,7 @@ impl Overview {
         date_outages(&mut all);
         lead_with_refusals(&mut all, &report.node);
         // The members refuse a removed node's queries, so they would all be reported as down.
-        if report.removed {
+        if report.removed || is_leaving(observer, &overview.nodes) {
             let text = format!(
                 "{} was removed from the cluster. To rejoin, it needs an empty data-dir.",
                 report.node
@@ -385,6 +385,16 @@ impl Overview {
         }
         problems
     }
+}
+
+/// Returns whether this node was removed so recently that its contact with the leader has not yet expired. The log of
+/// a joining node omits that node too, but the members respond to it.
+fn is_leaving(observer: &Observer, nodes: &[Node]) -> bool {
+    let Some(view) = observer.view() else { return false };
+    let status = &view.status;
+    let is_outgoing_voter = status.seats.iter().any(|seat| seat.node == status.node);
+    let is_refused = nodes.iter().all(|node| !node.is_up || node.name == observer.about.me.name);
+    status.removed && (is_outgoing_voter || is_refused)
 }
 
 impl Node {

@@ -83,10 +83,17 @@ impl<'a> MoveWatch<'a> {
         for loss in &losses {
             note(&format!("The previous holder has {}", loss.text));
         }
-        if answered > 0 {
+        if answered == 1 {
+            note("1 client still answers on its connection to the previous holder.");
+        } else if answered > 1 {
             note(&format!("{answered} clients still answer on their connections to the previous holder."));
         }
-        if unchecked > 0 {
+        if unchecked == 1 {
+            note(
+                "1 connection has no relay. It breaks unless its packets still reach the previous holder, which lb \
+                 has not checked.",
+            );
+        } else if unchecked > 1 {
             note(&format!(
                 "{unchecked} connections have no relay. They break unless their packets still reach the previous \
                  holder, which lb has not checked."

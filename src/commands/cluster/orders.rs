@@ -95,7 +95,12 @@ pub(super) fn usage(command: &OperatorCommand) -> String {
 
 /// Runs a command whose operands the node checks.
 pub(super) fn forward(command: &OperatorCommand, words: &[String]) -> Fallible<u8> {
-    parse(command.name(), words, command.synopsis(), 0..=usize::MAX)?.send()?;
+    let order = parse(command.name(), words, command.synopsis(), 0..=usize::MAX)?;
+    order.send()?;
+    // The runtime command's response is empty, which scripts test for.
+    if let ("remove-node", [node]) = (order.name, order.operands.as_slice()) {
+        note(&format!("{node} was removed from the cluster."));
+    }
     Ok(0)
 }
 

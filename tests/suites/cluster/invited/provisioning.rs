@@ -140,7 +140,8 @@ fn a_member_survives_a_rewritten_file_until_it_is_removed() {
     third.run("chmod o-w .haproxy.cfg.cluster");
 
     third.wait_for("lb ctl cluster maintenance on", 0, "");
-    first.wait_for("lb cluster remove-node lb3", 0, "");
+    first.wait_for("lb cluster remove-node lb3", 0, "lb3 was removed");
+    assert!(!third.try_run(STATUS).1.contains("firewall"));
     third.wait_for("ls data", 0, "removed");
     third.run(&format!("sed -i s/{}/{}/ haproxy.cfg", vip.ip(), third.address));
     reload(&third, "Success=1");
