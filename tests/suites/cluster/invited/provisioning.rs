@@ -87,6 +87,34 @@ fn a_node_joins_again_with_another_address_but_not_another_cluster() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_forced_push_needs_no_version_that_all_nodes_have_lost() {
+    let ([node], _) = first_node(PROXY);
+    node.run("mkdir copy; sed s/127.0.0.1:1/127.0.0.1:2/ haproxy.cfg > copy/haproxy.cfg");
+    node.wait_for("lb cluster push --watch 1 copy/haproxy.cfg", 0, "");
+    let digest = node.run("grep -oE '[0-9a-f]{64}' data/config.mark | head -n 1");
+    node.wait_for("lb cluster rollback --watch 1", 0, "");
+    node.run(&format!("rm data/config.history/contents/{}", digest.trim()));
+
+    node.run("sed -i s/127.0.0.1:2/127.0.0.1:3/ copy/haproxy.cfg");
+    node.wait_for("lb cluster push --watch 1 copy/haproxy.cfg", 1, "If no node has your last push");
+    node.wait_for("lb cluster push --force --watch 1 copy/haproxy.cfg", 0, "");
+    node.expect("cat haproxy.cfg", 0, "127.0.0.1:3");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_follower_invites_a_node_that_has_just_fallen_silent() {
+    let ([first, second, third], _) = first_node(PROXY);
+    second.join(&first);
+    third.join(&first);
+    second.wait_for(STATUS, 0, "OK");
+    // Like a renumbered machine, a stopped process neither responds nor refuses connections.
+    third.run("kill -STOP $(cat data/lb.pid) $(lb ctl show info | sed -n 's/^Pid: //p')");
+    second.expect("lb cluster invite lb3", 0, "lbjoin1-");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn a_member_survives_a_rewritten_file_until_it_is_removed() {
     let ([first, second, third], vip) = first_node(PROXY);
     // A node that an older version has set up creates its copy when it starts.
@@ -105,18 +133,57 @@ fn a_member_survives_a_rewritten_file_until_it_is_removed() {
     third.wait_for("cat haproxy.cfg", 0, "127.0.0.1:2");
     third.wait_for(STATUS, 0, "OK");
 
+    assert!(!third.try_run("lb -c -f haproxy.cfg 2>&1").1.contains("no 'cluster' section"));
     third.run("chmod o+w .haproxy.cfg.cluster");
     third.expect("lb -c -f haproxy.cfg", 0, "another user can write to it");
     reload(&third, "this node is a member");
     third.run("chmod o-w .haproxy.cfg.cluster");
 
     third.wait_for("lb ctl cluster maintenance on", 0, "");
-    first.wait_for("lb cluster remove-node lb3", 0, "");
+    first.wait_for("lb cluster remove-node lb3", 0, "lb3 was removed");
+    assert!(!third.try_run(STATUS).1.contains("firewall"));
     third.wait_for("ls data", 0, "removed");
     third.run(&format!("sed -i s/{}/{}/ haproxy.cfg", vip.ip(), third.address));
     reload(&third, "Success=1");
     third.expect(STATUS, 3, "not in a cluster");
     assert!(!third.path(".haproxy.cfg.cluster").exists());
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn no_push_or_rollback_pretends_to_change_the_kept_section() {
+    let ([node], vip) = first_node(PROXY);
+    rewrite(&node, vip);
+    restart(&node);
+    let push = "lb cluster push --watch 1 copy/haproxy.cfg";
+    node.run("mkdir copy; cp .haproxy.cfg.cluster copy; sed s/127.0.0.1:1/127.0.0.1:2/ haproxy.cfg > copy/haproxy.cfg");
+    node.wait_for(push, 0, "");
+
+    node.run("echo ' prefer lb1' >> copy/.haproxy.cfg.cluster");
+    node.expect(push, 1, "a push does not send that file");
+    node.run("cat copy/.haproxy.cfg.cluster >> copy/haproxy.cfg");
+    node.wait_for(push, 1, "appended unchanged");
+
+    node.run("sed -i '$d' copy/haproxy.cfg");
+    node.wait_for(push, 0, "");
+    node.run("echo ' prefer lb1' >> copy/haproxy.cfg");
+    node.wait_for(push, 0, "");
+    node.wait_for("lb cluster rollback --watch 1 0", 1, "the running one would stay");
+    node.wait_for("lb cluster rollback --watch 1", 0, "");
+    node.expect("grep -c 'prefer lb1' .haproxy.cfg.cluster", 1, "0");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_joining_node_fetches_the_earlier_versions() {
+    let ([first, second], _) = first_node(PROXY);
+    first.run("mkdir copy");
+    for port in 2..=5 {
+        first.run(&format!("sed 's/127.0.0.1:[0-9]$/127.0.0.1:{port}/' haproxy.cfg > copy/haproxy.cfg"));
+        first.wait_for("lb cluster push --watch 1 copy/haproxy.cfg", 0, "");
+    }
+    second.join(&first);
+    second.wait_for("grep -r 'server a 127.0.0.1:2' data/config.history/contents", 0, "");
 }
 
 #[test]
