@@ -100,10 +100,15 @@ fn show_stat_columns_match_haproxy() {
     let mut wrong = stale(EXCLUDED_COLUMNS, columns);
     for (name, row) in &theirs {
         for (column, expected) in row {
+            let expected = match expected.as_str() {
+                // lb has HAProxy 3.5's wording.
+                "Connection refused" => "ECONNREFUSED returned by OS (Connection refused)",
+                other => other,
+            };
             let found = ours[name].get(column).map(String::as_str);
             // lb may omit a column, or leave it empty, where HAProxy reports zero.
             let same = found == Some(expected)
-                || (found.is_none_or(str::is_empty) && matches!(expected.as_str(), "" | "0"))
+                || (found.is_none_or(str::is_empty) && matches!(expected, "" | "0"))
                 || (column == "smax" && peak_columns_agree(found, expected));
             if !same && !is_excluded(EXCLUDED_COLUMNS, column) {
                 wrong.push(format!("{name} {column}: {found:?}, haproxy: {expected}"));
