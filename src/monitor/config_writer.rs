@@ -30,7 +30,7 @@ use haproxy_cfg_parser::setting::SharedConfig;
 use lb_proxy::change::deploy::{Bundle, outside_path};
 use lb_push::disk::archive::ArchiveError;
 use lb_push::disk::config_file::{
-    ConfigFile, InstallOptions, Inventory, Load, Participation, Plan, Request, Usage,
+    ConfigFile, InstallOptions, Inventory, Load, Participation, Plan, Request, Situation, Usage,
 };
 use lb_push::disk::tree::{Tree, write_private};
 use lb_push::disk::writer::{self, Failure, Order, Report};
@@ -200,17 +200,7 @@ impl ConfigWriter {
             }
             Order::Edits => Report::Edits(self.file()?.edits()?),
             Order::AdoptEdits(digest, peers) => self.file()?.adopt_edits(&digest, &peers).map(|()| done())?,
-            Order::Compose(request, situation) => {
-                self.require_shareable(request.names())?;
-                let result = self.file()?.compose(&request, &situation)?;
-                match result {
-                    Ok(composed) => {
-                        self.check_section_move(&request, &composed.digest, host)?;
-                        Report::Composed(Box::new(composed))
-                    }
-                    Err(refusal) => Report::Refused(refusal),
-                }
-            }
+            Order::Compose(request, situation) => self.compose(&request, &situation, host)?,
             Order::IsPushOf(digest, request) => Report::Flag(self.file()?.is_push_of(&digest, &request)?),
             Order::Check { digest, participation } => {
                 self.file()?.check_replaceable()?;
@@ -285,6 +275,23 @@ impl ConfigWriter {
             Order::MergeLines(lines) => {
                 Report::Document(self.file()?.compose_config(self.merge_lines(&lines)?)?)
             }
+        })
+    }
+
+    fn compose(
+        &mut self,
+        request: &Request,
+        situation: &Situation,
+        host: &mut dyn ConfigHost,
+    ) -> Result<Report, Error> {
+        self.require_shareable(request.names())?;
+        let result = self.file()?.compose(request, situation)?;
+        Ok(match result {
+            Ok(composed) => {
+                self.check_section_move(request, &composed.digest, host)?;
+                Report::Composed(Box::new(composed))
+            }
+            Err(refusal) => Report::Refused(refusal),
         })
     }
 
